@@ -31,7 +31,7 @@ from consensus.raft.effects import Effect
 from consensus.raft.inputs import Input, LeaderLost, Propose, SendFailed, SendFailure, Sent, Start, Tick
 from consensus.raft.messages import UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import Refusal, UpdateError, VoteDenial
-from consensus.replica.log_port import REQUEST_BYTES_MAX, Proposed
+from consensus.replica.log_port import REQUEST_BYTES_MAX, opaque
 from consensus.replica.ports import (
     Callers,
     Clock,
@@ -40,6 +40,7 @@ from consensus.replica.ports import (
     Owner,
     Random,
     Slice,
+    Stamp,
     StateMachine,
     Transport,
 )
@@ -57,7 +58,7 @@ class Proposals:
     __slots__ = ("calls", "payloads", "size_bytes")
 
     def __init__(self) -> None:
-        self.payloads: list[bytes] = []
+        self.payloads: list[Any] = []
         self.calls: list[Call] = []
         self.size_bytes = 0
 
@@ -71,7 +72,7 @@ class Driver:
 
     def __init__(self, raft: Raft, loop: AbstractEventLoop, *, clock: Clock, random: Random, log: Log,
                  metadata: Metadata, transport: Transport, machine: StateMachine, callers: Callers,
-                 owner: Owner) -> None:
+                 owner: Owner, stamp: Stamp = opaque) -> None:
         self.raft = raft
         self.failure: BaseException | None = None
         self.unstepped_bytes = 0                    # of proposals
@@ -86,6 +87,7 @@ class Driver:
         self._machine = machine
         self._callers = callers
         self._owner = owner
+        self._stamp = stamp
         self._inputs: deque[Input | Proposals] = deque()
         self._proposals: Proposals | None = None    # the last of the inputs, if it may still grow
         self._blocked: Future[Any] | None = None
@@ -126,7 +128,7 @@ class Driver:
         if not self._running and self._blocked is None:
             self._run()
 
-    def propose(self, payloads: list[bytes], size_bytes: int, call: Call) -> None:
+    def propose(self, payloads: list[Any], size_bytes: int, call: Call) -> None:
         """Operations for the next batch. It is stepped in the loop's next turn: what comes in this one goes with it."""
         batch = self._proposals
         if batch is None or not batch.has_room(len(payloads), size_bytes):
@@ -221,8 +223,8 @@ class Driver:
     def _as_input(self, batch: Proposals) -> Propose:
         self.unstepped_bytes -= batch.size_bytes
         timestamp = self._clock.timestamp()
-        return Propose(len(batch.payloads), batch.size_bytes, timestamp, timestamp,
-                       Proposed(batch.payloads, timestamp), batch.calls)
+        payload, last = self._stamp(batch.payloads, timestamp)
+        return Propose(len(batch.payloads), batch.size_bytes, timestamp, last, payload, batch.calls)
 
     # -- effects -------------------------------------------------------------------------------------------------------
     def _go_through(self, effects: list[Effect], at: int) -> None:

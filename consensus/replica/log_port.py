@@ -62,6 +62,11 @@ class Proposed(NamedTuple):
         return log.append_payloads(runs[0], self.payloads, self.timestamp)
 
 
+def opaque(payloads: list[bytes], timestamp: int) -> tuple[Proposed, int]:
+    """ports.Stamp for a user's state machine: the operations of a batch share one timestamp."""
+    return Proposed(payloads, timestamp), timestamp
+
+
 class Applicable(NamedTuple):
     """Operations to apply, and the rows of them that COMMITs are made of."""
 

@@ -89,6 +89,11 @@ class Network(Transport, Protocol):
         """Send a snapshot, until it is installed there. Raises an error of this package when it is not."""
 
 
+# (proposals, the first one's timestamp) -> their payload for the log, and the last one's timestamp, which the clock has
+# observed.
+Stamp = Callable[[list[Any], int], tuple[Payload, int]]
+
+
 class Slice(NamedTuple):
     """Operations found in the log: never more than was asked for, at least one."""
 

@@ -15,29 +15,53 @@ class AppStatus(IntEnum):
     """AppStatusPB.ErrorCode."""
 
     NOT_FOUND = 1
+    CORRUPTION = 2
     NOT_SUPPORTED = 3
     INVALID_ARGUMENT = 4
+    IO_ERROR = 5
     ALREADY_PRESENT = 6
+    RUNTIME_ERROR = 7
     ILLEGAL_STATE = 9
+    NOT_AUTHORIZED = 10
+    ABORTED = 11
     SERVICE_UNAVAILABLE = 13
     TIMED_OUT = 14
-    ABORTED = 11
 
 
 class TabletError(IntEnum):
     """TabletServerErrorPB.Code."""
 
     UNKNOWN_ERROR = 1
+    INVALID_SCHEMA = 2
+    MISMATCHED_SCHEMA = 5
     TABLET_NOT_FOUND = 6
+    SCANNER_EXPIRED = 7
+    INVALID_SCAN_SPEC = 8
     INVALID_CONFIG = 9
     TABLET_ALREADY_EXISTS = 10
+    TABLET_HAS_A_NEWER_SCHEMA = 11
     TABLET_NOT_RUNNING = 12
+    INVALID_SNAPSHOT = 13
+    INVALID_SCAN_CALL_SEQ_ID = 14
     NOT_THE_LEADER = 15
     WRONG_SERVER_UUID = 16
     CAS_FAILED = 17
     ALREADY_INPROGRESS = 18
     THROTTLED = 19
     TABLET_FAILED = 20
+    NOT_AUTHORIZED = 21
+
+
+class TabletRefusal(Exception):
+    """A tablet server's no, on its way to the service that puts it into the `error` of a response."""
+
+    def __init__(self, code: TabletError, status: AppStatus, text: str) -> None:
+        super().__init__(text)
+        self.code, self.status, self.text = code, status, text
+
+    def fill(self, error: Any) -> None:
+        """Fill a TabletServerErrorPB."""
+        set_error(error, self.code, self.status, self.text)
 
 
 def set_error(error: Any, code: TabletError, status: AppStatus, text: str) -> None:

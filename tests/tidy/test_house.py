@@ -159,13 +159,13 @@ def test_consensus_takes_from_native_modules_only_what_is_listed() -> None:
 
 
 CONSENSUS_ROOMS = {"raft": set(), "transport": {"raft"}, "replica": {"raft", "transport"}, "tablet_copy": {"transport"},
-                   "server": {"raft", "transport", "replica"}}
+                   "tablet": {"raft", "transport", "replica"}, "server": {"raft", "transport", "replica"},
+                   "tserver": {"raft", "transport", "replica", "tablet_copy", "tablet", "server"}}
 
 
-@pytest.mark.parametrize("path", [p for p in ROOT.glob("consensus/*/*.py") if p.parent.name in CONSENSUS_ROOMS],
-                         ids=lambda p: str(p.relative_to(ROOT)))
+@pytest.mark.parametrize("path", sorted(ROOT.glob("consensus/*/**/*.py")), ids=lambda p: str(p.relative_to(ROOT)))
 def test_arrows_within_consensus_point_left(path: Path) -> None:
-    room = path.parent.name
+    room = path.relative_to(ROOT).parts[1]
     for name in re.findall(r"^\s*(?:from|import)\s+consensus\.(\w+)", path.read_text(), re.MULTILINE):
         assert name == room or name in CONSENSUS_ROOMS[room], f"{room} must not import {name}"
 

@@ -1,0 +1,1 @@
+"""The tablet server: many replicated tablets behind Kudu's services."""

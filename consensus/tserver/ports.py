@@ -1,0 +1,27 @@
+"""What scans need of a replicated tablet, as a protocol. Opens nothing."""
+from __future__ import annotations
+
+from typing import Protocol
+
+from kudu_storage.tablet.rows import TabletRows
+
+
+class Readable(Protocol):
+    """A tablet that runs. consensus.tablet.replicated.ReplicatedTablet implements it."""
+
+    tablet_id: str
+    rows: TabletRows        # any thread may read them
+
+    @property
+    def clean_time(self) -> int:
+        """All operations below this hybrid time are applied, and no other will come there. 0: not known yet."""
+
+    async def until_clean(self, timestamp: int, timeout_s: float) -> None:
+        """Until `clean_time` is at or above a timestamp that the server's clock believes. From the loop.
+
+        Raises TabletRefusal: THROTTLED and SERVICE_UNAVAILABLE when the time is over or the replica lags,
+        TABLET_NOT_RUNNING when it ends.
+        """
+
+    def fail(self, error: BaseException) -> None:
+        """Its files are damaged, or its disk failed: this replica stops and tells the master. From the loop."""
