@@ -6,7 +6,7 @@ Nothing here was written from our formats; it only starts Kudu's own programs an
 2  Servers listen on 127.0.0.1 only, on ports the kernel chose, and are stopped by pid.
 3  A wait ends when its condition holds or its deadline passes; no fixed delay stands for readiness.
 4  Logs of every server start are kept in files of their own until the owner removes the folder.
-May not touch: the package under test.
+May not import the package under test; `OurTabletServer` starts it as a program.
 """
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -162,12 +163,12 @@ class Server:
         self._info_path.unlink(missing_ok=True)
         log_path = self.folder / f"{self.name}.{len(self.log_paths) + 1}.log"
         self.log_paths.append(log_path)
-        command = [self.binaries.program(self.name), *SERVER_FLAGS, f"--fs_wal_dir={self.root}",
+        command = [*self._program(), *SERVER_FLAGS, f"--fs_wal_dir={self.root}",
                    f"--fs_data_dirs={self.root}", f"--server_dump_info_path={self._info_path}", *self.flags]
         if self.address:
             command.append(f"--rpc_bind_addresses={self.address}")
         with log_path.open("wb") as log:
-            self.process = subprocess.Popen([*command, *extra_flags], env=self.binaries.environment(),
+            self.process = subprocess.Popen([*command, *extra_flags], env=self._environment(),
                                             stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT)
         if wait_ready:
             try:
@@ -175,6 +176,12 @@ class Server:
             except BaseException:
                 self.kill()
                 raise
+
+    def _program(self) -> list[str]:
+        return [self.binaries.program(self.name)]
+
+    def _environment(self) -> dict[str, str]:
+        return self.binaries.environment()
 
     @property
     def _info_path(self) -> Path:
@@ -232,18 +239,38 @@ class Server:
         process.wait()
 
 
+class OurTabletServer(Server):
+    """`kudu-storage tserver run` in the place of `kudu-tserver`, with the same flags and the same folder."""
+
+    def __init__(self, binaries: KuduBinaries, folder: Path, flags: Sequence[str] = ()) -> None:
+        super().__init__(binaries, "our-tserver", folder, flags)
+
+    def _program(self) -> list[str]:
+        return [sys.executable, "-m", "kudu_storage", "tserver", "run"]
+
+    def _environment(self) -> dict[str, str]:
+        return dict(os.environ)  # Kudu's own libraries would hide those that Python was built with
+
+
 class MiniCluster:
     """One master and some tablet servers in one folder; a context manager that leaves no process behind.
 
-    The folder is the caller's (`tmp_path`), files and logs stay in it.
+    The folder is the caller's (`tmp_path`), files and logs stay in it. The list `tservers` holds the real tablet
+    servers and then ours; `ours` holds only ours.
     """
 
-    def __init__(self, binaries: KuduBinaries, folder: Path, tservers: int = 1, *,
+    def __init__(self, binaries: KuduBinaries, folder: Path, tservers: int = 1, *, ours: int = 0,
                  master_flags: Sequence[str] = (), tserver_flags: Sequence[str] = ()) -> None:
         self.binaries, self.folder = binaries, folder
         self.master = Server(binaries, "kudu-master", folder / "master", master_flags)
         self._tserver_flags = list(tserver_flags)
         self.tservers = [self._new_tserver(number) for number in range(1, tservers + 1)]
+        self.tservers += [OurTabletServer(binaries, folder / f"t{tservers + number}", tserver_flags)
+                          for number in range(1, ours + 1)]
+
+    @property
+    def ours(self) -> list[Server]:
+        return [server for server in self.tservers if isinstance(server, OurTabletServer)]
 
     def _new_tserver(self, number: int) -> Server:
         return Server(self.binaries, "kudu-tserver", self.folder / f"t{number}", self._tserver_flags)
