@@ -7,6 +7,7 @@ do the rest.
     voting.py     elections              following.py  a leader's updates
     leading.py    answers and commit     replication.py  what is sent     handover.py  configurations and transfers
     founding.py   first starts           taking_back.py  members that lost their files
+    declaring.py  safe time              resting.py    idle groups
     state.py      what they all share    relations.py  what must always hold
 
 The invariants R1 to R16 that comments and asserts cite are those of docs/raft.md.
@@ -16,9 +17,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from consensus.raft import following, handover, leading, voting
+from consensus.raft import declaring, following, handover, leading, resting, voting
 from consensus.raft.effects import Effect
 from consensus.raft.inputs import (
+    AdvanceSafeTime,
     ChangeConfig,
     CopyDone,
     FirstStart,
@@ -27,6 +29,7 @@ from consensus.raft.inputs import (
     LogCut,
     LogDurable,
     Propose,
+    Quiesce,
     ReadBarrier,
     SendFailed,
     Sent,
@@ -35,9 +38,18 @@ from consensus.raft.inputs import (
     Tick,
     Transfer,
     UnsafeChangeConfig,
+    Wake,
 )
-from consensus.raft.messages import RunElection, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
+from consensus.raft.messages import (
+    RunElection,
+    SafeTimeRequest,
+    UpdateRequest,
+    UpdateResponse,
+    VoteRequest,
+    VoteResponse,
+)
 from consensus.raft.relations import check
+from consensus.raft.replication import all_replicated_index
 from consensus.raft.state import Recovered, State
 from consensus.raft.status import Status, status
 from consensus.raft.timing import Timing
@@ -64,6 +76,10 @@ _HANDLERS: Final[dict[type, Callable[[State, Any], None]]] = {
     FirstStart: voting.on_first_start,
     Transfer: handover.on_transfer,
     StepDown: handover.on_step_down,
+    Quiesce: handover.on_quiesce,
+    AdvanceSafeTime: declaring.on_advance_safe_time,
+    SafeTimeRequest: declaring.on_safe_time_request,
+    Wake: resting.on_wake,
 }
 
 
@@ -96,6 +112,22 @@ class Raft:
     def next_index(self) -> int:
         """The index that the next proposal's first operation gets."""
         return self.state.terms.last_index + 1
+
+    def retention_index(self) -> int:
+        """The first operation that a peer may still need: the last one that all have, since a request names it as the
+        preceding one. A follower knows it from its leader; 0: not known yet."""
+        s = self.state
+        return min(s.commit_index, max(s.all_replicated_index, 0) if s.leadership is None else all_replicated_index(s))
+
+    def resting_leader(self) -> str | None:
+        """The leader whose silence this follower does not count (resting.py)."""
+        s = self.state
+        return None if s.resting_since_us is None else s.leader_id
+
+    def resting_peers(self) -> list[str]:
+        """The peers to which this leader sends no ordinary heartbeats."""
+        lead = self.state.leadership
+        return [] if lead is None else [p.peer_id for p in lead.progress.values() if p.resting]
 
     def status(self) -> Status:
         """As of the last step."""

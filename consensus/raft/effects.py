@@ -9,15 +9,7 @@ from __future__ import annotations
 from enum import Enum
 
 from consensus.raft.configuration import Config
-from consensus.raft.messages import (
-    Payload,
-    Run,
-    RunElection,
-    UpdateRequest,
-    UpdateResponse,
-    VoteRequest,
-    VoteResponse,
-)
+from consensus.raft.messages import Outgoing, Payload, Run, UpdateRequest, UpdateResponse, VoteResponse
 from consensus.raft.origin import Origin
 from consensus.raft.refusals import Refusal
 from consensus.raft.value import value
@@ -112,7 +104,7 @@ class Send:
     """A message as it is. No call waits for it."""
 
     to: str
-    message: UpdateRequest | VoteRequest | RunElection
+    message: Outgoing
 
 
 @value
@@ -167,9 +159,17 @@ class ReadFailed:
 
 @value
 class NeedsCopy:
-    """This peer cannot be brought level from the log: copy the tablet there, then CopyDone."""
+    """This peer cannot be brought level from the log: copy the tablet there, then CopyDone.
+
+    With Kudu's rules it is said at each heartbeat that finds no tablet there, and wants no CopyDone.
+    """
 
     peer_id: str
+
+
+@value
+class HealthChanged:
+    """The status says something new of a peer's health. Only with Kudu's rules: a master wants to know."""
 
 
 @value
@@ -210,4 +210,4 @@ class Alerted:
 
 Effect = (PersistVote | PersistConfig | PersistOrigin | Alerted | Append | Truncate | AbortRounds | CommitUpTo
           | SafeTime | Send | Replicate | Reply | RoleChanged | Schedule | ReadReady | ReadFailed | NeedsCopy | Done
-          | Refused)
+          | Refused | HealthChanged)

@@ -5,7 +5,7 @@ of ours does it replace. Only then is anything appended; the answer waits until 
 """
 from __future__ import annotations
 
-from consensus.raft import founding
+from consensus.raft import founding, resting
 from consensus.raft.configuration import is_sound
 from consensus.raft.effects import Alert, Alerted, Reply, SafeTime
 from consensus.raft.inputs import LogCut, LogDurable
@@ -35,7 +35,8 @@ def on_update_request(s: State, request: UpdateRequest) -> None:
     if request.term > s.term:
         s.advance_term(request.term)
     _hear_leader(s, request.leader_id)
-    s.times.raise_floor(request.time_floor)
+    s.leader_is_ours = request.time_floor > 0
+    s.times.raise_floor(request.time_floor or request.safe_time)
     preceding = request.preceding
     here = s.terms.term_at(preceding.index)
     if here != preceding.term and preceding.index >= s.terms.base.index:
@@ -47,9 +48,15 @@ def on_update_request(s: State, request: UpdateRequest) -> None:
     end_index = _take(s, request)
     s.matched_index = max(s.matched_index, end_index)
     s.leader_commit = max(s.leader_commit, request.committed_index)
+    s.all_replicated_index = request.all_replicated_index
     if request.safe_time > s.times.safe:
-        s.times.declare(request.committed_index, request.safe_time)
+        # What Kudu calls safe lies behind all that it has appended, whether that is committed or not.
+        needed = request.committed_index if s.leader_is_ours else max(request.committed_index, request.last_index,
+                                                                      end_index)
+        s.times.declare(needed, request.safe_time)
     follow_commit(s)
+    if request.rests:
+        resting.follow(s)
     if request.runs and s.durability.index < end_index:
         s.waiting.append((end_index, request))
     else:
@@ -122,6 +129,7 @@ def _hear_leader(s: State, leader_id: str) -> None:
         s.become_follower()
     s.failures = 0
     s.excused = False
+    s.resting_since_us = None
     timing = s.timing
     s.withhold_until_us = s.now_us + timing.election_timeout_us
     if s.election_at_us is not None:

@@ -11,12 +11,12 @@ from dataclasses import replace
 from consensus.raft.configuration import Change, ChangeType, Config, MemberType, changed, survivors
 from consensus.raft.effects import Done, Send
 from consensus.raft.founding import admit
-from consensus.raft.inputs import ChangeConfig, StepDown, Transfer, UnsafeChangeConfig
+from consensus.raft.inputs import ChangeConfig, Quiesce, StepDown, Transfer, UnsafeChangeConfig
 from consensus.raft.leadership import Handover, Leadership
 from consensus.raft.messages import Kind, Run, RunElection
-from consensus.raft.progress import Progress
+from consensus.raft.progress import Progress, Sending
 from consensus.raft.refusals import Refusal
-from consensus.raft.replication import append_own
+from consensus.raft.replication import append_own, beat_again, send_empty
 from consensus.raft.state import State
 
 
@@ -108,12 +108,41 @@ def on_transfer(s: State, event: Transfer) -> None:
         s.effects.append(Done(event.token))
     elif event.to is not None and event.to not in s.configs.active.voters:
         s.refuse(event.token, Refusal.NOT_A_VOTER)
+    elif s.timing.kudu_rules:
+        # Kudu's tools want their answer when the transfer begins, and look for themselves what comes of it.
+        s.effects.append(Done(event.token))
+        if len(s.configs.active.voters) > 1:
+            lead.transfer = Handover(event.to, None, s.now_us + s.timing.election_timeout_us)
+            _ask_peers(s, lead)
     elif event.to is None and s.configs.active.voters == (s.me,):
         s.refuse(event.token, Refusal.UNKNOWN_PEER)
     else:
         lead.transfer = Handover(event.to, event.token, s.now_us + s.timing.election_timeout_us)
         for p in sorted(lead.progress.values(), key=lambda p: -p.contact_us):
             hand_over(s, p)
+
+
+def _ask_peers(s: State, lead: Leadership) -> None:
+    """Their answers say which of them is alive and willing to lead at this moment."""
+    beat_again(s)
+    for p in lead.progress.values():
+        if p.sending is Sending.REPLICATE:
+            send_empty(s, p)
+
+
+def on_quiesce(s: State, event: Quiesce) -> None:
+    s.quiescing = event.on
+    if event.on and s.leadership is not None:
+        _ask_peers(s, s.leadership)
+
+
+def leave_to(s: State, lead: Leadership, p: Progress) -> None:
+    """A quiescing leader begins a transfer when a peer could take over. Writes wait meanwhile, so it tries seldom."""
+    if lead.transfer is not None or s.now_us < lead.next_handover_us:
+        return
+    if not p.quiescing and p.match_index >= s.commit_index and p.peer_id in s.configs.active.voters:
+        lead.transfer = Handover(None, None, s.now_us + s.timing.election_timeout_us)
+        lead.next_handover_us = s.now_us + 4 * s.timing.election_timeout_us
 
 
 def hand_over(s: State, p: Progress) -> None:
@@ -123,6 +152,10 @@ def hand_over(s: State, p: Progress) -> None:
     if transfer is None or transfer.told or p.match_index != s.terms.last_index:
         return
     if p.peer_id not in s.configs.active.voters or transfer.to not in (None, p.peer_id):
+        return
+    if p.quiescing:
+        if transfer.to is not None and transfer.token is None:
+            s.leadership.transfer = None        # writes need not wait for what will not happen
         return
     transfer.told = True
     s.effects.append(Send(p.peer_id, RunElection(s.me)))

@@ -8,7 +8,7 @@ from __future__ import annotations
 from enum import Enum
 
 from consensus.raft.configuration import Change
-from consensus.raft.messages import Payload, RunElection, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
+from consensus.raft.messages import Message, Payload
 from consensus.raft.value import value
 
 
@@ -64,6 +64,8 @@ class SendFailure(Enum):
     UNREACHABLE = "no answer"
     COLLECTED = "the log no longer has what this peer needs"
     NO_SUCH_TABLET = "the peer has no such tablet"
+    REFUSED = "the peer's server answers, but not its replica: that starts, is being copied, or is short of memory"
+    TABLET_FAILED = "the peer's replica has failed, or another server has its address"
 
 
 @value
@@ -137,6 +139,26 @@ class StepDown:
     token: object = None
 
 
+@value
+class Quiesce:
+    """While it is on, this replica does not stand, hands over if it leads, and tells its leader so."""
+
+    on: bool
+
+
+@value
+class AdvanceSafeTime:
+    """A reader waits: make the clock's reading safe as soon as can be. The wish outlasts a change of leader."""
+
+
+@value
+class Wake:
+    """The server of `peer_id` vouches for its replica no longer. It last did `silent_us` ago (resting.py)."""
+
+    peer_id: str
+    silent_us: int
+
+
 Input = (Start | Tick | LogDurable | LogCut | Propose | Sent | SendFailed | LeaderLost | CopyDone | ReadBarrier |
-         ChangeConfig | UnsafeChangeConfig | FirstStart | Transfer | StepDown | RunElection | VoteRequest |
-         VoteResponse | UpdateRequest | UpdateResponse)
+         ChangeConfig | UnsafeChangeConfig | FirstStart | Transfer | StepDown | Quiesce | AdvanceSafeTime | Wake |
+         Message)

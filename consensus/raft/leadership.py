@@ -30,8 +30,8 @@ class Handover:
 class Leadership:
     """From the NO_OP of a term to its end."""
 
-    __slots__ = ("barriers", "first_index", "first_seq", "next_heartbeat_us", "progress", "started_us",
-                 "tell_commit_us", "transfer")
+    __slots__ = ("barriers", "first_index", "first_seq", "next_handover_us", "next_heartbeat_us", "progress",
+                 "started_us", "tell_commit_us", "transfer", "wanted_time")
 
     def __init__(self, first_index: int, first_seq: int, now_us: int) -> None:
         self.first_index = first_index
@@ -42,6 +42,8 @@ class Leadership:
         self.barriers: list[Barrier] = []
         self.transfer: Handover | None = None
         self.tell_commit_us: int | None = None      # when to tell the commit index to peers that were not told yet
+        self.wanted_time = 0                        # a reader waits until this is safe; 0: none does
+        self.next_handover_us = now_us              # a quiescing leader begins no transfer before
 
     def follow_config(self, config: Config, me: str, next_index: int, now_us: int) -> None:
         """Peers follow the active configuration (R9); who stays keeps what is known of it."""

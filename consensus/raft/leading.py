@@ -4,15 +4,18 @@ A leader appends and never truncates (R4). What it sends is in replication.py.
 """
 from __future__ import annotations
 
-from consensus.raft.effects import Alert, Alerted, NeedsCopy, ReadReady, Role, SafeTime
-from consensus.raft.handover import hand_over, promote
+from consensus.raft import resting
+from consensus.raft.configuration import INITIAL_OPID_INDEX
+from consensus.raft.declaring import declare_safe_time
+from consensus.raft.effects import Alert, Alerted, HealthChanged, NeedsCopy, ReadReady, Role
+from consensus.raft.handover import hand_over, leave_to, promote
 from consensus.raft.inputs import CopyDone, Propose, ReadBarrier, SendFailed, SendFailure, Sent
 from consensus.raft.leadership import Barrier, Leadership
 from consensus.raft.messages import Kind, Run, UpdateResponse
-from consensus.raft.progress import Progress, Sending
+from consensus.raft.progress import Health, Progress, Sending
 from consensus.raft.quorum import majority_value
 from consensus.raft.refusals import Refusal, UpdateError
-from consensus.raft.replication import append_own, pump, pump_all, send_empty, tell_commit_late
+from consensus.raft.replication import append_own, beyond_log, pump, pump_all, rouse, send_empty, tell_commit_late
 from consensus.raft.state import State
 from consensus.raft.taking_back import on_emptied, take_back
 
@@ -63,19 +66,43 @@ def on_send_failed(s: State, event: SendFailed) -> None:
     p = _progress(s, event.peer_id)
     if p is None or s.leadership is None or event.seq < s.leadership.first_seq:
         return
+    if event.seq == p.awaited_seq:
+        p.awaited_seq = 0
     # One that never left is not made up for by answers to later ones, such as heartbeats while the disk was read.
     if event.seq <= p.acked_seq and event.seq != p.filling_seq:
         return
-    if event.failure is SendFailure.UNREACHABLE:
-        p.failed()
+    if p.resting:
+        rouse(s, p, p.sent_us)
+    failure = event.failure
+    if failure is SendFailure.UNREACHABLE:
+        p.is_ours = False       # a Kudu server may take over its folder
+    elif failure is not SendFailure.COLLECTED and s.timing.kudu_rules:
+        p.contact_us = s.now_us
+        p.is_lost = failure is SendFailure.TABLET_FAILED
+    if failure is SendFailure.COLLECTED:
+        beyond_log(s, p)
+    elif failure is SendFailure.NO_SUCH_TABLET:
+        _needs_copy(s, s.leadership, p)
     else:
-        _needs_copy(s, p)
+        p.failed()
+    _tell_health(s, p)
 
 
-def _needs_copy(s: State, p: Progress) -> None:
+def _needs_copy(s: State, lead: Leadership, p: Progress) -> None:
     if p.sending is not Sending.COPY:
         p.needs_copy()
-        s.effects.append(NeedsCopy(p.peer_id))
+        # The master is still making the replicas of a new tablet: a copy would only be in its way.
+        is_new = s.configs.active.opid_index == INITIAL_OPID_INDEX and lead.first_index == 1 and not p.acked_seq
+        if not (s.timing.kudu_rules and is_new and s.now_us < lead.started_us + s.timing.slow_answer_us):
+            s.effects.append(NeedsCopy(p.peer_id))
+
+
+def _tell_health(s: State, p: Progress) -> None:
+    health = p.health(s.now_us, s.timing.follower_failed_us)
+    if health is not p.told_health:
+        p.told_health = health
+        if s.timing.kudu_rules:
+            s.effects.append(HealthChanged())
 
 
 def on_copy_done(s: State, event: CopyDone) -> None:
@@ -91,8 +118,11 @@ def _progress(s: State, peer_id: str) -> Progress | None:
 
 # -- from the peers ----------------------------------------------------------------------------------------------------
 def on_update_response(s: State, response: UpdateResponse) -> None:
+    p = _progress(s, response.peer_id)
+    was_awaited = p is not None and p.awaited_seq == response.seq != 0
+    if p is not None and was_awaited:
+        p.awaited_seq = 0
     if response.error is UpdateError.EMPTIED:
-        p = _progress(s, response.peer_id)
         # Not heard, nor in contact: nothing follows from what it says but that it must be taken back.
         if p is not None and s.leadership is not None and response.seq >= max(s.leadership.first_seq, p.heard_seq):
             on_emptied(s, p, response)
@@ -101,7 +131,6 @@ def on_update_response(s: State, response: UpdateResponse) -> None:
         s.advance_term(response.term)
         return
     lead = s.leadership
-    p = _progress(s, response.peer_id)
     if lead is None or p is None or response.seq < lead.first_seq or response.term < s.term:
         return
     if p.emptied_seq:
@@ -114,28 +143,57 @@ def on_update_response(s: State, response: UpdateResponse) -> None:
     p.peer_committed = response.last_committed_index
     if response.time_floor > p.time_floor:
         p.time_floor = response.time_floor
+    # Only ours calls a request malformed, as it does when it doubts the clock: then it needs the majority's safe time.
+    p.is_ours = response.time_floor > 0 or response.error is UpdateError.MALFORMED
+    p.quiescing = response.quiescing
     if response.error is None:
         agreed = response.last_received_current_leader
         if s.terms.holds(response.last_received) and response.last_received.index > agreed.index:
             agreed = response.last_received
         p.accepted(response, agreed.index if s.terms.holds(agreed) else 0, s.seq)
-        advance_commit(s)
+        if was_awaited and not p.is_ours:
+            p.time_floor = p.sent_floor
+            p.withholds_until_us = p.sent_us + s.timing.election_timeout_us
+        _go_on(s, lead, p)
+    else:
+        _refused(s, lead, p, response)
+
+
+def _go_on(s: State, lead: Leadership, p: Progress) -> None:
+    """All that may follow from an answer without error."""
+    advance_commit(s)
+    promote(s, p)
+    if s.quiescing:
+        leave_to(s, lead, p)
+    if lead.transfer is not None:
+        hand_over(s, p)
+    pump(s, p)
+    if lead.wanted_time:
+        declare_safe_time(s, lead)
+    if lead.barriers:
+        if p.sent_seq <= lead.barriers[-1].seq:     # it had a request under way when the read began
+            send_empty(s, p)
         _finish_barriers(s, lead)
-        promote(s, p)
-        if lead.transfer is not None:
-            hand_over(s, p)
-        pump(s, p)
-    elif response.error is UpdateError.PRECEDING_ENTRY_DIDNT_MATCH:
+    if p.told_health is not Health.HEALTHY:
+        _tell_health(s, p)
+
+
+def _refused(s: State, lead: Leadership, p: Progress, response: UpdateResponse) -> None:
+    if p.resting:
+        rouse(s, p, s.now_us)
+    if response.error is UpdateError.PRECEDING_ENTRY_DIDNT_MATCH:
         if p.rewind(response, s.terms, s.seq):
             pump(s, p)
     elif response.error is UpdateError.TOMBSTONED:
         p.last_error = response.error
-        _needs_copy(s, p)
+        _needs_copy(s, lead, p)
     else:
         p.last_error = response.error
         p.failed()
         if response.error is UpdateError.DIVERGED:
+            p.is_lost = True
             s.effects.append(Alerted(Alert.PEER_DIVERGED, (p.peer_id,)))
+    _tell_health(s, p)
 
 
 def advance_commit(s: State) -> None:
@@ -147,7 +205,7 @@ def advance_commit(s: State) -> None:
     index = min(counted, durable)
     if index > s.commit_index and index >= lead.first_index:
         s.commit_to(index)
-        _declare_safe_time(s, lead)
+        declare_safe_time(s, lead)
         for p in progress.values():
             if p.birth:
                 take_back(s, p)
@@ -156,21 +214,9 @@ def advance_commit(s: State) -> None:
         _finish_barriers(s, lead)
 
 
-def _declare_safe_time(s: State, lead: Leadership) -> None:
-    """Not before the term's NO_OP is committed: until then another leader may still commit what this one knows nothing
-    of."""
-    if s.commit_index < lead.first_index:
-        return
-    before = s.times.safe
-    voters = s.configs.active.voters
-    floor = majority_value([s.times.floor if v == s.me else lead.progress[v].time_floor for v in voters])
-    if s.times.lead(s.commit_index, floor) > before:
-        s.effects.append(SafeTime(s.times.safe))
-
-
 # -- time --------------------------------------------------------------------------------------------------------------
 def lead_tick(s: State, late: bool) -> None:
-    """A heartbeat. A leader that a majority has not answered for an election timeout leads none and says so."""
+    """A heartbeat. A leader that a majority has not answered for too long leads none and says so."""
     lead = s.leadership
     assert lead is not None
     tell_commit_late(s)
@@ -181,26 +227,40 @@ def lead_tick(s: State, late: bool) -> None:
         if not lead.transfer.told:
             s.refuse(lead.transfer.token, Refusal.NOT_READY)
         lead.transfer = None
+    patience_us = max(s.timing.election_timeout_us, s.timing.slow_answer_us if s.timing.kudu_rules else 0)
     # After a late tick the answers are still in the queue: this process was away, not they.
-    if not late and quorum_contact_us(s) < s.now_us - s.timing.election_timeout_us:
+    if not late and quorum_contact_us(s) < s.now_us - patience_us:
         s.become_follower()
         return
     s.times.raise_floor(s.clock)
-    _declare_safe_time(s, lead)
-    recently_us = s.now_us - s.timing.heartbeat_us // 2
+    declare_safe_time(s, lead)
+    is_idle = resting.is_idle(s, lead)
     for p in lead.progress.values():
-        if p.sending is Sending.COPY:
-            continue
-        p.paused = False
-        if p.sending is Sending.PROBE or p.sent_us <= recently_us:
-            send_empty(s, p)
+        _beat(s, p, is_idle)
+        _tell_health(s, p)
+    if is_idle and all(p.resting for p in lead.progress.values()):
+        lead.next_heartbeat_us = s.now_us + int(s.timing.rest_us * (1 + s.luck) / 2)
+
+
+def _beat(s: State, p: Progress, is_idle: bool) -> None:
+    timing = s.timing
+    if p.sending is Sending.COPY:
+        if not timing.kudu_rules:
+            return
+        p.copied(s.terms.last_index + 1)        # its answer says whether it was
+    p.paused = False
+    pause_us = timing.rest_us if p.resting and is_idle else timing.heartbeat_us
+    # Kudu refuses snapshot scans when its safe time has stood still for one and a half heartbeats.
+    if p.sending is Sending.PROBE or p.sent_us <= s.now_us - pause_us // 2 or (timing.kudu_rules and not p.is_ours):
+        send_empty(s, p, is_idle and resting.is_level(s, p))
 
 
 def quorum_contact_us(s: State) -> int:
     """When a majority, this replica among them, was last known to follow."""
     lead = s.leadership
     assert lead is not None
-    return majority_value([s.now_us if v == s.me else lead.progress[v].contact_us for v in s.configs.active.voters])
+    return majority_value([s.now_us if v == s.me or lead.progress[v].resting else lead.progress[v].contact_us
+                           for v in s.configs.active.voters])
 
 
 # -- reads -------------------------------------------------------------------------------------------------------------

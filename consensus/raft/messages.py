@@ -114,7 +114,8 @@ class VoteResponse:
 @value
 class UpdateRequest:
     """UpdateConsensus. `seq` numbers a leader's requests to all peers; it stays with the call and need not travel.
-    `admits` is the birth of a replica without files that this leader has taken back; 0 to all others."""
+    `admits` is the birth of a replica without files that this leader has taken back; 0 to all others. `rests`: the
+    leader's server vouches for it until its next request (resting.py)."""
 
     leader_id: str
     term: int
@@ -129,6 +130,7 @@ class UpdateRequest:
     payload: RequestPayload | None = field(default=None, compare=False, repr=False)
     call: object = field(default=None, compare=False, repr=False)
     admits: int = 0
+    rests: bool = False
 
 
 @value
@@ -136,7 +138,8 @@ class UpdateResponse:
     """Leaves only when all that the request carried is durable (R13).
 
     `last_received_current_leader` is the last operation that is durable there and known to be the leader's;
-    `last_received` the last of that log, which may be another leader's. `birth`: with EMPTIED.
+    `last_received` the last of that log, which may be another leader's. `birth`: with EMPTIED. `quiescing`: its
+    server wants to lead nothing.
     """
 
     peer_id: str
@@ -148,6 +151,7 @@ class UpdateResponse:
     seq: int = 0
     time_floor: int = 0
     birth: int = 0
+    quiescing: bool = False
 
 
 @value
@@ -158,4 +162,14 @@ class RunElection:
     sender_id: str = ""
 
 
-Message = VoteRequest | VoteResponse | UpdateRequest | UpdateResponse | RunElection
+@value
+class SafeTimeRequest:
+    """A reader waits at this follower until `timestamp` is safe. The leader's updates are the answer."""
+
+    sender_id: str
+    timestamp: int
+
+
+# What a replica sends without being asked.
+Outgoing = UpdateRequest | VoteRequest | RunElection | SafeTimeRequest
+Message = Outgoing | VoteResponse | UpdateResponse

@@ -29,13 +29,23 @@ class Sending(Enum):
     COPY = "copy"
 
 
+class Health(Enum):
+    """What a master replaces replicas by. The numbers are those of HealthReportPB."""
+
+    FAILED = 0
+    HEALTHY = 1
+    FAILED_UNRECOVERABLE = 2
+    UNKNOWN = 999
+
+
 class Progress:
     """One peer, as its leader sees it."""
 
-    __slots__ = ("acked_seq", "admits", "advanced", "appended_index", "birth", "contact_us", "doubts", "emptied_seq",
-                 "filling_seq", "heard_seq", "in_flight", "in_flight_bytes", "last_error", "match_index", "next_index",
-                 "paused", "peer_committed", "peer_id", "rewound_seq", "sending", "sent_us", "time_floor",
-                 "told_commit")
+    __slots__ = ("acked_seq", "admits", "advanced", "appended_index", "awaited_seq", "birth", "contact_us", "doubts",
+                 "emptied_seq", "filling_seq", "heard_seq", "in_flight", "in_flight_bytes", "is_lost", "is_ours",
+                 "last_error", "match_index", "next_index", "paused", "peer_committed", "peer_id", "quiescing",
+                 "resting", "rewound_seq", "sending", "sent_floor", "sent_seq", "sent_us", "time_floor", "told_commit",
+                 "told_health", "wanted_time", "withholds_until_us")
 
     def __init__(self, peer_id: str, next_index: int, now_us: int) -> None:
         self.peer_id = peer_id
@@ -61,6 +71,24 @@ class Progress:
         self.appended_index = 0       # of the first operation that was appended after its birth was heard, for its sake
         self.admits = 0               # what requests to it say
         self.emptied_seq = 0          # answers to requests up to this one may be of before it lost them
+        self.sent_seq = 0             # newest request
+        self.sent_floor = 0           # the floor that it carried
+        self.is_ours = False          # its answers tell a floor, which Kudu's do not; forgotten when a call fails
+        self.awaited_seq = 0          # the one request under way to a peer that may be Kudu's; 0 for none
+        self.withholds_until_us = 0   # a Kudu peer votes for no other until then, unless it is told to
+        self.wanted_time = 0          # a reader there waits until this is safe
+        self.quiescing = False
+        self.resting = False          # resting.py
+        self.is_lost = False          # its replica failed, or needs what the log has no more
+        self.told_health = Health.UNKNOWN
+
+    def health(self, now_us: int, failed_after_us: int) -> Health:
+        """By Kudu's rules: a peer that answers without following, as while it is copied, is neither well nor failed."""
+        if self.is_lost:
+            return Health.FAILED_UNRECOVERABLE
+        if now_us - self.contact_us > failed_after_us and not self.resting:
+            return Health.FAILED
+        return Health.HEALTHY if self.sending is Sending.REPLICATE else Health.UNKNOWN
 
     def sent(self, seq: int, last: int, size_bytes: int) -> None:
         self.filling_seq = 0
@@ -86,7 +114,7 @@ class Progress:
             self.next_index = self.match_index + 1
             self.filling_seq = 0
         self.sending = Sending.REPLICATE
-        self.paused = False
+        self.paused = self.is_lost = False
 
     def rewind(self, response: UpdateResponse, terms: Terms, newest_seq: int) -> bool:
         """The preceding operation did not match. Moves back in one go. Whether there is reason to send again at

@@ -16,6 +16,7 @@ def append_own(s: State, run: Run, token: object = None) -> None:
     timestamp = max(s.clock, s.times.floor + 1)
     s.times.appended(run.last, timestamp, timestamp)
     s.append((run,), None, token, timestamp)
+    beat_again(s)       # a sole voter that rested may have a peer now
     pump_all(s)
 
 
@@ -27,7 +28,7 @@ def pump_all(s: State) -> None:
 
 def pump(s: State, p: Progress) -> None:
     """Sends what may be sent now; at the end of a burst, the commit index by itself."""
-    if p.filling_seq or p.paused or p.sending is Sending.COPY:
+    if p.filling_seq or p.paused or p.awaited_seq or p.sending is Sending.COPY:
         return
     last = s.terms.last_index
     if p.next_index <= last:
@@ -67,25 +68,57 @@ def tell_commit_late(s: State) -> None:
             send_empty(s, p)
 
 
-def send_empty(s: State, p: Progress) -> None:
-    request = _request(s, p)
+def send_empty(s: State, p: Progress, rests: bool = False) -> None:
+    request = None if p.awaited_seq else _request(s, p, True, rests)
     if request is not None:
         s.effects.append(Send(p.peer_id, request))
 
 
-def _request(s: State, p: Progress) -> UpdateRequest | None:
+def _request(s: State, p: Progress, stays_empty: bool = False, rests: bool = False) -> UpdateRequest | None:
     """A request without operations, preceding what comes next for this peer."""
     index = p.next_index - 1
     term = s.terms.term_at(index)
     if term < 0:
-        p.needs_copy()
-        s.effects.append(NeedsCopy(p.peer_id))
+        beyond_log(s, p)
         return None
     s.seq += 1
     p.sent_us = s.now_us
     p.told_commit = s.commit_index
-    return UpdateRequest(s.me, s.term, OpId(term, index), s.commit_index, (), all_replicated_index(s), s.times.safe,
-                         s.times.floor, s.terms.last_index, s.seq, admits=p.admits)
+    p.sent_seq = s.seq
+    p.sent_floor = s.times.floor
+    if p.resting:
+        rouse(s, p, s.now_us)
+    p.resting = rests
+    safe_time = s.times.safe
+    if not p.is_ours and s.timing.kudu_rules:
+        # Kudu handles requests in any order, and believes a safe time at once, whatever it lacks below it.
+        p.awaited_seq = s.seq
+        if not stays_empty or index < s.commit_index:
+            safe_time = 0
+    return UpdateRequest(s.me, s.term, OpId(term, index), s.commit_index, (), all_replicated_index(s), safe_time,
+                         s.times.floor, s.terms.last_index, s.seq, None, None, p.admits, rests)
+
+
+def rouse(s: State, p: Progress, heard_us: int) -> None:
+    """A peer that rested gets ordinary heartbeats again. Its server vouched for it until `heard_us`."""
+    p.resting = False
+    p.contact_us = max(p.contact_us, heard_us)
+    beat_again(s)
+
+
+def beat_again(s: State) -> None:
+    lead = s.leadership
+    assert lead is not None
+    lead.next_heartbeat_us = min(lead.next_heartbeat_us, s.now_us + s.timing.heartbeat_us)
+
+
+def beyond_log(s: State, p: Progress) -> None:
+    """The log no longer has what this peer needs. A tablet's master replaces it; elsewhere it gets a snapshot."""
+    if s.timing.kudu_rules:
+        p.is_lost = True
+    elif p.sending is not Sending.COPY:
+        s.effects.append(NeedsCopy(p.peer_id))
+    p.needs_copy()
 
 
 def all_replicated_index(s: State) -> int:

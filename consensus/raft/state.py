@@ -46,7 +46,7 @@ from consensus.raft.origin import OLD_FILES, Origin
 from consensus.raft.refusals import Refusal, UpdateError
 from consensus.raft.safe_time import SafeTimes
 from consensus.raft.terms import Terms
-from consensus.raft.timing import Timing, election_wait_us
+from consensus.raft.timing import Timing, election_wait_us, first_election_wait_us
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 
 if TYPE_CHECKING:
@@ -80,10 +80,11 @@ class Recovered:
 class State:
     """One replica. Only `step` (core.py) and the handlers it chooses change it."""
 
-    __slots__ = ("census", "clock", "commit_index", "configs", "durability", "effects", "election", "election_at_us",
-                 "excused", "failures", "leader_commit", "leader_id", "leadership", "luck", "matched_index", "me",
-                 "now_us", "origin", "role", "scheduled_us", "seq", "term", "terms", "times", "timing", "told",
-                 "tombstone", "unsure_until", "voted_for", "waiting", "withhold_until_us")
+    __slots__ = ("all_replicated_index", "census", "clock", "commit_index", "configs", "durability", "effects",
+                 "election", "election_at_us", "excused", "failures", "leader_commit", "leader_id", "leader_is_ours",
+                 "leadership", "luck", "matched_index", "me", "now_us", "origin", "quiescing", "resting_since_us",
+                 "role", "scheduled_us", "seq", "term", "terms", "times", "timing", "told", "tombstone", "unsure_until",
+                 "voted_for", "waiting", "wanted_time", "withhold_until_us")
 
     def __init__(self, me: str, recovered: Recovered, timing: Timing) -> None:
         self.me = me
@@ -115,6 +116,11 @@ class State:
         self.scheduled_us: int | None = None      # the tick that the driver owes
         self.matched_index = 0                    # the log agrees with the current leader's up to here, durable or not
         self.leader_commit = 0
+        self.leader_is_ours = False               # its requests tell a floor, which Kudu's do not
+        self.all_replicated_index = 0             # as a leader said last
+        self.resting_since_us: int | None = None  # when the leader said that it rests (resting.py)
+        self.quiescing = False
+        self.wanted_time = 0                      # a reader here waits, or waited, until this is safe
         self.waiting: deque[tuple[int, UpdateRequest]] = deque()  # answers that wait for durability, and of what index
         self.seq = 0
         self.now_us = 0
@@ -165,15 +171,27 @@ class State:
             # Not agreed with any peer by now: our own log was the measure.
             self.matched_index = 0
             self.times.forget()
+        self.wake(self.now_us)
         self.election = None
         self.role = self.standing_role()
         self.await_election()
         self.announce()
 
+    def wake(self, heard_us: int) -> None:
+        """A follower that rested counts its leader's silence again, from `heard_us` or from the last request on."""
+        if self.resting_since_us is not None:
+            timing = self.timing
+            self.withhold_until_us = max(heard_us, self.resting_since_us) + timing.election_timeout_us
+            self.resting_since_us = None
+            if self.election_at_us is not None:
+                spread_us = int(self.luck * timing.heartbeat_us / 2)
+                self.election_at_us = max(self.withhold_until_us, self.now_us) + spread_us
+
     def await_election(self, extra_us: int = 0) -> None:
         """The next attempt, after a full wait; never for one that may not stand."""
         if self.role is Role.FOLLOWER:
-            self.election_at_us = self.now_us + extra_us + election_wait_us(self.timing, self.failures, self.luck)
+            wait_us = first_election_wait_us if self.timing.kudu_rules and not self.term else election_wait_us
+            self.election_at_us = self.now_us + extra_us + wait_us(self.timing, self.failures, self.luck)
         elif self.role not in (Role.PRE_CANDIDATE, Role.CANDIDATE):
             self.election_at_us = None
 
@@ -244,7 +262,8 @@ class State:
         agreed_id = self.terms.opid_at(agreed) if agreed >= self.terms.base.index else MINIMUM_OPID
         last = self.terms.last if error is not None or self.durability.index >= self.terms.last_index else agreed_id
         self.effects.append(Reply(request.call, UpdateResponse(
-            self.me, self.term, last, agreed_id, self.commit_index, error, request.seq, self.times.floor)))
+            self.me, self.term, last, agreed_id, self.commit_index, error, request.seq, self.times.floor, 0,
+            self.quiescing)))
 
     def schedule(self) -> None:
         """Asks for a tick only when the one on its way would come too late: snoozing costs nothing."""

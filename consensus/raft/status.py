@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from consensus.raft.configuration import Config
 from consensus.raft.effects import Role
-from consensus.raft.progress import Sending
+from consensus.raft.progress import Health, Sending
 from consensus.raft.refusals import UpdateError
 from consensus.raft.replication import all_replicated_index
 from consensus.raft.state import State
@@ -26,6 +26,7 @@ class PeerStatus:
     in_flight_bytes: int
     silent_us: int
     last_error: UpdateError | None
+    health: Health = Health.UNKNOWN
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,7 @@ class Status:
     safe_time: int
     failed_elections: int
     peers: tuple[PeerStatus, ...]
+    quiescing: bool = False
 
 
 def status(s: State) -> Status:
@@ -52,7 +54,8 @@ def status(s: State) -> Status:
     last = s.terms.last_index
     peers = () if lead is None else tuple(
         PeerStatus(p.peer_id, p.sending, p.match_index, p.next_index, last - p.match_index, len(p.in_flight),
-                   p.in_flight_bytes, s.now_us - p.contact_us, p.last_error) for p in lead.progress.values())
+                   p.in_flight_bytes, 0 if p.resting else s.now_us - p.contact_us, p.last_error,
+                   p.health(s.now_us, s.timing.follower_failed_us)) for p in lead.progress.values())
     return Status(s.role, s.term, s.leader_id, s.voted_for, s.configs.committed,
                   s.configs.active if s.configs.pending else None, s.terms.last, s.durability.index, s.commit_index,
-                  0 if lead is None else all_replicated_index(s), s.times.safe, s.failures, peers)
+                  0 if lead is None else all_replicated_index(s), s.times.safe, s.failures, peers, s.quiescing)

@@ -25,6 +25,18 @@ class Timing:
     commit_delay_us: int = 0
     requests_in_flight_max: int = 8
     bytes_in_flight_max: int = 8 << 20
+    # A peer that has not answered for so long is reported as failed: --follower_unavailable_considered_failed_sec.
+    follower_failed_us: int = 300_000 * MS
+    # The group is a tablet: peers may be Kudu's own servers, and a master looks after it (docs/raft.md). The transport
+    # must tell an outcome of each update.
+    kudu_rules: bool = False
+    # With Kudu's rules a leader goes on for so long without a majority's answers: Kudu answers nothing while it syncs.
+    slow_answer_us: int = 10_000 * MS
+    # The longest time between heartbeats of an idle group whose servers vouch for it (resting.py); 0: it never rests.
+    rest_us: int = 0
+
+
+TABLET_TIMING: Final = Timing(commit_delay_us=2 * MS, kudu_rules=True, rest_us=10_000 * MS)
 
 
 def election_wait_us(timing: Timing, failures: int, luck: float) -> int:
@@ -36,3 +48,9 @@ def election_wait_us(timing: Timing, failures: int, luck: float) -> int:
     # The exponent is cut too: a replica alone for a week must not overflow a float.
     bound = min(timing.election_timeout_us * timing.backoff_factor ** min(failures + 1, 64), timing.backoff_us_max)
     return timing.election_timeout_us + int(max(0.0, bound - timing.election_timeout_us) * luck)
+
+
+def first_election_wait_us(timing: Timing, failures: int, luck: float) -> int:
+    """For a tablet that never had a leader. Its other replicas are being made at this moment, so it asks again soon."""
+    soon_us = int(timing.heartbeat_us / 5 * (2 ** min(failures, 16)) * (1 + luck))
+    return min(soon_us, election_wait_us(timing, failures, luck))

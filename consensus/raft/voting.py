@@ -32,7 +32,7 @@ def on_start(s: State, _: Start) -> None:
         if founding.begin(s):
             _stand_alone(s)
     elif not _stand_alone(s) and s.term == 0:
-        s.election_at_us = s.now_us + int(s.luck * s.timing.heartbeat_us)
+        s.election_at_us = s.now_us + int(s.luck * s.timing.heartbeat_us / (5 if s.timing.kudu_rules else 1))
 
 
 def _stand_alone(s: State) -> bool:
@@ -66,6 +66,10 @@ def on_tick(s: State, _: Tick) -> None:
             s.excused = True
             s.election_at_us = s.now_us + s.timing.heartbeat_us
             return
+        s.wake(0)
+        if s.quiescing:
+            s.become_follower()
+            return
         if not s.is_sure():
             s.election_at_us = s.now_us + s.timing.heartbeat_us // 5
             return
@@ -77,6 +81,7 @@ def on_tick(s: State, _: Tick) -> None:
 def on_leader_lost(s: State, event: LeaderLost) -> None:
     """Ends withholding for this leader alone, and waits no longer for it."""
     if s.leadership is None and s.leader_id == event.leader_id:
+        s.wake(0)
         s.withhold_until_us = 0
         if s.election_at_us is not None and s.election is None:
             s.election_at_us = min(s.election_at_us, s.now_us + int(s.luck * s.timing.leader_lost_spread_us))
@@ -84,6 +89,8 @@ def on_leader_lost(s: State, event: LeaderLost) -> None:
 
 def on_run_election(s: State, _: RunElection) -> None:
     """R11: not a sitting leader. A learner is no candidate for anything."""
+    if s.quiescing:
+        return
     if s.leadership is None and s.standing_role() is Role.FOLLOWER and s.is_sure() and s.origin.admitted:
         stand(s, Mode.FORCED)
 

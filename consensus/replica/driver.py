@@ -29,7 +29,7 @@ from consensus.raft import effects as fx
 from consensus.raft.core import Raft
 from consensus.raft.effects import Effect
 from consensus.raft.inputs import Input, LeaderLost, Propose, SendFailed, SendFailure, Sent, Start, Tick
-from consensus.raft.messages import UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
+from consensus.raft.messages import SafeTimeRequest, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import Refusal, UpdateError, VoteDenial
 from consensus.replica.log_port import REQUEST_BYTES_MAX, opaque
 from consensus.replica.ports import (
@@ -45,6 +45,7 @@ from consensus.replica.ports import (
     Transport,
 )
 from consensus.replica.rounds import Call
+from consensus.transport.ports import Vouching
 from kudu_storage.errors import Collected, KuduStorageError
 
 _log = logging.getLogger(__name__)
@@ -99,6 +100,8 @@ class Driver:
         self._alert: fx.Alerted | None = None       # what was said last
         self._ahead: set[str] = set()               # peers whose clocks are not believed
         self._patience_us = raft.state.timing.election_timeout_us
+        # With Kudu's rules an answer may take long, and the transport tells of each that does not come.
+        self._watches_answers = not raft.state.timing.kudu_rules
         self._perform: dict[type, Callable[[Any], Future[Any] | None]] = {
             fx.PersistVote: self._persist_vote, fx.PersistConfig: self._persist_config,
             fx.PersistOrigin: lambda e: metadata.persist_origin(e.origin),
@@ -107,7 +110,7 @@ class Driver:
             fx.SafeTime: lambda e: machine.safe_time(e.timestamp),
             fx.Send: self._send, fx.Replicate: self._replicate, fx.Reply: lambda e: transport.reply(e.call, e.message),
             fx.Schedule: self._schedule, fx.RoleChanged: self._role_changed, fx.Alerted: self._alerted,
-            fx.NeedsCopy: lambda e: owner.needs_copy(e.peer_id),
+            fx.NeedsCopy: lambda e: owner.needs_copy(e.peer_id), fx.HealthChanged: lambda _: owner.health_changed(),
             fx.ReadReady: lambda e: callers.read_ready(e.token, e.index),
             fx.ReadFailed: lambda e: callers.answered(e.token, Refusal.NOT_LEADER),
             fx.Done: lambda e: callers.answered(e.token, None),
@@ -117,6 +120,9 @@ class Driver:
     # -- in ------------------------------------------------------------------------------------------------------------
     def start(self) -> None:
         """The ports are ready. What came until now waited."""
+        if self.raft.state.timing.rest_us:
+            assert isinstance(self._transport, Vouching), "a group rests only where its transport vouches for it"
+            self._transport.vouch_for(self)
         self._inputs.appendleft(Start())
         self._running = False
         self._run()
@@ -145,11 +151,13 @@ class Driver:
         """A message came, or word that one was not sent: ports.Deliver."""
         kind = type(message)
         if kind is UpdateResponse:
-            self._answered(message.peer_id, message.seq)
+            if self._watches_answers:
+                self._answered(message.peer_id, message.seq)
         elif kind is UpdateRequest:
-            # Operations of a Kudu leader come without a floor.
-            latest = message.time_floor if message.payload is None else \
-                max(message.time_floor, message.payload.last_timestamp)
+            # A Kudu leader sends no floor. This replica's timestamps must follow its operations and its safe time.
+            latest = message.time_floor or message.safe_time
+            if message.payload is not None and message.payload.last_timestamp > latest:
+                latest = message.payload.last_timestamp
             # A Kudu leader, which sends no floor, calls its own clock's reading safe; ours, what a majority has.
             if not self._believes(sender, latest, message.safe_time if message.time_floor else 0):
                 state = self.raft.state
@@ -170,6 +178,8 @@ class Driver:
                 message = _with_call(message, call)
         elif kind is VoteResponse and not self._believes(sender, message.time_floor, message.safe_time):
             return      # with this vote we would have to lead with a clock that no peer follows
+        elif kind is SafeTimeRequest and self._believes(sender, message.timestamp, 0):
+            self._clock.observe(message.timestamp)
         self.feed(message)
 
     def _believes(self, sender: str, timestamp: int, majoritys: int) -> bool:
@@ -318,7 +328,7 @@ class Driver:
     # -- to the peers --------------------------------------------------------------------------------------------------
     def _send(self, effect: fx.Send) -> None:
         message = effect.message
-        if type(message) is UpdateRequest:
+        if self._watches_answers and type(message) is UpdateRequest:
             self._await_answer(effect.to, message.seq)
         self._transport.send(effect.to, message)
 
@@ -346,7 +356,8 @@ class Driver:
             self.fail(error)
 
     def _send_slice(self, to: str, r: UpdateRequest, found: Slice) -> None:
-        self._await_answer(to, r.seq)
+        if self._watches_answers:
+            self._await_answer(to, r.seq)
         self._transport.send(to, UpdateRequest(
             r.leader_id, r.term, r.preceding, r.committed_index, found.runs, r.all_replicated_index, r.safe_time,
             r.time_floor, r.last_index, r.seq, found.payload, admits=r.admits))
@@ -417,4 +428,4 @@ def _with_call(r: Any, call: object) -> Any:
     if type(r) is VoteRequest:
         return replace(r, call=call)
     return UpdateRequest(r.leader_id, r.term, r.preceding, r.committed_index, r.runs, r.all_replicated_index,
-                         r.safe_time, r.time_floor, r.last_index, r.seq, r.payload, call, r.admits)
+                         r.safe_time, r.time_floor, r.last_index, r.seq, r.payload, call, r.admits, r.rests)

@@ -86,6 +86,11 @@ class MetadataFile:
         put_origin(self._message, new_origin(), self._names)
         write_consensus_metadata(self.path, self._message, disk=self._disk)
 
+    def write_vote(self, term: int, voted_for: str | None) -> None:
+        """persist_vote() for a replica without a driver. Blocks, and a full disk is an error."""
+        self._put_vote(term, voted_for)
+        write_consensus_metadata(self.path, self._message, disk=self._disk)
+
     def attach(self, loop: AbstractEventLoop) -> None:
         self._loop = loop
 
@@ -110,13 +115,16 @@ class MetadataFile:
 
     # -- ports.Metadata ------------------------------------------------------------------------------------------------
     def persist_vote(self, term: int, voted_for: str | None) -> Future[None]:
+        self._put_vote(term, voted_for)
+        return self._write()
+
+    def _put_vote(self, term: int, voted_for: str | None) -> None:
         message = self._message
         message.current_term = term
         if voted_for is None:
             message.ClearField("voted_for")
         else:
             message.voted_for = self._names.uuid(voted_for)
-        return self._write()
 
     def persist_config(self, config: Config) -> Future[None]:
         self._message.ClearField("committed_config")

@@ -19,13 +19,11 @@ from consensus.raft.effects import Append, RoleChanged
 from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import (
     Message,
+    Outgoing,
     Payload,
     RequestPayload,
     Run,
-    RunElection,
-    UpdateRequest,
     UpdateResponse,
-    VoteRequest,
     VoteResponse,
 )
 from consensus.raft.origin import Origin
@@ -58,7 +56,7 @@ class Random(Protocol):
 class Transport(Protocol):
     """Messages to peers. Delivery is not promised; an answer comes back as an input."""
 
-    def send(self, to: str, message: UpdateRequest | VoteRequest | RunElection) -> None: ...
+    def send(self, to: str, message: Outgoing) -> None: ...
 
     def reply(self, call: object, message: UpdateResponse | VoteResponse) -> None: ...
 
@@ -198,6 +196,9 @@ class Owner(Protocol):
 
     def needs_copy(self, peer: str) -> None:
         """The log cannot bring this peer level."""
+
+    def health_changed(self) -> None:
+        """This leader's status says something new of a peer's health. Only with Timing.kudu_rules."""
 
     def address_of(self, peer: str) -> str:
         """Where callers find this member."""

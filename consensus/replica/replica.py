@@ -457,6 +457,9 @@ class _Events:
     def config_committed(self, config: Config) -> None:
         self._replica._members.committed(config)
 
+    def health_changed(self) -> None:
+        """No master waits for it: status() tells those that ask."""
+
     def needs_copy(self, peer: str) -> None:
         self._replica._copies.needs(peer)
 

@@ -10,6 +10,7 @@
     routes    incoming messages, and to which replica of this server they go
     admin     what people and tools ask of a replica
     service   the handlers of ConsensusService
+    heartbeats  one call between two servers for all their idle groups
     identity  GetStatus
     krpc      Endpoint and KrpcTransport: what the rest of the program sees
 

@@ -24,6 +24,8 @@ from consensus.transport.names import Names
 from consensus.transport.ports import CopyRequest, ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Route
 from kudu_storage.errors import BadFrame, InvalidArgument, KuduStorageError, Unsupported
+from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.services import CallRefused
 
 _ABRUPT, _GRACEFUL = 1, 2
 _RECEIVED, _COMMITTED = 1, 2
@@ -34,6 +36,8 @@ _INCLUDE_HEALTH_REPORT: Final = 2
 def _refused(error: Any, refusal: Refusal | None, admin: ReplicaAdmin) -> None:
     if refusal is None:
         return
+    if refusal is Refusal.TRANSFERRING:     # Kudu's callers try again after this error
+        raise CallRefused(f"Service unavailable: {refusal.value}", code=RpcCode.ERROR_SERVER_TOO_BUSY)
     code, app_status = refusal_code(refusal)
     status = admin.status()
     leader = f"; the leader is {status.leader_id}" if refusal is Refusal.NOT_LEADER and status and status.leader_id \
@@ -110,6 +114,8 @@ async def run_leader_election(request: Any, response: Any, admin: ReplicaAdmin, 
     elif status.role in (Role.LEARNER, Role.NON_PARTICIPANT, Role.TOMBSTONED):
         set_error(response.error, TabletError.UNKNOWN_ERROR, AppStatus.ILLEGAL_STATE,
                   f"only voting members can start elections: this one is a {status.role.value}")
+    elif status.quiescing:
+        set_error(response.error, TabletError.UNKNOWN_ERROR, AppStatus.ILLEGAL_STATE, "leader elections are disabled")
     else:
         route.deliver("", RunElection(), None)
 
@@ -148,7 +154,7 @@ def get_consensus_state(request: Any, response: Any, routes: list[Route], names:
     health = request.report_health == _INCLUDE_HEALTH_REPORT
     for route in routes:
         tablet_id = route.tablet_id.encode()
-        status = route.admin.status() if route.admin is not None and (not wanted or tablet_id in wanted) else None
+        status = route.status() if not wanted or tablet_id in wanted else None
         if status is not None:
             added = response.tablets.add(tablet_id=tablet_id)
             state_to(status, names, added.cstate, health=health)

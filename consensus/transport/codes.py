@@ -127,6 +127,11 @@ def copy_denial_code(denial: CopyDenial) -> tuple[TabletError, AppStatus]:
 CONSENSUS_ERRORS: Final = frozenset({UpdateError.INVALID_TERM, UpdateError.PRECEDING_ENTRY_DIDNT_MATCH,
                                      UpdateError.CANNOT_PREPARE})
 _UPDATE_ERRORS: Final = {error.value: error for error in CONSENSUS_ERRORS}
+_SEND_FAILURES: Final[dict[int, SendFailure]] = {
+    TabletError.TABLET_NOT_FOUND: SendFailure.NO_SUCH_TABLET,
+    TabletError.TABLET_FAILED: SendFailure.TABLET_FAILED,
+    TabletError.WRONG_SERVER_UUID: SendFailure.TABLET_FAILED,
+}
 
 
 def update_error_from(code: int) -> UpdateError:
@@ -137,7 +142,7 @@ def update_error_from(code: int) -> UpdateError:
 
 def send_failure_from(code: int) -> SendFailure:
     """What a TabletServerErrorPB in an update's answer means to the leader."""
-    return SendFailure.NO_SUCH_TABLET if code == TabletError.TABLET_NOT_FOUND else SendFailure.UNREACHABLE
+    return _SEND_FAILURES.get(code, SendFailure.REFUSED)
 
 
 # -- of a vote ---------------------------------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from consensus.raft.configuration import INITIAL_OPID_INDEX, Change, ChangeType, Config, MemberType, Peer
 from consensus.raft.effects import Role
-from consensus.raft.progress import Sending
+from consensus.raft.progress import Health
 from consensus.raft.status import Status
 from consensus.transport.addresses import join_address, split_address
 from consensus.transport.names import NAME_BYTES_MAX, Names, is_uuid
@@ -27,9 +27,6 @@ from kudu_storage.protos import message_class
 PEERS_MAX: Final = 64
 NAME_FIELD: Final = 2002
 _NAME_TAG: Final = b"\x92\x7d"      # NAME_FIELD, wire type bytes, as a varint
-# Kudu's --follower_unavailable_considered_failed_sec.
-FAILED_AFTER_US: Final = 300_000_000
-_HEALTHY, _FAILED, _UNRECOVERABLE, _UNKNOWN = 1, 0, 2, 999
 
 _config_pb: Any = message_class("kudu.consensus.RaftConfigPB")
 _record_pb: Any = message_class("kudu.consensus.ChangeConfigRecordPB")
@@ -124,7 +121,7 @@ def _varint(size: int) -> bytes:
 def record_config(record: bytes, index: int, names: Names) -> Config:
     """What a CHANGE_CONFIG operation at `index` makes the configuration, from its ChangeConfigRecordPB.
 
-    Kudu leaves opid_index open in the record, since only the operation's place in the log says it.
+    The operation's place in the log is its opid_index: records of earlier releases have none.
     """
     config = config_from(_parsed(record).new_config, names)
     return Config(config.peers, index, config.unsafe)
@@ -150,7 +147,6 @@ def config_record(tablet_id: str, before: Config, after: Config, names: Names) -
     message = _record_pb(tablet_id=tablet_id.encode())
     config_to(before, names, message.old_config)
     config_to(after, names, message.new_config)
-    message.new_config.ClearField("opid_index")
     data: bytes = message.SerializeToString()
     return data
 
@@ -191,17 +187,15 @@ def state_to(status: Status, names: Names, message: Any = None, *, health: bool 
     config_to(status.committed_config, names, message.committed_config)
     if status.pending_config is not None:
         config_to(status.pending_config, names, message.pending_config)
-        message.pending_config.ClearField("opid_index")
     if health and status.role is Role.LEADER:
         _report_health(status, names, message)
     return message
 
 
 def _report_health(status: Status, names: Names, message: Any) -> None:
-    known = {names.wire(peer.peer_id): _FAILED if peer.silent_us > FAILED_AFTER_US
-             else _UNRECOVERABLE if peer.sending is Sending.COPY else _HEALTHY for peer in status.peers}
+    """In the committed configuration alone, where masters look for it."""
+    known = {names.wire(peer.peer_id): peer.health for peer in status.peers}
     if status.leader_id is not None:
-        known[names.wire(status.leader_id)] = _HEALTHY
-    for config in (message.committed_config, message.pending_config):
-        for peer in config.peers:
-            peer.health_report.overall_health = known.get(peer.permanent_uuid, _UNKNOWN)
+        known[names.wire(status.leader_id)] = Health.HEALTHY
+    for peer in message.committed_config.peers:
+        peer.health_report.overall_health = known.get(peer.permanent_uuid, Health.UNKNOWN).value

@@ -12,6 +12,7 @@ from kudu_storage.rpc.connection import Reply
 
 # An answer to an update has its error in the same field.
 _response_pb: Any = message_class("kudu.consensus.VoteResponsePB")
+_copy_response_pb: Any = message_class("kudu.consensus.StartTabletCopyResponsePB")
 # Each kind of call fails in the same way: which one it was says nothing.
 _CALL: Final = re.compile(r"^kudu[\w.]+(:| on) ")
 _SAYS: Final = {
@@ -33,3 +34,16 @@ def why_failed(outcome: Reply | RpcError) -> str:
     error = response.error
     said = str(error.status.message) or f"error {error.code}"
     return f"{_SAYS[error.code]}: {said}" if error.code in _SAYS else said
+
+
+def why_not_copied(outcome: Reply | RpcError) -> str | None:
+    """Of StartTabletCopy. None: the copy is under way, or waits for its turn."""
+    if isinstance(outcome, RpcError):
+        return why_failed(outcome)
+    try:
+        response = parse(_copy_response_pb, outcome.message)
+    except BadFrame as bad:
+        return f"it answers with nonsense: {bad}"
+    if not response.HasField("error") or response.error.code in (TabletError.ALREADY_INPROGRESS, TabletError.THROTTLED):
+        return None
+    return f"it takes no copy: {response.error.status.message}"

@@ -19,6 +19,7 @@ _extras_pb: Any = message_class("kudu_storage.RaftExtrasPB")
 BIRTH_FIELD: Final = 2003
 ADMITS_FIELD: Final = 2005
 DIVERGED_FIELD: Final = 2007
+RESTS_FIELD: Final = 2008
 FOUNDERS_MAX: Final = 64
 _TIMESTAMP_MAX: Final = 2**63 - 1
 

@@ -29,9 +29,10 @@ from typing import Final
 from consensus.raft.inputs import SendFailed, SendFailure
 from consensus.raft.messages import (
     Message,
+    Outgoing,
     RequestPayload,
     Run,
-    RunElection,
+    SafeTimeRequest,
     UpdateRequest,
     UpdateResponse,
     VoteRequest,
@@ -39,14 +40,15 @@ from consensus.raft.messages import (
 )
 from consensus.transport import wire
 from consensus.transport.addresses import join_address, split_address
-from consensus.transport.explaining import why_failed
+from consensus.transport.explaining import why_failed, why_not_copied
+from consensus.transport.heartbeats import Heartbeats
 from consensus.transport.identity import generic_service
 from consensus.transport.names import Names
 from consensus.transport.peers import Peers, default_options
-from consensus.transport.ports import ReplicaAdmin, TabletCopier
+from consensus.transport.ports import Driven, ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Deliver, IncomingCall, OnConnection, Route
 from consensus.transport.service import SERVICE, ConsensusService
-from kudu_storage.errors import BadFrame, InvalidArgument, RpcBackpressure, RpcError
+from kudu_storage.errors import BadFrame, InvalidArgument, RemoteError, RpcBackpressure, RpcError
 from kudu_storage.rpc.connection import OnDone, Reply
 from kudu_storage.rpc.framing import COPY_BYTES_MAX, Method, Payload
 from kudu_storage.rpc.options import ConnectionOptions, ServerOptions
@@ -58,6 +60,7 @@ OnFailure = Callable[[str, str], None]
 _UPDATE: Final = Method(SERVICE, "UpdateConsensus")
 _VOTE: Final = Method(SERVICE, "RequestConsensusVote")
 _RUN_ELECTION: Final = Method(SERVICE, "RunLeaderElection")
+_START_COPY: Final = Method(SERVICE, "StartTabletCopy")
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +104,8 @@ class Endpoint:
         self.service = ConsensusService(self.names, me, self.instance_seqno, copier)
         self.registry = registry or ServiceRegistry()
         self.registry.add(self.service.service())
+        self.heartbeats = Heartbeats(self.service, self.peers)
+        self.registry.add(self.heartbeats.service())
         if self.options.generic_service:
             self.registry.add(generic_service(self))
         self._server_options = server_options
@@ -176,6 +181,8 @@ class KrpcTransport:
         self.on_failure: OnFailure | None = None
         self._deliver: Deliver | None = None
         self._route: Route | None = None
+        self._own_address = ""                  # as the configuration has it
+        self._asked_to_copy: set[str] = set()   # peers that have not answered that yet
         self._encoders: dict[str, wire.UpdateEncoder] = {}
         # The operations that were encoded last (T4), and which they are: first index, then term and last of each run.
         self._ops_key: tuple[object, ...] | None = None
@@ -204,23 +211,40 @@ class KrpcTransport:
         route, self._route, self._deliver = self._route, None, None
         self._ops_key, self._ops = None, ()
         if route is not None:
+            self.endpoint.heartbeats.remove(self.tablet_id)
             self.endpoint.service.remove(route)
 
     def set_address(self, peer: str, address: str) -> None:
         """Where a peer is, as a configuration says."""
+        if peer == self.endpoint.me:
+            self._own_address = address
         self.endpoint.set_address(peer, address)
 
+    def vouch_for(self, replica: Driven) -> None:
+        """ports.Vouching."""
+        self.endpoint.heartbeats.add(self.tablet_id, replica)
+
     # -- out -----------------------------------------------------------------------------------------------------------
-    def send(self, to: str, message: UpdateRequest | VoteRequest | RunElection) -> None:
+    def send(self, to: str, message: Outgoing) -> None:
         """Delivery is not promised."""
         kind = type(message)
         if kind is UpdateRequest:
             self._send_update(to, message)      # type: ignore[arg-type]  # as just found
         elif kind is VoteRequest:
             self._send_vote(to, message)        # type: ignore[arg-type]
+        elif type(message) is SafeTimeRequest:
+            self.endpoint.heartbeats.ask_for_safe_time(to, self.tablet_id, message.timestamp)
         else:
             self._call(to, _RUN_ELECTION, wire.encode_run_election(self.tablet_id, to, self.names), _ignore,
                        self._options.vote_timeout_s)
+
+    def ask_to_copy(self, peer: str, term: int) -> None:
+        """StartTabletCopy: `peer` shall copy the tablet from this leader of `term`. A refusal goes to `on_failure`."""
+        if peer not in self._asked_to_copy:
+            request = wire.encode_start_copy(self.tablet_id, peer, self.endpoint.me,
+                                             self._own_address or self.endpoint.address, term, self.names)
+            if not self._call(peer, _START_COPY, request, partial(self._asked, peer), self._options.update_timeout_s):
+                self._asked_to_copy.add(peer)
 
     def reply(self, call: IncomingCall, message: UpdateResponse | VoteResponse) -> None:
         """Answer a call that was delivered; dropped if the peer is gone."""
@@ -274,11 +298,22 @@ class KrpcTransport:
         if self.on_failure is not None and self._deliver is not None:
             self.on_failure(peer, why_failed(outcome))
 
+    def _asked(self, peer: str, outcome: Reply | RpcError) -> None:
+        self._asked_to_copy.discard(peer)
+        why = why_not_copied(outcome)
+        if why is not None and self.on_failure is not None and self._deliver is not None:
+            self.on_failure(peer, why)
+
     def _updated(self, peer: str, seq: int, outcome: Reply | RpcError) -> None:
-        answer: UpdateResponse | SendFailed = SendFailed(peer, seq, SendFailure.UNREACHABLE)
+        answer: UpdateResponse | SendFailed
         if isinstance(outcome, Reply):
-            with suppress(BadFrame):
+            try:
                 answer = wire.decode_update_response(outcome.message, peer, seq)
+            except BadFrame:
+                answer = SendFailed(peer, seq)
+        else:
+            answered = isinstance(outcome, RemoteError)
+            answer = SendFailed(peer, seq, SendFailure.REFUSED if answered else SendFailure.UNREACHABLE)
         if type(answer) is SendFailed:
             self._failed(peer, outcome)
         self._tell(peer, answer)

@@ -1,9 +1,11 @@
 """What the transport asks of the replicas and the server behind it, as protocols. Opens nothing."""
 from __future__ import annotations
 
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from consensus.raft.configuration import Change
+from consensus.raft.core import Raft
+from consensus.raft.inputs import Input
 from consensus.raft.refusals import Refusal
 from consensus.raft.status import Status
 from consensus.transport.codes import CopyDenial
@@ -48,3 +50,20 @@ class ReplicaAdmin(TabletCopier, Protocol):
 
     async def transfer_leadership(self, to: str | None) -> Refusal | None:
         """Until the transfer has begun."""
+
+
+class Driven(Protocol):
+    """A replica's driver, as the heartbeats of its server see it."""
+
+    raft: Raft
+    failure: BaseException | None       # it has stopped
+
+    def feed(self, event: Input) -> None: ...
+
+
+@runtime_checkable
+class Vouching(Protocol):
+    """A transport with which groups can rest (consensus/raft/resting.py)."""
+
+    def vouch_for(self, replica: Driven) -> None:
+        """From now until the transport stops."""

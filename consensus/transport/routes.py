@@ -11,8 +11,10 @@ from typing import Protocol, TypeAlias
 
 from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import Message
+from consensus.raft.status import Status
+from consensus.transport.codes import TabletRefusal
 from consensus.transport.names import Names
-from consensus.transport.ports import ReplicaAdmin
+from consensus.transport.ports import ReplicaAdmin, TabletCopier
 from kudu_storage.rpc.codes import RpcCode
 from kudu_storage.rpc.services import Peer, Request
 
@@ -51,6 +53,9 @@ class Route:
                  admin: ReplicaAdmin | None) -> None:
         self.tablet_id, self.names, self.deliver, self.admin = tablet_id, names, deliver, admin
         self.on_connection = on_connection
+        self.copier: TabletCopier | None = admin
+        self.status: Callable[[], Status | None] = (lambda: None) if admin is None else admin.status
+        self.refusal: TabletRefusal | None = None   # a tombstone's answer to all but votes and copies
         self.calls: set[IncomingCall] = set()       # not answered yet
         self.heard: dict[Peer, str] = {}            # who speaks by a connection
         self._callbacks: dict[Peer, Callable[[Exception | None], None]] = {}

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeAlias
 
 from consensus.transport import admin
-from consensus.transport.codes import AppStatus, TabletError, set_error
+from consensus.transport.codes import AppStatus, TabletError, TabletRefusal, set_error
 from consensus.transport.names import Names
 from consensus.transport.ports import ReplicaAdmin, TabletCopier
 from consensus.transport.routes import IncomingCall, Route
@@ -38,6 +38,8 @@ class ConsensusService:
         self._copier = copier
         self.instance_seqno = instance_seqno
         self.routes: dict[str, Route] = {}
+        # The answer for a tablet without a route. A tablet server knows more: it may be starting, or have failed.
+        self.why_absent: Callable[[str], TabletRefusal] = _not_found
         self._uuid = names.wire(me)
 
     def service(self) -> Service:
@@ -74,7 +76,7 @@ class ConsensusService:
         except BadFrame as error:
             raise _unparsed(error) from None
         route = self.routes.get(addressed.tablet_id)
-        if route is None or addressed.dest_uuid != self._uuid:
+        if route is None or route.refusal is not None or addressed.dest_uuid != self._uuid:
             response = _update_response_pb()
             route = self._check(addressed, response.error, "UpdateConsensus")
             if route is None:
@@ -112,7 +114,7 @@ class ConsensusService:
     def _check(self, addressed: Addressed, error: Any, method: str) -> Route | None:
         if not self._is_for_us(addressed.dest_uuid, error, method):
             return None
-        return self._route(addressed.tablet_id, error)
+        return self._route(addressed.tablet_id, error, for_vote=method == "RequestConsensusVote")
 
     def _is_for_us(self, dest_uuid: bytes, error: Any, method: str) -> bool:
         """Kudu, too, lets callers pass that do not say whom they want."""
@@ -123,11 +125,13 @@ class ConsensusService:
                   f"Requested UUID: {_text(dest_uuid)}")
         return False
 
-    def _route(self, tablet_id: str, error: Any) -> Route | None:
+    def _route(self, tablet_id: str, error: Any, for_vote: bool = False) -> Route | None:
         route = self.routes.get(tablet_id)
         if route is None:
-            set_error(error, TabletError.TABLET_NOT_FOUND, AppStatus.NOT_FOUND,
-                      f"Tablet not found: {tablet_id[:80]}")
+            self.why_absent(tablet_id).fill(error)
+        elif route.refusal is not None and not for_vote:
+            route.refusal.fill(error)
+            return None
         return route
 
     # -- administration ------------------------------------------------------------------------------------------------
@@ -140,6 +144,8 @@ class ConsensusService:
             else:
                 try:
                     await method(message, response, route.admin, route)
+                except CallRefused:
+                    raise
                 except KuduStorageError as error:
                     response.Clear()
                     admin.failed(response.error, error)
@@ -184,15 +190,21 @@ class ConsensusService:
         message, response = _parsed(typed.request_type, request), typed.response_type()
         if self._is_for_us(message.dest_uuid, response.error, "StartTabletCopy"):
             route = self.routes.get(_text(message.tablet_id))
-            copier = self._copier if route is None or route.admin is None else route.admin
+            copier = self._copier if route is None or route.copier is None else route.copier
             try:
                 if copier is None:
                     raise Unsupported("this server takes no copies of tablets")
                 await admin.start_tablet_copy(message, response, copier)
+            except TabletRefusal as refusal:
+                refusal.fill(response.error)
             except KuduStorageError as error:
                 admin.failed(response.error, error)
         data: bytes = response.SerializeToString()
         return data
+
+
+def _not_found(tablet_id: str) -> TabletRefusal:
+    return TabletRefusal(TabletError.TABLET_NOT_FOUND, AppStatus.NOT_FOUND, f"Tablet not found: {tablet_id[:80]}")
 
 
 def _text(data: bytes) -> str:

@@ -21,6 +21,7 @@ from google.protobuf.message import DecodeError
 from consensus.raft.inputs import SendFailed, SendFailure
 from consensus.raft.messages import Kind, Run, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import UpdateError
+from consensus.transport.addresses import split_address
 from consensus.transport.codes import (
     CONSENSUS_ERRORS,
     WITHHELD,
@@ -37,6 +38,7 @@ from consensus.transport.extras import (
     ADMITS_FIELD,
     BIRTH_FIELD,
     DIVERGED_FIELD,
+    RESTS_FIELD,
     Extras,
     decode_extras,
     encode_extras,
@@ -67,6 +69,8 @@ _update_response_pb: Any = message_class("kudu.consensus.ConsensusResponsePB")
 _vote_request_pb: Any = message_class("kudu.consensus.VoteRequestPB")
 _vote_response_pb: Any = message_class("kudu.consensus.VoteResponsePB")
 _run_election_pb: Any = message_class("kudu.consensus.RunLeaderElectionRequestPB")
+_start_copy_pb: Any = message_class("kudu.consensus.StartTabletCopyRequestPB")
+_QUIESCING: Final[bytes] = _update_response_pb(server_quiescing=True).SerializeToString()
 # Terms, indexes and timestamps above these are refused: no counter gets there, and what follows from them must
 # still fit into a message.
 _NUMBER_MAX: Final = 2**62
@@ -131,6 +135,8 @@ class UpdateEncoder:
         head = make_update_head(self._head, request.term, request.preceding, request.committed_index,
                                 request.all_replicated_index, request.safe_time, request.last_index,
                                 request.time_floor)
+        if request.rests:
+            head += encode_field("rests", 1)
         return head + encode_field("admits", request.admits) if request.admits else head
 
 
@@ -153,7 +159,7 @@ def decode_update(data: Buffer, names: Names, call: object = None) -> Addressed:
     payload = Operations(body, timestamp, runs[0].first, runs[-1].last) if runs else None
     request = UpdateRequest(
         caller_of(caller_uuid, names), term, _new(OpId, preceding), committed_index, runs, all_replicated_index,
-        safe_time, time_floor, last_index, 0, payload, call, admits)
+        safe_time, time_floor, last_index, 0, payload, call, admits, not usual and fixed64_field(rest, RESTS_FIELD) > 0)
     return Addressed(tablet_id, dest_uuid, request)
 
 
@@ -182,11 +188,14 @@ def encode_update_response(response: UpdateResponse, names: Names) -> bytes:
         answer: bytes = message.SerializeToString()
         return answer + encode_field("birth", response.birth)
     if error is None:
-        return make_update_answer(names.wire(response.peer_id), response.term, response.last_received,
-                                  response.last_received_current_leader, response.last_committed_index,
-                                  response.time_floor)
+        answer = make_update_answer(names.wire(response.peer_id), response.term, response.last_received,
+                                    response.last_received_current_leader, response.last_committed_index,
+                                    response.time_floor)
+        return answer + _QUIESCING if response.quiescing else answer
     message = _update_response_pb(responder_uuid=names.wire(response.peer_id), responder_term=response.term)
     if error in CONSENSUS_ERRORS:
+        if response.quiescing:
+            message.server_quiescing = True
         status = message.status
         status.last_received.term, status.last_received.index = response.last_received
         ours = status.last_received_current_leader
@@ -225,7 +234,7 @@ def decode_update_response(data: Buffer, peer: str, seq: int) -> UpdateResponse 
         if birth:
             return UpdateResponse(peer, 0, error=UpdateError.EMPTIED, seq=seq, birth=birth)
         failure = send_failure_from(message.error.code)
-        if failure is SendFailure.UNREACHABLE and message.HasField("responder_term"):
+        if failure is SendFailure.REFUSED and message.HasField("responder_term"):
             refusal = UpdateError.DIVERGED if fixed64_field(data, DIVERGED_FIELD) else UpdateError.MALFORMED
             return UpdateResponse(peer, message.responder_term, error=refusal, seq=seq)
         return SendFailed(peer, seq, failure)
@@ -234,7 +243,7 @@ def decode_update_response(data: Buffer, peer: str, seq: int) -> UpdateResponse 
     error = update_error_from(status.error.code) if status.HasField("error") else None
     last, ours = status.last_received, status.last_received_current_leader
     return UpdateResponse(peer, message.responder_term, OpId(last.term, last.index), OpId(ours.term, ours.index),
-                          status.last_committed_idx, error, seq, _time_floor_of(data))
+                          status.last_committed_idx, error, seq, _time_floor_of(data), 0, message.server_quiescing)
 
 
 # -- votes -------------------------------------------------------------------------------------------------------------
@@ -275,6 +284,14 @@ def encode_vote_response(response: VoteResponse, names: Names) -> bytes:
                                 names)
 
 
+def encode_vote_refusal(why: str) -> bytes:
+    """The answer of a replica that cannot consider the request."""
+    message = _vote_response_pb()
+    set_error(message.error, TabletError.UNKNOWN_ERROR, AppStatus.ILLEGAL_STATE, why)
+    data: bytes = message.SerializeToString()
+    return data
+
+
 def decode_vote_response(data: Buffer, voter: str, asked: VoteRequest, names: Names = _NO_NAMES) -> VoteResponse | None:
     """The answer of `voter` to `asked`; None: it could not even consider it. Raises BadFrame.
 
@@ -295,4 +312,13 @@ def decode_vote_response(data: Buffer, voter: str, asked: VoteRequest, names: Na
 # -- commands ----------------------------------------------------------------------------------------------------------
 def encode_run_election(tablet_id: str, to: str, names: Names) -> bytes:
     data: bytes = _run_election_pb(tablet_id=tablet_id.encode(), dest_uuid=names.wire(to)).SerializeToString()
+    return data
+
+
+def encode_start_copy(tablet_id: str, to: str, source: str, address: str, term: int, names: Names) -> bytes:
+    """`source` leads `term`, and is found at `address`."""
+    message = _start_copy_pb(tablet_id=tablet_id.encode(), dest_uuid=names.wire(to), copy_peer_uuid=names.wire(source),
+                             caller_term=term)
+    message.copy_peer_addr.host, message.copy_peer_addr.port = split_address(address)
+    data: bytes = message.SerializeToString()
     return data

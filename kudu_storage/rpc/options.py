@@ -8,6 +8,7 @@ from typing import Final
 from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.rpc.negotiation.credentials import Credentials
+from kudu_storage.rpc.negotiation.subnets import Subnet
 from kudu_storage.rpc.negotiation.terms import EncryptionPolicy
 
 # Kudu's --rpc_default_keepalive_time_ms, --rpc_negotiation_timeout_ms.
@@ -80,6 +81,7 @@ class ServerOptions:
         idle_s: a connection without calls is closed after so long; 0 is never.
         connections_max: connections beyond it are closed at once.
         trust_all: serve unencrypted connections from public addresses too.
+        trusted_subnets: serve them from these alone (negotiation.trusted_subnets); None: from all that are not public.
     """
 
     frame_bytes_max: int = RPC_FRAME_BYTES_MAX
@@ -90,6 +92,7 @@ class ServerOptions:
     idle_s: float = IDLE_S
     connections_max: int = 10_000
     trust_all: bool = False
+    trusted_subnets: tuple[Subnet, ...] | None = None
 
     def __post_init__(self) -> None:
         if min(self.calls_max, self.pending_bytes_max, self.send_bytes_max, self.connections_max) < 1:

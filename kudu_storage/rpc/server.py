@@ -124,7 +124,8 @@ class ServerConnection:
         """Take a connected byte stream and wait for the peer to introduce itself."""
         self._link = link
         self.peer_text = link.peer_text
-        self._negotiation = ServerNegotiation(trusted=self.options.trust_all or is_trusted(link.peer_host))
+        trusted = self.options.trust_all or is_trusted(link.peer_host, self.options.trusted_subnets)
+        self._negotiation = ServerNegotiation(trusted=trusted)
         self._timer = self._loop.call_later(self.options.negotiation_s, self._negotiation_expired)
         link.resume_reading()
 

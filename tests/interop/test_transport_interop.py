@@ -116,7 +116,7 @@ def test_a_real_replica_takes_our_messages_for_those_of_a_replica(cluster: oracl
         other.transport.send(them, UpdateRequest("a", 1, behind, 0, seq=1))
         assert (await other.next())[1] == SendFailed(them, 1, SendFailure.NO_SUCH_TABLET)
         other.transport.send(C, UpdateRequest("a", 1, behind, 0, seq=2))      # not that server's uuid
-        assert (await other.next())[1] == SendFailed(C, 2, SendFailure.UNREACHABLE)
+        assert (await other.next())[1] == SendFailed(C, 2, SendFailure.TABLET_FAILED)
         await other.transport.stop()
 
     asyncio.run(run())

@@ -37,6 +37,7 @@ from kudu_storage.rpc.negotiation import (
     Terms,
     Work,
     is_trusted,
+    trusted_subnets,
 )
 
 NegotiatePB: Any = message_class("kudu.rpc.NegotiatePB")
@@ -214,6 +215,20 @@ def test_nothing_is_taken_after_a_failure() -> None:
 ])
 def test_private_addresses_are_trusted_and_public_ones_are_not(host: str, trusted: bool) -> None:
     assert is_trusted(host) is trusted
+    assert is_trusted(host, trusted_subnets()) is trusted
+
+
+def test_subnets_that_are_given_are_the_only_trusted_ones() -> None:
+    subnets = trusted_subnets("8.8.8.1/24, fd00::/8,")
+    assert [is_trusted(host, subnets) for host in ("::ffff:8.8.8.8", "fd00::1", "127.0.0.1")] == [True, True, False]
+    assert not is_trusted("127.0.0.1", trusted_subnets(""))
+    with pytest.raises(ValueError, match=r"10\.0\.0\.0/33"):
+        trusted_subnets("10.0.0.0/33")
+
+
+def test_kudus_default_has_the_subnets_of_the_interfaces_and_no_reserved_ones() -> None:
+    assert [str(subnet) for subnet in trusted_subnets()].count("127.0.0.0/8") == 2      # listed, and of the loopback
+    assert not is_trusted("255.0.0.1", trusted_subnets())
 
 
 # -- Kerberos, as far as it goes without any ---------------------------------------------------------------------------

@@ -13,11 +13,10 @@ from transport_nodes import DEADLINE_S, FakeAdmin, Node, group
 from consensus.raft.configuration import Change, ChangeType, Config, MemberType, Peer
 from consensus.raft.effects import Role
 from consensus.raft.messages import RunElection
-from consensus.raft.progress import Sending
+from consensus.raft.progress import Health, Sending
 from consensus.raft.refusals import Refusal
 from consensus.raft.status import PeerStatus
 from consensus.transport.codes import AppStatus, CopyDenial, TabletError
-from consensus.transport.configs import FAILED_AFTER_US
 from consensus.transport.ports import CopyRequest
 from consensus.transport.service import SERVICE
 from kudu_storage.common.opid import OpId
@@ -97,17 +96,17 @@ def test_the_state_is_told_of_all_tablets_or_of_those_asked_for() -> None:
 
 
 def test_a_leader_reports_its_peers_health_when_asked() -> None:
-    def peer(name: str, silent_us: int, sending: Sending = Sending.REPLICATE) -> PeerStatus:
-        return PeerStatus(name, sending, 0, 1, 0, 0, 0, silent_us, None)
+    def peer(name: str, health: Health) -> PeerStatus:
+        return PeerStatus(name, Sending.REPLICATE, 0, 1, 0, 0, 0, 0, None, health)
 
     async def conversation(ask: Ask, admin: FakeAdmin, a: Node) -> None:
         assert admin.state is not None
-        pending = Config((*(Peer(name) for name in ("a", "b", "c", "d")), Peer("e", MemberType.NON_VOTER)), 9)
-        admin.state = replace(admin.state, pending_config=pending, peers=(
-            peer("b", 0), peer("c", FAILED_AFTER_US + 1), peer("d", 0, Sending.COPY)))
+        config = Config((*(Peer(name) for name in ("a", "b", "c", "d")), Peer("e", MemberType.NON_VOTER)), 9)
+        admin.state = replace(admin.state, committed_config=config, pending_config=Config(config.peers, 10), peers=(
+            peer("b", Health.HEALTHY), peer("c", Health.FAILED), peer("d", Health.FAILED_UNRECOVERABLE)))
         state = (await ask("GetConsensusState", report_health=2)).tablets[0].cstate
-        assert [p.health_report.overall_health for p in state.pending_config.peers] == [1, 1, 0, 2, 999]
-        assert not state.pending_config.HasField("opid_index")
+        assert [p.health_report.overall_health for p in state.committed_config.peers] == [1, 1, 0, 2, 999]
+        assert state.pending_config.opid_index == 10
         admin.state = replace(admin.state, role=Role.FOLLOWER)
         state = (await ask("GetConsensusState", report_health=2)).tablets[0].cstate
         assert not state.committed_config.peers[1].HasField("health_report")

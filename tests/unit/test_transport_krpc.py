@@ -188,7 +188,7 @@ def test_what_is_for_another_server_reaches_no_replica() -> None:
             a.transport.set_address("c", b.endpoint.address)    # where c was, b is now
             a.transport.send("c", replace(UPDATE, seq=3))
             a.transport.send("c", VOTE)
-            assert await a.next() == ("c", SendFailed("c", 3, SendFailure.UNREACHABLE), None)
+            assert await a.next() == ("c", SendFailed("c", 3, SendFailure.TABLET_FAILED), None)
             a.transport.send("b", replace(VOTE, term=9))
             assert (await b.next())[1].term == 9
             assert b.received.empty() and c.received.empty() and a.received.empty()
@@ -372,7 +372,7 @@ def test_a_replica_that_fails_on_a_message_answers_and_the_others_go_on() -> Non
             await second_a.start()
             await second_b.transport.start(broken)
             second_a.transport.send("b", replace(UPDATE, seq=2))
-            assert (await second_a.next())[1] == SendFailed("b", 2)
+            assert (await second_a.next())[1] == SendFailed("b", 2, SendFailure.REFUSED)
             assert len(reported) == 1
             a.transport.send("b", UPDATE)
             assert (await b.next())[1] == UPDATE

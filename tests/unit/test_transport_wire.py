@@ -158,7 +158,8 @@ def test_errors_of_kudu_servers_are_failures_of_the_call() -> None:
     for code in codes.TabletError:
         message: Any = message_class("kudu.consensus.ConsensusResponsePB")()
         codes.set_error(message.error, code, codes.AppStatus.ILLEGAL_STATE, "")
-        failure = SendFailure.NO_SUCH_TABLET if code is codes.TabletError.TABLET_NOT_FOUND else SendFailure.UNREACHABLE
+        failure = {"TABLET_NOT_FOUND": SendFailure.NO_SUCH_TABLET, "TABLET_FAILED": SendFailure.TABLET_FAILED,
+                   "WRONG_SERVER_UUID": SendFailure.TABLET_FAILED}.get(code.name, SendFailure.REFUSED)
         assert wire.decode_update_response(message.SerializeToString(), B, 7) == SendFailed(B, 7, failure)
 
 
@@ -231,11 +232,11 @@ def test_configurations_come_out_as_they_went_in(config: Config) -> None:
     assert configs.config_from(configs.config_to(config, NAMES), NAMES) == config
 
 
-def test_a_record_of_a_change_leaves_its_index_to_its_place_in_the_log() -> None:
+def test_a_record_of_a_change_is_read_with_the_index_of_its_place_in_the_log() -> None:
     before, after = Config(PEERS[:2], 5), Config(PEERS, 9)
     record = configs.config_record(TABLET, before, after, NAMES)
     message = pb("ChangeConfigRecordPB", record)
-    assert message.old_config.opid_index == 5 and not message.new_config.HasField("opid_index")
+    assert message.old_config.opid_index == 5 and message.new_config.opid_index == 9
     assert configs.record_config(record, 9, NAMES) == after
 
 

@@ -18,7 +18,7 @@ May not touch: sockets. Kerberos alone reads files and asks other machines, in s
 """
 from kudu_storage.rpc.negotiation.client import Agreed, ClientNegotiation, Due, Work
 from kudu_storage.rpc.negotiation.credentials import Credentials
-from kudu_storage.rpc.negotiation.server import ServerNegotiation, is_trusted
+from kudu_storage.rpc.negotiation.server import ServerNegotiation
 from kudu_storage.rpc.negotiation.steps import (
     APPLICATION_FEATURE_FLAGS,
     CONNECTION_HEADER,
@@ -27,6 +27,7 @@ from kudu_storage.rpc.negotiation.steps import (
     TLS,
     State,
 )
+from kudu_storage.rpc.negotiation.subnets import is_trusted, trusted_subnets
 from kudu_storage.rpc.negotiation.terms import EncryptionPolicy, Terms
 from kudu_storage.rpc.negotiation.tls import TlsSession
 
@@ -47,4 +48,5 @@ __all__ = [
     "TlsSession",
     "Work",
     "is_trusted",
+    "trusted_subnets",
 ]

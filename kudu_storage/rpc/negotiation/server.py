@@ -1,7 +1,6 @@
 """The server's side of a negotiation. Pure: messages in, bytes out. It offers no TLS and knows SASL PLAIN only."""
 from __future__ import annotations
 
-import ipaddress
 from typing import Any, Final
 
 from kudu_storage.errors import AuthenticationRefused, BadFrame, NegotiationFailed, TlsRequired
@@ -34,19 +33,6 @@ from kudu_storage.rpc.negotiation.steps import (
 
 _HTTP_VERBS: Final = (b"GET ", b"HEAD", b"POST", b"PUT ", b"OPTI", b"DELE", b"CONN", b"PATC", b"TRAC")
 _request_header: Any = message_class("kudu.rpc.RequestHeader")
-
-
-def is_trusted(host: str) -> bool:
-    """Whether an unencrypted peer of this address is served: Kudu's default --trusted_subnets, private and loopback.
-
-    A text that is no IP address names a socket of this machine.
-    """
-    try:
-        address = ipaddress.ip_address(host.partition("%")[0])
-    except ValueError:
-        return True
-    mapped = getattr(address, "ipv4_mapped", None)
-    return bool((mapped or address).is_private or (mapped or address).is_loopback or (mapped or address).is_link_local)
 
 
 class ServerNegotiation:

@@ -1,0 +1,56 @@
+"""Idle groups rest: their servers vouch for all of them in one call, in the place of a heartbeat each. Pure.
+
+A leader's heartbeat to a peer that is level says `rests`. From then on neither counts the other's silence. Their
+servers compare at each heartbeat who rests with whom (consensus/transport/heartbeats.py), and give Wake to a replica
+whose counterpart does not rest, or whose counterpart's server is silent. Any other request ends the rest, too.
+
+Q1  Resting only moves deadlines. No commit, vote, read or safe time follows from it.
+Q2  A resting peer still gets a heartbeat every `Timing.rest_us` or so, and stands when these stay away.
+Q3  No peer rests beside a Kudu peer that follows: that cannot ask for safe time, and needs a new one at each heartbeat.
+"""
+from __future__ import annotations
+
+from consensus.raft.declaring import ask_leader
+from consensus.raft.inputs import Wake
+from consensus.raft.leadership import Leadership
+from consensus.raft.progress import Progress, Sending
+from consensus.raft.replication import rouse, send_empty
+from consensus.raft.state import State
+
+
+def is_idle(s: State, lead: Leadership) -> bool:
+    """Whether the leader has nothing to do that needs its peers' answers."""
+    if not s.timing.rest_us or s.commit_index < s.terms.last_index:
+        return False
+    if lead.transfer or lead.barriers or lead.wanted_time or s.wanted_time > s.times.safe:
+        return False
+    return not s.quiescing and all(p.is_ours or p.sending is not Sending.REPLICATE for p in lead.progress.values())
+
+
+def is_level(s: State, p: Progress) -> bool:
+    """Whether this peer has answered everything, has everything, and waits for no promotion."""
+    if p.sending is not Sending.REPLICATE or p.acked_seq != p.sent_seq or p.peer_committed < s.terms.last_index:
+        return False
+    peer = s.configs.active.peer(p.peer_id)
+    return peer is not None and (not peer.promote or p.peer_id in s.configs.active.voters)
+
+
+def follow(s: State) -> None:
+    """The leader's request said that it rests."""
+    if s.wanted_time > s.times.safe:
+        ask_leader(s)
+    elif s.timing.rest_us:
+        s.resting_since_us = s.now_us
+        s.withhold_until_us += 2 * s.timing.rest_us
+        if s.election_at_us is not None:
+            s.election_at_us += 2 * s.timing.rest_us
+
+
+def on_wake(s: State, event: Wake) -> None:
+    heard_us = s.now_us - event.silent_us
+    if s.leadership is None:
+        if s.leader_id == event.peer_id:
+            s.wake(heard_us)
+    elif (p := s.leadership.progress.get(event.peer_id)) is not None and p.resting:
+        rouse(s, p, heard_us)
+        send_empty(s, p)

@@ -1,0 +1,109 @@
+"""What is left of a replica whose rows and log are gone, or not copied yet: it votes, and does nothing else.
+
+A group may need that vote to elect the leader that copies the tablet here again.
+
+V1  It votes by the last operation that its log had, and not at all where that is not known.
+V2  A vote is durable before it is told (R3). Requests are judged one at a time.
+V3  The consensus metadata is this object's alone from start() until close() has returned.
+Runs in one event loop; an executor reads and writes the file.
+"""
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from consensus.raft.core import Raft
+from consensus.raft.effects import PersistVote, Reply
+from consensus.raft.inputs import Start
+from consensus.raft.messages import VoteRequest, VoteResponse
+from consensus.raft.state import Recovered
+from consensus.raft.status import Status
+from consensus.replica.metadata import MetadataFile
+from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from consensus.transport.krpc import Endpoint
+from consensus.transport.ports import TabletCopier
+from consensus.transport.routes import IncomingCall, Route
+from consensus.transport.wire import encode_vote_refusal, encode_vote_response
+from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.errors import KuduStorageError
+from kudu_storage.fs import Disk
+from kudu_storage.fs.consensus_metadata import read_consensus_metadata
+
+_log = logging.getLogger(__name__)
+
+
+class Tombstone:
+    """See above.
+
+    Args:
+        last: the superblock's tombstone_last_logged_opid.
+        copier: gets this tablet's StartTabletCopy.
+        copying: a copy is under way, so that leaders are told to wait, and not to ask for one.
+    """
+
+    def __init__(self, endpoint: Endpoint, tablet_id: str, cmeta_path: str, last: OpId | None, clock: HybridClock,
+                 disk: Disk | None, copier: TabletCopier | None, *, copying: bool = False) -> None:
+        self._endpoint, self._path, self._last, self._clock = endpoint, cmeta_path, last, clock
+        self._disk = disk or Disk()
+        self._route = Route(tablet_id, endpoint.names, self._received, None, None)
+        self._route.copier = copier
+        code = TabletError.TABLET_NOT_RUNNING if copying else TabletError.TABLET_NOT_FOUND
+        self._route.refusal = TabletRefusal(code, AppStatus.ILLEGAL_STATE,
+                                            f"Tablet not RUNNING: {'INITIALIZED' if copying else 'STOPPED'}")
+        self._route.status = self.status
+        self._voter: tuple[Raft, MetadataFile] | None = None
+        self._turn = asyncio.Lock()
+        self._votes: set[asyncio.Task[None]] = set()
+
+    async def start(self) -> None:
+        """Answer for the tablet. Without readable metadata it gives no vote."""
+        try:
+            self._voter = await asyncio.to_thread(self._read)
+        except (KuduStorageError, OSError) as error:
+            if self._last is not None:
+                _log.warning("tombstoned tablet %s cannot vote: %s", self._route.tablet_id, error)
+        self._endpoint.service.add(self._route)
+
+    async def close(self) -> None:
+        """Until nothing is written any more (V3)."""
+        self._endpoint.service.remove(self._route)
+        self._voter = None
+        if self._votes:
+            await asyncio.wait(self._votes)
+
+    def status(self) -> Status | None:
+        """Term and configuration; None: they are not known."""
+        return None if self._voter is None else self._voter[0].status()
+
+    def _read(self) -> tuple[Raft, MetadataFile]:
+        file = MetadataFile(self._path, read_consensus_metadata(self._path).message, self._endpoint.names, self._disk)
+        raft = Raft(self._endpoint.me, Recovered(file.config, file.term, file.voted_for,
+                                                 tombstone=self._last or MINIMUM_OPID))
+        raft.step(Start(), 0, 0.0, 0)
+        # The replica that was here may have promised floors; the server's clock has passed them all.
+        raft.state.times.raise_floor(self._clock.latest)
+        return raft, file
+
+    def _received(self, _: str, message: object, call: IncomingCall | None) -> None:
+        if isinstance(message, VoteRequest) and call is not None:
+            task = asyncio.create_task(self._vote(message, call))
+            self._votes.add(task)
+            task.add_done_callback(self._votes.discard)
+
+    async def _vote(self, request: VoteRequest, call: IncomingCall) -> None:
+        async with self._turn:
+            if self._voter is None or self._last is None:
+                call.respond(encode_vote_refusal("must be running to vote when last-logged opid is not known"))
+                return
+            raft, file = self._voter
+            try:
+                for effect in raft.step(request, 0, 0.0, self._clock.reading()):
+                    if isinstance(effect, PersistVote):
+                        await asyncio.to_thread(file.write_vote, effect.term, effect.voted_for)
+                    elif isinstance(effect, Reply) and isinstance(effect.message, VoteResponse):
+                        call.respond(encode_vote_response(effect.message, self._endpoint.names))
+            except (KuduStorageError, OSError) as error:
+                self._voter = None      # the core has a vote that the disk may lack
+                _log.warning("tombstoned tablet %s votes no more: %s", self._route.tablet_id, error)
+                call.respond(encode_vote_refusal(f"the vote could not be written: {error}"))

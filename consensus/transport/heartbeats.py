@@ -1,0 +1,160 @@
+"""One call between two of our servers in the place of the heartbeats of all their idle groups (raft/resting.py).
+
+Kudu has no such service, and is never called so: a group rests only with peers whose answers show that they are ours.
+
+    Heartbeat         the tablets whose leaders here rest with the server called; it answers which of them do not there
+    AdvanceSafeTime   a reader waits at a follower
+
+B1  Each call names all tablets, and both sides ask their cores each time: there is no list that could be out of date.
+B2  A follower is woken when a call does not name it, or none came for two heartbeats. A leader is woken when the answer
+    names it, or none comes. Both are told how long the silence has lasted, so they notice a failure no later for it.
+May not touch: files. Runs on one loop's thread.
+"""
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from consensus.raft.inputs import Wake
+from consensus.raft.messages import SafeTimeRequest
+from consensus.raft.timing import TABLET_TIMING
+from consensus.transport.peers import Peers
+from consensus.transport.ports import Driven
+from consensus.transport.service import ConsensusService
+from consensus.transport.wire import caller_of, parse
+from kudu_storage.errors import BadFrame, RpcError
+from kudu_storage.protos import message_class
+from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.connection import OnDone, Reply
+from kudu_storage.rpc.framing import Method
+from kudu_storage.rpc.services import CallRefused, Request, Service
+
+SERVICE: Final = "kudu_storage.HeartbeatService"
+# Some 100,000 tablets' ids.
+REQUEST_BYTES_MAX: Final = 4 << 20
+_HEARTBEAT: Final = Method(SERVICE, "Heartbeat")
+_ADVANCE: Final = Method(SERVICE, "AdvanceSafeTime")
+_request_pb: Any = message_class("kudu_storage.HeartbeatRequestPB")
+_response_pb: Any = message_class("kudu_storage.HeartbeatResponsePB")
+
+
+class Heartbeats:
+    """Both sides, for one server. Its replicas have one timing."""
+
+    def __init__(self, consensus: ConsensusService, peers: Peers) -> None:
+        self._consensus, self._peers = consensus, peers
+        self._names = consensus.names
+        self._uuid = self._names.wire(consensus.me)
+        self._replicas: dict[str, Driven] = {}
+        self._timing = TABLET_TIMING
+        self._timer: asyncio.TimerHandle | None = None
+        self._heard_s: dict[str, float] = {}        # leaders' servers: when each called last
+        self._excused = False                       # the last beat came late, and judged no silence
+
+    def service(self) -> Service:
+        """For a server's registry."""
+        return Service(SERVICE, {"Heartbeat": self._on_heartbeat, "AdvanceSafeTime": self._on_advance})
+
+    def add(self, tablet_id: str, replica: Driven) -> None:
+        self._replicas[tablet_id] = replica
+        if self._timer is None:
+            self._timing = replica.raft.state.timing
+            self._schedule()
+
+    def remove(self, tablet_id: str) -> None:
+        self._replicas.pop(tablet_id, None)
+        if not self._replicas and self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+            self._heard_s.clear()
+
+    def ask_for_safe_time(self, leader: str, tablet_id: str, timestamp: int) -> None:
+        """Delivery is not promised."""
+        self._call(leader, _ADVANCE, lambda _: None, tablet_ids=[tablet_id], timestamp=timestamp)
+
+    # -- at each heartbeat ---------------------------------------------------------------------------------------------
+    def _schedule(self) -> None:
+        due_s = _now_s() + self._timing.heartbeat_us / 1e6
+        self._timer = asyncio.get_running_loop().call_at(due_s, self._beat, due_s)
+
+    def _beat(self, due_s: float) -> None:
+        self._schedule()
+        now_s = _now_s()
+        led: defaultdict[str, list[str]] = defaultdict(list)
+        following: defaultdict[str, list[str]] = defaultdict(list)
+        for tablet_id, replica in self._replicas.items():
+            if (leader := replica.raft.resting_leader()) is not None:
+                following[leader].append(tablet_id)
+            elif replica.failure is None:
+                for peer in replica.raft.resting_peers():
+                    led[peer].append(tablet_id)
+        for peer, tablet_ids in led.items():
+            self._call(peer, _HEARTBEAT, partial(self._answered, peer, tablet_ids, now_s), tablet_ids=tablet_ids)
+        heartbeat_s = self._timing.heartbeat_us / 1e6
+        self._heard_s = {leader: self._heard_s.get(leader, now_s - heartbeat_s / 2) for leader in following}
+        # After this process slept, the others' calls are still in the queue.
+        self._excused = not self._excused and now_s - due_s > self._timing.late_us / 1e6
+        for leader, heard_s in list(self._heard_s.items()):
+            if now_s - heard_s > 2 * heartbeat_s and not self._excused:
+                self._wake(following[leader], leader, heard_s)
+
+    def _call(self, to: str, method: Method, on_done: OnDone, **fields: object) -> None:
+        request = _request_pb(caller_uuid=self._uuid, dest_uuid=self._names.wire(to), **fields).SerializeToString()
+        try:
+            self._peers.start_call(to, method, request, on_done, self._timing.election_timeout_us / 1e6)
+        except RpcError as error:
+            on_done(error)
+
+    def _answered(self, peer: str, tablet_ids: list[str], sent_s: float, outcome: Reply | RpcError) -> None:
+        awake = set(tablet_ids)
+        if isinstance(outcome, Reply):
+            with suppress(BadFrame):
+                awake.intersection_update(parse(_response_pb, outcome.message).awake_tablet_ids)
+        self._wake(awake, peer, sent_s)
+
+    def _wake(self, tablet_ids: Iterable[str], peer: str, heard_s: float) -> None:
+        for tablet_id in tablet_ids:
+            replica = self._replicas.get(tablet_id)
+            if replica is not None and replica.failure is None:
+                replica.feed(Wake(peer, int((_now_s() - heard_s) * 1e6)))
+
+    # -- calls of others -----------------------------------------------------------------------------------------------
+    def _on_heartbeat(self, request: Request) -> bytes:
+        leader, named, _ = self._parsed(request)
+        resting = {tablet_id for tablet_id, replica in self._replicas.items()
+                   if replica.raft.resting_leader() == leader and replica.failure is None}
+        if resting:
+            self._wake(resting - named, leader, self._heard_s.get(leader, _now_s()))
+            self._heard_s[leader] = _now_s()
+        answer: bytes = _response_pb(awake_tablet_ids=named - resting).SerializeToString()
+        return answer
+
+    def _on_advance(self, request: Request) -> bytes:
+        follower, named, timestamp = self._parsed(request)
+        for tablet_id in named:
+            if (route := self._consensus.routes.get(tablet_id)) is not None:
+                route.deliver(follower, SafeTimeRequest(follower, timestamp), None)
+        return b""
+
+    def _parsed(self, request: Request) -> tuple[str, set[str], int]:
+        """Caller, tablets and timestamp. Raises CallRefused."""
+        try:
+            if len(request.message) > REQUEST_BYTES_MAX:
+                raise BadFrame(f"a heartbeat of {len(request.message)} bytes; {REQUEST_BYTES_MAX} is the limit")
+            message = parse(_request_pb, request.message)
+            if message.dest_uuid != self._uuid:
+                raise BadFrame(f"a heartbeat for another server than {self._uuid.decode()}")
+            named = set(message.tablet_ids)
+            if bytes in map(type, named):       # as protobuf gives what is no UTF-8
+                raise BadFrame("a tablet's id that is no text")
+            return caller_of(message.caller_uuid, self._names), named, message.timestamp
+        except BadFrame as error:
+            raise CallRefused(f"Invalid argument: {error}", code=RpcCode.ERROR_INVALID_REQUEST) from None
+
+
+def _now_s() -> float:
+    return asyncio.get_running_loop().time()
