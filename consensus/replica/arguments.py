@@ -75,6 +75,8 @@ def check_timing(timing: Any) -> None:
     """A heartbeat of nothing would keep the loop busy; a timeout below it would depose each leader."""
     if not isinstance(timing, Timing):
         raise WrongType(f"timing is a consensus.raft.Timing, not {_kind(timing)}")
+    if timing.kudu_rules or timing.rest_us:
+        raise InvalidArgument("kudu_rules and rest_us are for a tablet server's replicas", advice="leave them out")
     if not 0 < timing.heartbeat_us <= timing.election_timeout_us:
         raise InvalidArgument(f"an election timeout of {timing.election_timeout_us} us, heartbeats each "
                               f"{timing.heartbeat_us} us", advice="an election timeout of several heartbeats")

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
 from consensus.raft.inputs import SendFailed
-from consensus.raft.messages import RunElection, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
+from consensus.raft.messages import Outgoing, UpdateRequest, UpdateResponse, VoteResponse
 from consensus.transport.names import Names
 from kudu_storage.errors import ConnectionLost
 
@@ -102,7 +102,7 @@ class MemoryTransport:
     def set_address(self, peer: str, address: str) -> None:
         """In one program none is needed."""
 
-    def send(self, to: str, message: UpdateRequest | VoteRequest | RunElection) -> None:
+    def send(self, to: str, message: Outgoing) -> None:
         if not self._network.carry(self.me, to, message, self._call) and type(message) is UpdateRequest:
             self.take(to, SendFailed(to, message.seq), None)
 

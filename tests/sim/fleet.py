@@ -14,6 +14,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wai
 from typing import NamedTuple
 
 from sim.tally import Tally
+from sim.world import World
 
 CHUNK = 20
 
@@ -24,6 +25,7 @@ class Job(NamedTuple):
     stack: bool = False
     steps: int = 2000           # of the core's simulator
     seconds: float = 5.0        # of the whole stack's: virtual, with faults
+    world: type[World] = World  # of the core's simulator
 
 
 def worker_count() -> int:
@@ -39,7 +41,7 @@ def run_chunk(job: Job, first: int, end: int) -> Tally:
         if job.stack:
             tally.run_stack(seed, job.seconds)
         else:
-            tally.run(seed, job.steps)
+            tally.run(seed, job.steps, job.world)
     return tally
 
 

@@ -22,6 +22,7 @@ REFUSED = (UpdateError.MALFORMED, UpdateError.EMPTIED, UpdateError.DIVERGED)
 class Observer:
     def __init__(self, election_timeout_us: int) -> None:
         self._election_timeout_us = election_timeout_us
+        self.checks_safe_time = True
         self.leaders: dict[int, str] = {}                       # term -> who led it
         self.votes: dict[tuple[str, int], str] = {}             # (voter, term) -> candidate, as told
         self.lost: dict[str, Any] = {}                          # replica -> the disk that it lost last
@@ -133,7 +134,7 @@ class Observer:
 
     def safe_time(self, replica: Any, timestamp: int) -> None:
         before, index = self.safe.get(replica.name, (0, 0))
-        if timestamp > before:
+        if timestamp > before and self.checks_safe_time:
             self.safe[replica.name] = (timestamp, max(index, replica.applied))
 
     def crashed(self, node: Any) -> None:

@@ -47,6 +47,8 @@ class Replica:
         self.waiters: dict[int, list[Waiter]] = {}
         self.reads: list[tuple[int, int]] = []
         self.alerts: list[fx.Alerted] = []
+        self.copies_asked: list[str] = []
+        self.reported: dict[str, str] = {}     # its peers' health, as a master would have heard last
         self.last_refusal: Refusal | None = None
         self.last_error: UpdateError | None = None
         self.effects_until_crash: int | None = None
@@ -58,8 +60,8 @@ class Replica:
             fx.Truncate: self._truncate, fx.AbortRounds: self._abort, fx.CommitUpTo: self._commit,
             fx.SafeTime: self._safe_time, fx.Send: self._send, fx.Replicate: self._replicate, fx.Reply: self._reply,
             fx.RoleChanged: self._role_changed, fx.Schedule: self._schedule, fx.ReadReady: self._read_ready,
-            fx.ReadFailed: self._read_failed, fx.NeedsCopy: self._nothing, fx.Done: self._nothing,
-            fx.Refused: self._refused,
+            fx.ReadFailed: self._read_failed, fx.NeedsCopy: self._needs_copy, fx.Done: self._nothing,
+            fx.Refused: self._refused, fx.HealthChanged: self._health_changed,
         }
         self._recover()
 
@@ -106,6 +108,12 @@ class Replica:
     # -- effects -------------------------------------------------------------------------------------------------------
     def _alerted(self, effect: fx.Alerted) -> None:
         self.alerts.append(effect)
+
+    def _needs_copy(self, effect: fx.NeedsCopy) -> None:
+        self.copies_asked.append(effect.peer_id)
+
+    def _health_changed(self, _: fx.HealthChanged) -> None:
+        self.reported = {peer.peer_id: peer.health.name for peer in self.raft.status().peers}
 
     def _nothing(self, _: object) -> None:
         pass

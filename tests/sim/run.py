@@ -20,6 +20,7 @@ from sim.fleet import Job, run_seeds, worker_count
 from sim.shrink import Shrinker, transcript
 from sim.single_faults import table
 from sim.stack import StackWorld
+from sim.tablets import TabletWorld
 from sim.tally import Tally
 from sim.world import World
 
@@ -32,6 +33,8 @@ def main() -> int:
     parser.add_argument("--seed", type=int)
     parser.add_argument("--steps", type=int, default=2000)
     parser.add_argument("--stack", action="store_true", help="the whole replica: driver, log and files")
+    parser.add_argument("--tablets", dest="world", action="store_const", const=TabletWorld, default=World,
+                        help="groups of tablets: Kudu's rules, and rest")
     parser.add_argument("--seconds", type=float, default=5.0, help="of faults, in the time of --stack")
     parser.add_argument("--trace", action="store_true")
     parser.add_argument("--shrink", action="store_true")
@@ -45,7 +48,7 @@ def main() -> int:
         return 0
     if arguments.seed is not None:
         return _shrink(arguments) if arguments.shrink else _one(arguments)
-    job = Job(arguments.stack, arguments.steps, arguments.seconds)
+    job = Job(arguments.stack, arguments.steps, arguments.seconds, arguments.world)
     first, end = (int(n) for n in arguments.seeds.split(":"))
     if arguments.soak is None:
         return _many(job, first, end, arguments)
@@ -60,7 +63,7 @@ def _one(arguments: argparse.Namespace) -> int:
         logging.disable(logging.CRITICAL)       # replicas whose disks fail say so
         StackWorld(arguments.seed, tell=tell).run(arguments.seconds)
     else:
-        World(arguments.seed, tell=tell).run(arguments.steps)
+        arguments.world(arguments.seed, tell=tell).run(arguments.steps)
     return 0
 
 
@@ -71,12 +74,12 @@ def _told(line: str) -> None:
 def _shrink(arguments: argparse.Namespace) -> int:
     if arguments.stack:
         raise SystemExit("only seeds of the core's simulator are shrunk; --trace tells one of the stack")
-    shrinker = Shrinker(arguments.seed, arguments.steps)
+    shrinker = Shrinker(arguments.seed, arguments.steps, arguments.world)
     shrunk = shrinker.shrink()
     if shrunk is None:
         print(f"seed {arguments.seed} violates nothing")
         return 0
-    print("\n".join(transcript(arguments.seed, shrunk)))
+    print("\n".join(transcript(arguments.seed, shrunk, arguments.world)))
     print(f"{shrunk.faults} faults and {shrunk.calls} calls of clients are left, {shrunk.steps} steps "
           f"({shrunk.runs} runs)")
     return 1

@@ -25,7 +25,8 @@ def _relation(said: str) -> str:
 
 
 class Shrinker:
-    def __init__(self, seed: int, steps: int) -> None:
+    def __init__(self, seed: int, steps: int, kind: type[World] = World) -> None:
+        self._kind = kind
         self.seed = seed
         self.steps = steps
         self.runs = 0
@@ -35,7 +36,7 @@ class Shrinker:
     def attempt(self, plan: Plan) -> tuple[str, World] | None:
         """What is violated under a plan, if anything is."""
         self.runs += 1
-        world = World(self.seed, plan=plan)
+        world = self._kind(self.seed, plan=plan)
         try:
             world.run(self.steps)
         except Violation as violation:
@@ -103,11 +104,11 @@ def _minimal(items: list[int], fails: Callable[[list[int]], bool]) -> list[int]:
     return items
 
 
-def transcript(seed: int, shrunk: Shrunk) -> list[str]:
+def transcript(seed: int, shrunk: Shrunk, kind: type[World] = World) -> list[str]:
     """The run that is left, as lines for people."""
     lines: list[str] = []
     try:
-        World(seed, tell=lines.append, plan=shrunk.plan).run(shrunk.steps)
+        kind(seed, tell=lines.append, plan=shrunk.plan).run(shrunk.steps)
     except Violation as violation:
         lines.append(f"violated: {str(violation).splitlines()[0]}")
     return lines

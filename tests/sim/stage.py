@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -14,6 +15,7 @@ from typing import Any
 from consensus.raft.configuration import Change, ChangeType, Config, MemberType, Peer
 from consensus.raft.effects import Role, RoleChanged
 from consensus.raft.inputs import (
+    AdvanceSafeTime,
     ChangeConfig,
     FirstStart,
     Input,
@@ -21,6 +23,7 @@ from consensus.raft.inputs import (
     LogCut,
     LogDurable,
     Propose,
+    Quiesce,
     ReadBarrier,
     SendFailed,
     SendFailure,
@@ -29,12 +32,13 @@ from consensus.raft.inputs import (
     Tick,
     Transfer,
     UnsafeChangeConfig,
+    Wake,
 )
 from consensus.raft.messages import Kind, RunElection, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.origin import Origin
 from consensus.raft.progress import Sending
 from consensus.raft.state import Recovered
-from consensus.raft.timing import MS, Timing
+from consensus.raft.timing import MS, TABLET_TIMING, Timing
 from kudu_storage.common.opid import OpId
 from sim.disk import ModelDisk, Op, runs_of
 from sim.history import History
@@ -85,6 +89,7 @@ class Stage:
         self.syncing: dict[str, tuple[int, int] | None] = {}
         self.first = Config(())
         self.births = 0
+        self.kudus: list[str] = []
 
     # -- what replicas call --------------------------------------------------------------------------------------------
     def timestamp(self, name: str) -> int:
@@ -96,6 +101,8 @@ class Stage:
         return self.machines[name].disk
 
     def send(self, sender: str, to: Any, message: Any) -> None:
+        if sender in self.kudus and isinstance(message, UpdateResponse):
+            message = replace(message, time_floor=0)
         if isinstance(message, UpdateRequest | VoteRequest):
             object.__setattr__(message, "call", sender)
         self.sent.append((sender, to, message))
@@ -235,6 +242,13 @@ def _group(stage: Stage, peers: str, others: str | None) -> None:
     for at, name in enumerate(names):
         stage.machines[name] = Machine(name, ModelDisk(config))
         stage.random.of[name] = at / max(1, len(names))
+
+
+@_command(r"it is a tablet(?:, on Kudu's servers at (.+))?")
+def _is_tablet(stage: Stage, kudus: str | None) -> None:
+    """Before they start. Answers of Kudu's servers tell no floor."""
+    stage.timing = replace(TABLET_TIMING, follower_failed_us=20_000 * MS)
+    stage.kudus = (kudus or "").split()
 
 
 @_command(r"((?:\w )*\w) (?:is|are) new")
@@ -504,10 +518,32 @@ def _lost(stage: Stage, name: str, leader: str) -> None:
     stage.step(name, LeaderLost(leader))
 
 
-@_command(r"call (\w+) -> (\w+) fails")
-def _fails(stage: Stage, name: str, to: str) -> None:
+@_command(r"call (\w+) -> (\w+) fails(?: with ([A-Z_]+))?")
+def _fails(stage: Stage, name: str, to: str, failure: str | None) -> None:
     seq = max(m.seq for s, t, m in stage.sent if (s, t) == (name, to) and isinstance(m, UpdateRequest))
-    stage.step(name, SendFailed(to, seq))
+    stage.step(name, SendFailed(to, seq, SendFailure[failure or "UNREACHABLE"]))
+
+
+@_command(r"(\w+) quiesces( no more)?")
+def _quiesces(stage: Stage, name: str, no_more: str | None) -> None:
+    stage.step(name, Quiesce(not no_more))
+
+
+@_command(r"a reader waits at (\w+)")
+def _reader_waits(stage: Stage, name: str) -> None:
+    stage.step(name, AdvanceSafeTime())
+
+
+@_command(r"(\w+) has missed the server of (\w+) for (\d+) ms")
+def _has_missed(stage: Stage, name: str, peer: str, ms: str) -> None:
+    stage.step(name, Wake(peer, _ms(ms)))
+
+
+@_command(r"Kudu's (\w+) -> (\w+): after (\S+) committed (\d+) safe (\d+) ms")
+def _kudus_heartbeat(stage: Stage, sender: str, to: str, after: str, committed: str, ms: str) -> None:
+    last = OpId.parse(after)
+    stage.step(to, UpdateRequest(sender, last.term, last, int(committed), safe_time=_ms(ms), last_index=last.index,
+                                 call=sender))
 
 
 @_command(r"step down (\w+)")
@@ -700,3 +736,27 @@ def _read_saw(stage: Stage, name: str, what: str, result: str | None) -> None:
 def _safe_time(stage: Stage, name: str, what: str, ms: str) -> None:
     have = stage.replica(name).raft.state.times.safe
     assert (have >= _ms(ms)) == (what == "reaches"), f"{have} us"
+
+
+@_command(r"= (\w+) told (\w+) (a|no) safe time")
+def _told_safe_time(stage: Stage, name: str, to: str, what: str) -> None:
+    have = [m.safe_time for s, t, m in stage.sent if (s, t) == (name, to) and isinstance(m, UpdateRequest)]
+    assert have and any(have) == (what == "a"), f"{have}"
+
+
+@_command(r"= (\w+) reports (\w+) as ([A-Z_]+)")
+def _reports(stage: Stage, name: str, peer: str, health: str) -> None:
+    have = stage.replica(name).reported
+    assert have.get(peer) == health, f"{have}"
+
+
+@_command(r"= (\w+) asked (\w+) to copy (\d+) times?")
+def _asked_to_copy(stage: Stage, name: str, peer: str, count: str) -> None:
+    have = stage.replica(name).copies_asked
+    assert have.count(peer) == int(count), f"{have}"
+
+
+@_command(r"= (\w+) retains from (\d+)")
+def _retains(stage: Stage, name: str, index: str) -> None:
+    have = stage.replica(name).raft.retention_index()
+    assert have == int(index), f"{have}"

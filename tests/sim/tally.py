@@ -26,9 +26,9 @@ class Tally:
     elections_after: Counter[int] = field(default_factory=Counter)
     violations: list[str] = field(default_factory=list)
 
-    def run(self, seed: int, steps: int) -> None:
+    def run(self, seed: int, steps: int, kind: type[World] = World) -> None:
         began = time.process_time()
-        world = World(seed)
+        world = kind(seed)
         self._run(world, steps)
         self.cpu_s += time.process_time() - began
 

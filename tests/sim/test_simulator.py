@@ -6,6 +6,7 @@ from effort import tries
 
 from sim.fleet import Job, run_seeds, total
 from sim.history import History
+from sim.tablets import TabletWorld
 from sim.world import FAULTS, World
 
 # More by hand: `python -m sim.run --seeds 0:5000`, with tests/ and tests/support/ on the path, or --soak.
@@ -23,6 +24,12 @@ def test_every_relation_holds_on_all_seeds(capsys: pytest.CaptureFixture[str]) -
     assert min(tally.faults[name] for name in FAULTS) > tally.seeds * 0.5
     assert tally.elections > tally.seeds
     assert tally.stuck <= 1 + tally.seeds // 500, "the known hole is rare; something else must look like it"
+
+
+def test_every_relation_holds_for_tablets() -> None:
+    tally = total(Job(steps=2000, world=TabletWorld), 0, tries(80))
+    assert not tally.violations, "\n".join(tally.violations)
+    assert min(tally.answered, tally.faults["rest"], tally.elections) > tally.seeds
 
 
 def test_the_sum_does_not_depend_on_who_ran_what() -> None:

@@ -86,6 +86,11 @@ class Node:
 
 
 class World:
+    timing = TIMING
+    has_births = True
+    leader_within_us = 3 * TIMING.election_timeout_us
+    option = ""     # of sim.run
+
     def __init__(self, seed: int, voter_count: int | None = None, tell: Callable[[str], None] | None = None,
                  plan: Plan = EVERYTHING) -> None:
         self.seed = seed
@@ -129,7 +134,7 @@ class World:
         # Luck of its own: half of the groups begin in empty folders, and lose some of them later.
         self._folder_luck = Random(f"{seed} folders")
         self._first = first
-        self.loses_files = not plan.no_faults and self._folder_luck.random() < 0.5
+        self.loses_files = self.has_births and not plan.no_faults and self._folder_luck.random() < 0.5
         if self.loses_files:
             for name in names[:count]:
                 self._empty(self.nodes[name])
@@ -153,8 +158,8 @@ class World:
             self.history.check()
         except AssertionError as error:
             raise Violation(f"{error}\n  at step {self.steps} of seed {self.seed}\n"
-                            f"  again: python -m sim.run --seed {self.seed} --steps {steps} --trace (or --shrink)"
-                            ) from error
+                            f"  again: python -m sim.run{self.option} --seed {self.seed} --steps {steps} --trace "
+                            "(or --shrink)") from error
 
     def _advance(self, steps: int) -> None:
         heap, until = self._heap, self.steps + steps
@@ -192,7 +197,7 @@ class World:
                 self._at(self.now_us, _RESUME, node, node.life)
         began_us, elections = self.now_us, self.elections
         arrived_us = max((event[0] for event in self._heap if event[2] == _MESSAGE), default=began_us)
-        deadline_us = max(began_us, arrived_us) + 3 * TIMING.election_timeout_us
+        deadline_us = max(began_us, arrived_us) + self.leader_within_us
         while self._leader() is None:
             if self.now_us > deadline_us and self._stuck_by_removal():
                 self.stuck = True
@@ -347,10 +352,15 @@ class World:
             self.terms_stood_in.add(effect.term)
 
     # -- clients -------------------------------------------------------------------------------------------------------
+    def _has_clients(self) -> bool:
+        return True
+
     def _client(self) -> None:
         random = self._client_luck
         number, self.call_count = self.call_count, self.call_count + 1
         self._at(self.now_us + random.randint(1, 40 * MS), _CLIENT)
+        if not self._has_clients():
+            return
         name = self.leader_hint if random.random() < 0.9 else random.choice(self._names)
         reads, count = random.random() < 0.3, random.choice((1, 1, 2, 6))
         node = self.nodes[name]
@@ -394,7 +404,7 @@ class World:
         unsure_until = max(0, self.now_us + node.wall_offset_us + CLOCK_ERROR_US)
         if node.life == 1:
             unsure_until = 0
-        node.replica = Replica(node.name, node.disk, TIMING, self.observer, self, unsure_until)
+        node.replica = Replica(node.name, node.disk, self.timing, self.observer, self, unsure_until)
         self.observer.restarted(node.replica)
         self._step(node, Start())
 

@@ -118,6 +118,7 @@ PEERS = {"a": "127.0.0.1:1", "b": "127.0.0.1:2"}
 @pytest.mark.parametrize("wrong", [
     {"sm": Register}, {"sm": None}, {"sm": 5}, {"group": 5}, {"group": "\udc80"}, {"timing": 5}, {"dir": 5},
     {"dir": ""},
+    {"timing": Timing(kudu_rules=True)}, {"timing": Timing(rest_us=1)},
     {"timing": Timing(heartbeat_us=0)}, {"timing": Timing(election_timeout_us=1)}, {"me": 5}, {"me": ""}, {"me": "c"},
     {"me": "a\n"}, {"peers": ["a"]}, {"peers": "a"}, {"peers": {}}, {"peers": {"a": 5}}, {"peers": {"a": None}},
     {"peers": {**PEERS, 5: "127.0.0.1:3"}}, {"peers": {**PEERS, "": "127.0.0.1:3"}}, {"peers": {**PEERS, " c": "h:3"}},
