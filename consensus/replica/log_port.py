@@ -28,7 +28,7 @@ from consensus.transport.payloads import LogBatches, PreparedOperations
 from kudu_storage import Log
 from kudu_storage._native.messages.consensus_ops import prepare_ops
 from kudu_storage._native.wal.operations import Operation, encode_commits, look, operations
-from kudu_storage._native.wal.writer import Append
+from kudu_storage._native.wal.writer import Append, LogWriter
 from kudu_storage.errors import InternalError, KuduStorageError, LogBackpressure, NoSpace
 from kudu_storage.protos import message_class
 from kudu_storage.wal.log_batches import entry_bytes
@@ -159,6 +159,11 @@ class LogPort:
         log = self.log if behind else writer
         return log.append_entries(entries, replace=True)
 
+    def append_in_place(self, first: int, encode: Callable[[LogWriter], Append | None]) -> Append | None:
+        """Operations from `first` on that `encode` makes in the log's own memory; it gives None where they would not
+        follow the last one."""
+        return encode(self._writer) or self._lost(first)
+
     def _lost(self, first: int) -> Append | None:
         """For want of space what stands before it was thrown away, and that was not reported yet (L4)."""
         if not self._pending:
@@ -188,12 +193,16 @@ class LogPort:
             self._commits = []
         try:
             self._writer.append_entries(encode_commits(runs), lazy=True)
-            if self._commit_timer is None:
-                self._commit_timer = self._loop.call_later(COMMITS_S, self._write_commits)
+            self.commits_queued()
         except LogBackpressure:
             self._commits = runs
         except KuduStorageError as error:
             self._events.failed(error)
+
+    def commits_queued(self) -> None:
+        """COMMITs wait in the log's queue: they are written soon, also if no operation comes."""
+        if self._commit_timer is None:
+            self._commit_timer = self._loop.call_later(COMMITS_S, self._write_commits)
 
     def _write_commits(self) -> None:
         self._commit_timer = None

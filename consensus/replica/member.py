@@ -24,9 +24,9 @@ from consensus.raft.status import Status
 from consensus.raft.timing import Timing
 from consensus.replica.driver import Driver
 from consensus.replica.log_marks import LogMarks
-from consensus.replica.log_port import Events, LogPort
+from consensus.replica.log_port import Events, LogPort, opaque
 from consensus.replica.metadata import MetadataFile
-from consensus.replica.ports import Clock, Network, Owner, Random, StateMachine
+from consensus.replica.ports import Clock, Network, Owner, Random, Stamp, StateMachine
 from consensus.replica.reads import ReadGroup, Reads
 from consensus.replica.rounds import Call, Rounds, fail_calls
 from consensus.replica.timeouts import Timeouts
@@ -49,11 +49,13 @@ class Member:
         clock: one that has observed all timestamps of the log.
         make_machine: makes the state machine, which takes its operations from the log port.
         owner: is told what becomes of this replica in its group.
+        stamp: makes operations of what propose() is given.
     """
 
     def __init__(self, name: str, tablet_id: str, *, log: Log, metadata: MetadataFile, recovered: Recovered,
                  timing: Timing, clock: Clock, random: Random, transport: Network,
-                 make_machine: Callable[[LogPort], StateMachine], owner: Owner) -> None:
+                 make_machine: Callable[[LogPort], StateMachine], owner: Owner, stamp: Stamp = opaque,
+                 payload_bytes_max: int = PAYLOAD_BYTES_MAX) -> None:
         loop = asyncio.get_running_loop()
         metadata.attach(loop)
         self.name = name
@@ -66,7 +68,7 @@ class Member:
         try:
             self.machine = make_machine(self.port)
             self.driver = Driver(self.raft, loop, clock=clock, random=random, log=self.port, metadata=metadata,
-                                 transport=transport, machine=self.machine, callers=self, owner=owner)
+                                 transport=transport, machine=self.machine, callers=self, owner=owner, stamp=stamp)
         except BaseException:
             self.port.close()
             raise
@@ -74,6 +76,7 @@ class Member:
         self._names = transport.names
         self._now_us = clock.now_us
         self._owner = owner
+        self._payload_bytes_max = payload_bytes_max
         self._reads = Reads(loop, self.driver.feed)
         self._timeouts = Timeouts(loop)
         self._asked: set[asyncio.Future[Refusal | None]] = set()    # what the core was asked for and has not answered
@@ -124,13 +127,13 @@ class Member:
         return state.terms.opid_at(state.commit_index) if committed else state.last_received
 
     # -- requests ------------------------------------------------------------------------------------------------------
-    def propose(self, call: Call, payloads: list[bytes], size_bytes: int, timeout: float | None) -> None:
+    def propose(self, call: Call, payloads: list[Any], size_bytes: int, timeout: float | None) -> None:
         """Replicate operations, next to each other. Raises NotLeader, InvalidArgument, ProposalsFull; all else comes by
         the call."""
         if self.raft.state.leadership is None:
             raise self.not_leader()
-        if size_bytes > PAYLOAD_BYTES_MAX:
-            raise InvalidArgument(f"a proposal of {size_bytes} bytes; {PAYLOAD_BYTES_MAX} is the limit")
+        if size_bytes > self._payload_bytes_max:
+            raise InvalidArgument(f"a proposal of {size_bytes} bytes; {self._payload_bytes_max} is the limit")
         waiting = self.marks.total_bytes - self._committed_bytes + self.driver.unstepped_bytes
         if waiting + size_bytes > UNCOMMITTED_BYTES_MAX:
             raise ProposalsFull(f"{waiting} bytes of operations wait to be committed", advice="wait for some of them")

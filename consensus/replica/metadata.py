@@ -33,8 +33,10 @@ RETRY_S: Final = 0.5
 class MetadataFile:
     """The file of one replica. Opening and creating block; the port's methods do not."""
 
-    def __init__(self, path: str, message: Any, names: Names, disk: Disk) -> None:
+    def __init__(self, path: str, message: Any, names: Names, disk: Disk, *, waits_for_space: bool = True) -> None:
+        """waits_for_space: M3 holds. A tablet's replica fails instead, since its master replaces it."""
         self.path = path
+        self._waits_for_space = waits_for_space
         self._message = message
         self._names = names
         self._disk = disk
@@ -157,7 +159,7 @@ class MetadataFile:
         error = done.exception()
         if error is None:
             durable.set_result(None)
-        elif isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        elif self._waits_for_space and isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
             assert self._loop is not None
             _log.warning("%s cannot be written, the replica waits: %s", self.path, error)
             self._loop.call_later(RETRY_S, self._try, message, durable)

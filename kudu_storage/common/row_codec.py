@@ -132,7 +132,7 @@ def map_columns(client_schema: Schema, tablet_schema: Schema) -> list[int]:
         position = tablet_schema.find(column.name)
         if position is None:
             raise Contradiction(f"Client provided column {column_text(column)} not present in tablet")
-        if not _same_type(column, tablet_schema.columns[position]):
+        if not same_type(column, tablet_schema.columns[position]):
             _, _, wanted = column_text(tablet_schema.columns[position]).partition(" ")
             _, _, found = column_text(column).partition(" ")
             raise Contradiction(f"The column '{column.name}' must have type {wanted} found {found}")
@@ -144,7 +144,7 @@ def map_columns(client_schema: Schema, tablet_schema: Schema) -> list[int]:
     return mapping
 
 
-def _same_type(a: ColumnSchema, b: ColumnSchema) -> bool:
+def same_type(a: ColumnSchema, b: ColumnSchema) -> bool:
     if a.type is not b.type or a.nullable != b.nullable:
         return False
     if a.type.is_decimal:

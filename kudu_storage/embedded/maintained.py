@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from kudu_storage.errors import KuduStorageError, TabletClosed, TabletFailed
-from kudu_storage.fs.superblock import Superblock
 from kudu_storage.tablet.maintenance import Done, Maintenance
 from kudu_storage.tablet.maintenance_facts import (
     AnchorFacts,
@@ -26,8 +25,8 @@ from kudu_storage.tablet.maintenance_facts import (
 )
 from kudu_storage.tablet.maintenance_plan import Plan, plan_of
 from kudu_storage.tablet.maintenance_policy import Action, Policy, possible_actions
+from kudu_storage.tablet.ports import LogKeeper
 from kudu_storage.tablet.scheduler import Scheduler
-from kudu_storage.tablet.sole_leader import SoleLeader
 from kudu_storage.tablet.stopping import is_in_step
 from kudu_storage.tablet.view import View
 from kudu_storage.wal.log import Log
@@ -38,10 +37,9 @@ _BEYOND_INDEX: Final = 1 << 62      # no closed segment holds an operation from 
 class MaintainedTablet:
     """Implements tablet.scheduler.Maintained. clock: seconds since 1970, the one of the log's anchors."""
 
-    def __init__(self, superblock: Superblock, leader: SoleLeader, log: Log, maintenance: Maintenance, *,
+    def __init__(self, leader: LogKeeper, log: Log, maintenance: Maintenance, *,
                  clock: Callable[[], float] = time.time) -> None:
         self.tablet_id = leader.rows.tablet_id
-        self._config = superblock.message.extra_config
         self._leader = leader
         self._log = log
         self._maintenance = maintenance
@@ -60,12 +58,12 @@ class MaintainedTablet:
         stores = tuple(_stores(view, {anchor.owner: anchor for anchor in anchors}))
         named = {store.name for store in stores}
         others = tuple(anchor for anchor in anchors if anchor.owner not in named)
-        sizes = self._maintenance.sizes
+        sizes, config = self._maintenance.sizes, self._maintenance.extra_config
         return TabletFacts(
             self.tablet_id, self._clock(), stores,
             tuple(sizes.facts(flushed) for flushed in view.flushed if flushed.disk.row_count),
             tuple(map(self._maintenance.deltas_of, view.flushed)), self._log_facts(others),
-            self._leader.rows.coming_history_mark, self._config.maintenance_priority, self._config.disable_compaction)
+            self._leader.rows.coming_history_mark, config.maintenance_priority, config.disable_compaction)
 
     def _anchors(self) -> list[AnchorFacts]:
         self._leader.move_anchors()

@@ -4,16 +4,15 @@ from __future__ import annotations
 import logging
 import os
 import time
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
 from kudu_storage._native.applying.logged_writes import LoggedWrites
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.schema import Schema
 from kudu_storage.embedded.tablet_log import LogPort
 from kudu_storage.errors import Unsupported
-from kudu_storage.fs.pb_container import as_text
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.protos import message_class
 from kudu_storage.replay.recovered_rows import PendingOperation, RecoveredRows
@@ -27,20 +26,28 @@ from kudu_storage.replay.rowsets_on_disk import (
 from kudu_storage.tablet.flushed import with_store
 from kudu_storage.tablet.history import Age, History, mark_by_age
 from kudu_storage.tablet.limits import RowLimits
-from kudu_storage.tablet.log_messages import alter_commit, no_op_commit
+from kudu_storage.tablet.log_messages import alter_commit, no_op_commit, outdated_alter_commit
 from kudu_storage.tablet.metadata import SchemaChange, SuperblockChange, TabletMetadata
 from kudu_storage.tablet.rows import TabletRows
 from kudu_storage.tablet.sole_leader import SoleLeader
 from kudu_storage.tablet.view import MemStore, View
 
-_NO_OP, _WRITE_OP, _ALTER_SCHEMA_OP = 1, 3, 4
+_NO_OP, _WRITE_OP, _ALTER_SCHEMA_OP, _CHANGE_CONFIG_OP = 1, 3, 4, 5
 _log = logging.getLogger(__name__)
 
 
 def leader_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, port: LogPort, *,
               history_seconds: int | None = None, limits: RowLimits | None = None) -> SoleLeader:
+    """rows_of() with their leader."""
+    rows = rows_of(superblock, recovered, metadata, port.log.first_index, history_seconds=history_seconds,
+                   limits=limits)
+    return SoleLeader(rows, port, last_timestamp=recovered.last_timestamp, why_read_only=_part_of_a_table(superblock))
+
+
+def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, first_index: int, *,
+            history_seconds: int | None, limits: RowLimits | None, is_numbered: bool = False) -> TabletRows:
     """What was recovered, running; operations without COMMIT are still to come. Its MemRowSet is not shared yet: no
-    thread may read. history_seconds: as the caller that opens the tablet said."""
+    thread may read. first_index: of the log. history_seconds: as the caller that opens the tablet said."""
     dms_ids = list(recovered.delta_store_ids)
     if recovered.rowset_id >= 0 and all(rowset != recovered.rowset_id for rowset, _ in dms_ids):
         dms_ids.append((recovered.rowset_id, 0))
@@ -55,13 +62,11 @@ def leader_of(superblock: Superblock, recovered: RecoveredRows, metadata: Tablet
     applied = max(recovered.applied_timestamp, newest)
     flushed_before = is_flushed(superblock)
     history = _history_of(superblock, recovered, applied, age_of_history(superblock, history_seconds), metadata.path)
-    rows = TabletRows(
+    return TabletRows(
         superblock.tablet_id, view, applied=applied,
-        applied_index=max(recovered.applied.index if recovered.applied else 0, port.log.first_index - 1, 0),
-        needs_log_from=None if flushed_before else max(port.log.first_index, 1), limits=limits, history=history,
-        history_seconds=history.age.to_drop_by)
-    return SoleLeader(rows, port, last_timestamp=max(recovered.last_timestamp, newest),
-                      why_read_only=_part_of_a_table(superblock))
+        applied_index=max(recovered.applied.index if recovered.applied else 0, first_index - 1, 0),
+        needs_log_from=None if flushed_before else max(first_index, 1), limits=limits, history=history,
+        history_seconds=history.age.to_drop_by, is_numbered=is_numbered)
 
 
 def _history_of(superblock: Superblock, recovered: RecoveredRows, applied: int, age: Age, path: str) -> History:
@@ -100,11 +105,21 @@ def commit_pending(leader: SoleLeader, recovered: RecoveredRows, superblock: Sup
         change = _schema_change(operation)
         if change is not None and change.version > recovered.replayed_version:
             port.set_schema(change.schema, change.version)
-    rows, leading = leader.rows, leader.lead()
+    leading = leader.lead()
     leading.token.wait()
-    version = recovered.replayed_version
+    apply_pending(leader.rows, recovered.pending, recovered.replayed_version, superblock, metadata, port.commit,
+                  found_until=recovered.pending[-1].index)
+    leader.settle(leading)
+
+
+def apply_pending(rows: TabletRows, pending: Sequence[PendingOperation], version: int, superblock: Superblock,
+                  metadata: TabletMetadata, log_commit: Callable[[bytes], object], **how: int) -> int:
+    """Apply operations that are known to be committed, before the rows are shared; the schema's version behind them.
+
+    version: of the schema before them, by the log. how: as LoggedWrites takes it.
+    """
     writes: LoggedWrites | None = None      # to the columns as they are
-    for operation in recovered.pending:
+    for operation in pending:
         op_id = OpId(operation.term, operation.index)
         change = _schema_change(operation)
         commit: bytes | None = None
@@ -114,14 +129,16 @@ def commit_pending(leader: SoleLeader, recovered: RecoveredRows, superblock: Sup
             writes = None
         elif operation.op_type == _WRITE_OP:
             if writes is None:
-                writes = LoggedWrites(rows.applier, named_stores(superblock), found_until=recovered.pending[-1].index)
+                writes = LoggedWrites(rows.applier, named_stores(superblock), **how)
             commit = writes.apply_request(operation.request or b"", *op_id, operation.timestamp, operation.result)
-        elif operation.op_type == _NO_OP:
-            commit = no_op_commit(op_id)
+        elif operation.op_type in (_NO_OP, _CHANGE_CONFIG_OP):
+            commit = no_op_commit(op_id, operation.op_type)
+        elif operation.op_type != _ALTER_SCHEMA_OP:
+            raise Unsupported(f"operation {op_id} is of type {operation.op_type}, of a multi-row transaction")
         if operation.result is None and commit is not None:
-            port.commit(commit)
+            log_commit(commit)
         rows.note_applied(operation.timestamp, operation.index)
-    leader.settle(leading)
+    return version
 
 
 def _schema_change(operation: PendingOperation) -> SchemaChange | None:
@@ -133,16 +150,14 @@ def _schema_change(operation: PendingOperation) -> SchemaChange | None:
         if any(row.HasField("failed_status") for row in result.ops):
             return None
     request: Any = message_class("kudu.tserver.AlterSchemaRequestPB").FromString(operation.request or b"")
-    return SchemaChange(Schema.from_pb(request.schema), request.schema_version,
-                        as_text(request.new_table_name) if request.HasField("new_table_name") else None)
+    return SchemaChange.of_request(request)
 
 
 def _alter_pending(rows: TabletRows, op_id: OpId, change: SchemaChange, version: int,
                    metadata: TabletMetadata) -> bytes:
     """`version`: of the schema at its place in the log, which the superblock's may be ahead of (tablet.cc)."""
     if change.version <= version:
-        return alter_commit(op_id, f"Skipping requested alter to schema version {change.version}, tablet already "
-                                   f"version {version}")
+        return outdated_alter_commit(op_id, change.version, version)
     metadata.note_column_ids(column.id or 0 for column in change.schema)
     if change.version > rows.view.schema_version:
         if change.version > metadata.message.schema_version:

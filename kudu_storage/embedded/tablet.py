@@ -241,7 +241,7 @@ class Tablet(TabletReading):
             maintenance = Maintenance(leader, metadata, blocks, cache, target_rowset_bytes=settings.rowset_bytes)
             tenant.delete_garbage()
             maintenance.clean_up()
-            maintained = MaintainedTablet(superblock, leader, port.log, maintenance)
+            maintained = MaintainedTablet(leader, port.log, maintenance)
             tablet = cls(roots.wal_root, superblock, leader, port, maintenance, maintained,
                          FileHolder(metadata, port.log, cmeta_of(files), blocks))
             if settings.in_background and not leader.is_read_only:

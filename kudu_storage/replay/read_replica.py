@@ -20,7 +20,7 @@ from kudu_storage.protos import enum_name
 from kudu_storage.replay.log._replayer import Replayer
 from kudu_storage.replay.log.driver import ReplayDriver
 from kudu_storage.replay.log.found import FoundLog
-from kudu_storage.replay.log.reading import Progress, SegmentOps, read_log
+from kudu_storage.replay.log.reading import Observe, Progress, SegmentOps, read_log
 from kudu_storage.replay.log.schemas import LogSchemas, begin_schemas
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import named_stores, newest_flushed
@@ -79,7 +79,7 @@ class ReadReplica:
 
 def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence[DiskRowSet] | None,
                  report: ReplayReport, *, with_blooms: bool = False, progress: Progress | None = None,
-                 pending_bytes_max: int = PENDING_BYTES_MAX) -> ReadReplica | None:
+                 pending_bytes_max: int = PENDING_BYTES_MAX, observe: Observe | None = None) -> ReadReplica | None:
     """Read a log to its end; None: there is not even a schema to begin with. What is wrong goes to the report.
 
     Args:
@@ -99,7 +99,7 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
                        report)
     if log.begins_unread and rowsets is not None:
         replayer.stop()         # L2
-    for segment in read_log(read.driver, log, progress):
+    for segment in read_log(read.driver, log, progress, observe):
         report.segments.append(segment.report)
         report.segment_ops.append(segment.ops)
     if rowsets is not None:

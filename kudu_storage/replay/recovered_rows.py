@@ -15,6 +15,7 @@ from kudu_storage.fs.layout import TabletFiles
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.replay.completeness import judge_completeness
 from kudu_storage.replay.log.found import find_log
+from kudu_storage.replay.log.reading import Observe
 from kudu_storage.replay.metadata import ReplicaMetadata, begin_report, load_metadata
 from kudu_storage.replay.read_replica import ReadReplica, read_replica
 from kudu_storage.replay.report import ReplayReport
@@ -77,7 +78,8 @@ class RowsToRead:
     newest: int
 
 
-def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCache) -> RecoveredRows:
+def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCache,
+                 observe: Observe | None = None) -> RecoveredRows:
     """Rebuild the rows of a tablet from its rowsets and what its log has beyond them, so that it can go on from there.
 
     Raises the typed error of the first problem that files which are whole and untouched cannot have.
@@ -87,10 +89,18 @@ def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCa
     with find_log(files.log_dir) as log:
         report.take_log(log.passed_over, log.problems)
         read = read_replica(log, metadata.superblock, _open_rowsets(metadata.superblock, blocks, cache), report,
-                            pending_bytes_max=_PENDING_BYTES_MAX)
+                            pending_bytes_max=_PENDING_BYTES_MAX, observe=observe)
         if read is not None:
             judge_completeness(read)
     return _recovered(_sound(read, report, files), report)
+
+
+def no_rows(superblock: Superblock) -> RecoveredRows:
+    """Of a replica that has not had an operation yet, and so no log."""
+    rows, layout, version = MemRowSet(), RowLayout(superblock.schema), superblock.schema_version
+    rows.add_layout(layout)
+    return RecoveredRows(rows, (), layout, version, (), 0, 0, None, version, -1, -1, -1, (),
+                         ReplayReport(tablet_id=superblock.tablet_id))
 
 
 def _recovered(read: ReadReplica, report: ReplayReport) -> RecoveredRows:

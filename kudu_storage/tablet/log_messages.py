@@ -21,8 +21,9 @@ def no_op(op_id: OpId, timestamp: int) -> bytes:
     return bytes(message.SerializeToString())
 
 
-def no_op_commit(op_id: OpId) -> bytes:
-    message: Any = message_class("kudu.consensus.CommitMsg")(op_type=NO_OP)
+def no_op_commit(op_id: OpId, op_type: int = NO_OP) -> bytes:
+    """The CommitMsg of an operation that has no result."""
+    message: Any = message_class("kudu.consensus.CommitMsg")(op_type=op_type)
     message.commited_op_id.term, message.commited_op_id.index = op_id
     return bytes(message.SerializeToString())
 
@@ -48,3 +49,8 @@ def alter_commit(op_id: OpId, refused: str | None = None) -> bytes:
         status = message.result.ops.add().failed_status
         status.code, status.message = _INVALID_ARGUMENT, refused
     return bytes(message.SerializeToString())
+
+
+def outdated_alter_commit(op_id: OpId, asked: int, version: int) -> bytes:
+    """The CommitMsg of a schema change to a version that the tablet has reached already."""
+    return alter_commit(op_id, f"Skipping requested alter to schema version {asked}, tablet already version {version}")

@@ -15,7 +15,7 @@ Those are taken in this order, rowsets by id. The view is swapped by TabletRows,
  F5  Each step is one block of `uninterrupted`. An exception of a signal handler comes out of a wait for a lock, or
      between two pieces of what no superblock names yet: it leaves F1, as any error. What is recorded is whole.
  F6  From within a step of its own thread nothing here waits for that step: CalledWithin.
-May not touch: the log, but through SoleLeader.
+May not touch: the log, but through its LogKeeper.
 """
 from __future__ import annotations
 
@@ -41,6 +41,7 @@ from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
     TabletClosed,
+    Unsupported,
 )
 from kudu_storage.fs.block_references import rowset_blocks
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
@@ -59,6 +60,7 @@ from kudu_storage.tablet.compaction_policy import CompactionPolicy, pick_rowsets
 from kudu_storage.tablet.disk_rowset import DiskRowSet
 from kudu_storage.tablet.flushed import with_files, with_new_memory
 from kudu_storage.tablet.metadata import RowSetEdit, SchemaChange, SuperblockChange, TabletMetadata, apply_change
+from kudu_storage.tablet.ports import LogKeeper
 from kudu_storage.tablet.rewriting import NewBlocks, Rewrite
 from kudu_storage.tablet.rowset_facts import RowSetSizes
 from kudu_storage.tablet.rowset_writer import TARGET_ROWSET_BYTES, flush_mem_rowset, write_missed
@@ -81,7 +83,7 @@ class Done:
 class Maintenance:
     """Of one open tablet."""
 
-    def __init__(self, leader: SoleLeader, metadata: TabletMetadata, blocks: BlockManager, cache: BlockCache, *,
+    def __init__(self, leader: LogKeeper, metadata: TabletMetadata, blocks: BlockManager, cache: BlockCache, *,
                  target_rowset_bytes: int = TARGET_ROWSET_BYTES) -> None:
         self._leader = leader
         self._rows = leader.rows
@@ -219,8 +221,9 @@ class Maintenance:
             changed. NoSpace: nothing was changed, either. TabletFailed: it is in the log; opening the tablet does the
             rest.
         """
-        with self._step(), self._flushing, self._merging, \
-                self._locked([flushed.id for flushed in self._rows.view.flushed]):
+        if not isinstance(self._leader, SoleLeader):
+            raise Unsupported("the schema of a replicated tablet is changed by its group")
+        with self.alone():
             self._leader.require_writable()
             change = self._change_of(alterer)
             if change is not None:
@@ -231,6 +234,30 @@ class Maintenance:
                     self._leader.alter(Alteration(change, self._record_schema, self._metadata.take_mem_rowset_id))
         self.clean_up()
         return self._rows.schema
+
+    def apply_alteration(self, change: SchemaChange) -> None:
+        """A schema change that a group has committed, for the thread that applies operations: none comes meanwhile.
+
+        Raises as flush_memory().
+        """
+        rows = self._rows
+        with self.alone():
+            has_other_columns = change.schema != rows.schema
+            if has_other_columns:
+                self._flush_all_memory()
+            self._metadata.note_column_ids(column.id or 0 for column in change.schema)
+            self._record_schema(change)
+            with rows.applying:
+                rows.use(rows.altered(change, self._metadata.take_mem_rowset_id()) if has_other_columns
+                         else replace(rows.view, schema_version=change.version))
+        self.clean_up()
+
+    @contextlib.contextmanager
+    def alone(self) -> Iterator[None]:
+        """No flush and no compaction runs within. Raises TabletClosed, TabletFailed."""
+        with self._step(), self._flushing, self._merging, \
+                self._locked([flushed.id for flushed in self._rows.view.flushed]):
+            yield
 
     def _change_of(self, alterer: SchemaAlterer) -> SchemaChange | None:
         """None: it changes nothing. Raises InvalidArgument."""
@@ -252,6 +279,11 @@ class Maintenance:
     def table_name(self) -> str:
         """By the superblock."""
         return self._metadata.table_name
+
+    @property
+    def extra_config(self) -> Any:
+        """The superblock's TableExtraConfigPB."""
+        return self._metadata.message.extra_config
 
     # -- compactions of deltas -----------------------------------------------------------------------------------------
     def compact_redos(self, rowset_id: int, block_ids: Sequence[int] | None = None) -> Done | None:

@@ -54,11 +54,19 @@ class RowSetEdit:
 
 @dataclass(frozen=True, slots=True)
 class SchemaChange:
-    """Other columns, with ids; `version` is above all before. table_name: None: it stays."""
+    """Other columns, with ids; `version` is above all before. table_name, extra_config: None: it stays."""
 
     schema: Schema
     version: int
     table_name: str | None = None
+    extra_config: Any = None        # a TableExtraConfigPB
+
+    @classmethod
+    def of_request(cls, request: Any) -> SchemaChange:
+        """What an AlterSchemaRequestPB asks for. Raises BadFormat, Unsupported."""
+        return cls(Schema.from_pb(request.schema), request.schema_version,
+                   as_text(request.new_table_name) if request.HasField("new_table_name") else None,
+                   request.new_extra_config if request.HasField("new_extra_config") else None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +119,8 @@ def _set_schema(changed: Any, change: SchemaChange) -> None:
     changed.schema_version = change.version
     if change.table_name is not None:
         changed.table_name = change.table_name
+    if change.extra_config is not None:
+        changed.extra_config.CopyFrom(change.extra_config)
 
 
 def _replace_rowsets(changed: Any, change: SuperblockChange) -> None:

@@ -14,6 +14,7 @@ from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.schema import Schema
+from kudu_storage.tablet.rows import TabletRows
 
 
 class Token(Protocol):
@@ -110,6 +111,24 @@ class LogSink(Protocol):
     def stats(self) -> dict[str, Any]: ...
 
     def close(self) -> None: ...
+
+
+class LogKeeper(Protocol):
+    """A tablet's rows and the log behind them, as maintenance sees both: a SoleLeader, or a replica's KeptLog."""
+
+    rows: TabletRows
+
+    def sync_log(self) -> None:
+        """As LogSink.sync()."""
+
+    def move_anchors(self) -> object:
+        """Anchor the log where the stores need it now."""
+
+    def log_bytes_from(self, indexes: Sequence[int]) -> list[int]:
+        """As LogSink.bytes_from()."""
+
+    def collect_log(self) -> int:
+        """As LogSink.collect(), after move_anchors()."""
 
 
 class Care(Protocol):

@@ -84,13 +84,14 @@ class TabletRows:
         history: how far back the rows can be read now.
         limits: of new rows.
         is_fixed: nothing will be applied.
+        is_numbered: a leader numbers the rows of an auto-incrementing column, so they can be applied.
         clock: microseconds since 1970; tests have their own.
     """
 
     def __init__(self, tablet_id: str, view: View, *, applied: int = 0, applied_index: int = 0,
                  needs_log_from: int | None = None, history_seconds: int = -1, history: History | None = None,
-                 limits: RowLimits | None = None, is_fixed: bool = False, clock: Callable[[], int] | None = None
-                 ) -> None:
+                 limits: RowLimits | None = None, is_fixed: bool = False, is_numbered: bool = False,
+                 clock: Callable[[], int] | None = None) -> None:
         self.tablet_id = tablet_id
         self.limits = RowLimits() if limits is None else limits
         self.applying = StepLock("applying a write to the tablet")
@@ -107,6 +108,7 @@ class TabletRows:
         self._history_mark = self._history.mark
         self._latest = Snapshot(applied + 1)            # may lag behind _applied; latest() renews it
         self._closed = False
+        self._is_numbered = is_numbered
         self._process = _process
         self._counts_before: dict[str, int] = {}        # of appliers before a schema change
         self._writes = None if is_fixed else self._new_writes(view, self.columns)
@@ -203,7 +205,7 @@ class TabletRows:
         return self._applied_index
 
     def _new_writes(self, view: View, columns: Columns) -> NewWrites | None:
-        if any(column.auto_incrementing for column in view.schema):
+        if not self._is_numbered and any(column.auto_incrementing for column in view.schema):
             return None                 # no log tells the counter; its rows can be read
         applier = Applier(view.memory[-1].rows, view.layout, store_id=view.memrowset_id, failures_max=FAILURES_MAX)
         return NewWrites(applier, columns.projection, cell_bytes_max=self.limits.cell_bytes,
@@ -285,12 +287,21 @@ class TabletRows:
         """Below this hybrid time versions may be gone."""
         return self._history_mark
 
+    def keep_history(self, seconds: int) -> None:
+        """The table was told another length of history."""
+        self._history_seconds = seconds
+
     def move_history_mark(self) -> int:
         """Let go of versions that were replaced long enough ago; the mark for the step that drops them (T7)."""
         with uninterrupted, self.applying:
             mark = self.coming_history_mark
             self._history_mark = max(self._history_mark, mark)
             return mark
+
+    @property
+    def ancient_history_mark(self) -> int:
+        """Below it a server refuses snapshots, whether or not versions are gone: all replicas then answer alike."""
+        return max(self._history_mark, mark_by_age(self._history_seconds, self._micros()))
 
     @property
     def coming_history_mark(self) -> int:

@@ -27,6 +27,7 @@ ROOMS = {
     "copies": {"common", "protos", "_native", "fs", "wal", "tablet"},
     "replay": {"common", "protos", "_native", "table", "fs", "wal", "cfile", "tablet"},
     "embedded": {"common", "protos", "_native", "table", "fs", "wal", "cfile", "tablet", "copies", "replay"},
+    "replicated": {"common", "protos", "_native", "fs", "wal", "tablet", "copies", "replay", "embedded"},
     "bootstrap": {"replay", ""},
     "rpc": {"common", "protos", "_native"},
     "client": {"common", "protos", "_native", "table", "rpc", ""},
@@ -37,7 +38,7 @@ ROOMS = {
 NATIVE_FLOORS = [{"base", "encoding"}, {"wal", "columns"}, {"cfile", "rows", "messages", "row_files"},
                  {"memrowset", "deltas"}, {"scans", "rewrites"}, {"applying"}]
 FLOOR_OF = {room: floor for floor, rooms in enumerate(NATIVE_FLOORS) for room in rooms}
-DISK_ROOMS = {"row_files", "fs", "wal", "cfile", "tablet", "copies", "replay", "embedded"}
+DISK_ROOMS = {"row_files", "fs", "wal", "cfile", "tablet", "copies", "replay", "embedded", "replicated"}
 SOURCES = sorted(p for p in [*ROOT.glob("kudu_storage/**/*"), *ROOT.glob("consensus/**/*")]
                  if p.suffix in {".py", ".pyx", ".pxd"} and "build" not in p.parts)
 OURS = r"((?:kudu_storage|consensus)[\w.]*)"

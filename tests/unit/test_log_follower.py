@@ -93,7 +93,7 @@ def test_it_stops_before_a_schema_change_and_goes_on_behind_it() -> None:
     first = follower.apply(batch_of(log), 1, 4)
     assert (first.last, first.timestamp, applier.counts["inserted"]) == (2, log.entries[1].replicate.timestamp, 1)
     assert [entry.commit.op_type for entry in entries_of(first.commits)] == [1, 3]
-    assert follower.apply(batch_of(log), 3, 4) == (2, 0, b"")
+    assert follower.apply(batch_of(log), 3, 4) == (2, 0, b"", 0, True, [])
     assert (follower.apply(batch_of(log), 4, 4).last, applier.counts["inserted"]) == (4, 2)
 
 

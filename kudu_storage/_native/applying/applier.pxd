@@ -11,8 +11,8 @@ replayed, and writes that a leader sent all go this way.
      MemRowSet.
  A5  Changes of a row that is being copied to a new rowset go to both places, and its result names both (C6 of
      docs/tablet.md): the frozen MemRowSet's once it has heirs, those of rowsets that are `inherited`.
- A6  Limits of sizes are for new writes. One that the log holds was taken by a server with limits of its own, which no file
-     tells.
+ A6  Limits of sizes are for new writes, which each replica judges by its own, as in Kudu. A write that a log has with its
+     COMMIT was taken by a server with limits that no file tells.
  A7  A log that is not synced can lose a COMMIT, and the operations behind it, although rows were flushed since. A row that a
      rowset with newer changes has is as that operation left it, or newer: it is not applied again.
  A8  Where the rowsets are not at hand (`is_log_alone`), all rows are those of the MemRowSet. A key that is not there is then
@@ -71,6 +71,18 @@ cdef struct Counts:
     int64_t unknown             # of rows whose content the log does not tell
     int64_t earlier             # changes of rows that an operation before the log must have made
 
+# Rows of one write that were not refused, as its answer counts them.
+cdef enum:
+    KIND_INSERT = 0
+    KIND_UPSERT = 1
+    KIND_UPDATE = 2
+    KIND_DELETE = 3
+    KIND_COUNT = 4
+
+cdef struct WriteMetrics:
+    int64_t[KIND_COUNT] successful
+    int64_t[KIND_COUNT] errors_ignored
+
 cdef class Applier:
     cdef MemRowSet rows
     cdef MemRowSet frozen           # takes changes of its live rows, no new ones; or None
@@ -95,6 +107,8 @@ cdef class Applier:
     cdef bint seeks_ahead           # many rows of the last write without a COMMIT were on disk
     cdef int64_t on_disk            # rows of the write in hand that were
     cdef Counts totals
+    cdef WriteMetrics metrics       # of the last write without a COMMIT
+    cdef readonly int64_t auto_counter      # the highest that writes without a COMMIT have left
     cdef Trouble trouble            # of the last write that could not be applied
 
     cdef int apply_write(self, const WriteOperation* write) except APPLY_RAISED nogil

@@ -31,3 +31,6 @@ class Applier:
     @property
     def counts(self) -> dict[str, int]:
         """Rows inserted, updated, deleted, ignored, failed since the beginning."""
+    @property
+    def auto_counter(self) -> int:
+        """The highest number that writes without a COMMIT have given to the auto-incrementing column."""

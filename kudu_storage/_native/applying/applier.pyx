@@ -2,12 +2,13 @@
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
+from libc.string cimport memset
 
 from kudu_storage._native.applying.commit_writer cimport put_changed, put_flushed, put_nothing
 from kudu_storage._native.applying.judge cimport (
     ROW_DEAD, ROW_LIVE, ROW_UNKNOWN, VERDICT_CELL_TOO_LARGE, VERDICT_CONTRADICTION, VERDICT_DELETE, VERDICT_INSERT,
     VERDICT_KEY_TOO_LONG, VERDICT_NOTHING, VERDICT_REMEMBER_DEAD, VERDICT_UNKNOWN, VERDICT_UPDATE, Verdict, is_insert,
-    is_upsert, judge_fault, judge_row,
+    is_update, is_upsert, judge_fault, judge_row,
 )
 from kudu_storage._native.applying.keys_ahead cimport KeyPlace, find_in
 from kudu_storage._native.applying.targets cimport RowStore, memrowset_tag
@@ -235,6 +236,7 @@ cdef int _apply_open(Applier self, const WriteOperation* write) except APPLY_RAI
     if first_ahead < 0 and self.seeks_ahead and self.stores.count and write.rows.size >= SEEK_AHEAD_BYTES_MIN:
         first_ahead = _seek_ahead(self, write)
     self.on_disk = 0
+    memset(&self.metrics, 0, sizeof(WriteMetrics))
     self.scratch.row.indirect_bytes = 0
     while True:
         decoded = decode_row(&rows, write.indirect, write.projection, self.info, &self.scratch.row, &counter)
@@ -251,6 +253,7 @@ cdef int _apply_open(Applier self, const WriteOperation* write) except APPLY_RAI
             indirect_bytes = self.scratch.row.indirect_bytes
             first_ahead = _seek_ahead(self, write)
             self.scratch.row.indirect_bytes = indirect_bytes
+    self.auto_counter = max(self.auto_counter, counter)
     self.seeks_ahead = self.on_disk * 4 > number
     return APPLIED
 
@@ -280,7 +283,9 @@ cdef int _apply_open_row(Applier self, const WriteOperation* write, int64_t numb
     cdef int32_t i
     if write.cell_bytes_max:
         for i in range(self.info.column_count):
-            if row.states[i] == CELL_SET and row.sizes[i] > write.cell_bytes_max:
+            # A server drops what an update says of an immutable column before it looks at the size.
+            if row.states[i] == CELL_SET and row.sizes[i] > write.cell_bytes_max \
+                    and not (self.info.columns[i].immutable and is_update(row.op)):
                 return _refuse(self, row, number, VERDICT_CELL_TOO_LARGE)
         # As on a server, a key that is too long for new rows can still be updated and deleted.
         if row.key_size > write.key_bytes_max and (is_insert(row.op) or is_upsert(row.op)):
@@ -298,8 +303,19 @@ cdef int _apply_open_row(Applier self, const WriteOperation* write, int64_t numb
     verdict = judge_row(row.op, OUTCOME_OPEN, known, sets_changeable(self.info, row),
                         row.set_count == self.info.column_count - self.info.key_count and not row.immutable_set,
                         row.immutable_set)
-    return _refuse(self, row, number, verdict) if verdict > VERDICT_CONTRADICTION \
-        else _carry_out(self, write, row, &found, verdict)
+    if verdict > VERDICT_CONTRADICTION:
+        return _refuse(self, row, number, verdict)
+    _count(&self.metrics, row, verdict)
+    return _carry_out(self, write, row, &found, verdict)
+
+
+cdef inline void _count(WriteMetrics* metrics, const DecodedRow* row, Verdict verdict) noexcept nogil:
+    """As a server counts (write_op.cc): a row that keeps an immutable cell is both a success and an ignored error."""
+    cdef int kind = KIND_INSERT if is_insert(row.op) else KIND_UPSERT if is_upsert(row.op) \
+        else KIND_UPDATE if is_update(row.op) else KIND_DELETE
+    cdef bint is_ignored = verdict == VERDICT_NOTHING and kind != KIND_UPSERT
+    metrics.successful[kind] += not is_ignored
+    metrics.errors_ignored[kind] += is_ignored or (row.immutable_set and verdict != VERDICT_INSERT)
 
 
 cdef int _refuse(Applier self, const DecodedRow* row, int64_t number, Verdict verdict) noexcept nogil:

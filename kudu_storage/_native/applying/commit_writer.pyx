@@ -5,8 +5,8 @@ from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memset, strlen
 
 from kudu_storage._native.applying.judge cimport (
-    VERDICT_ABSENT, VERDICT_AUTO_INCREMENT, VERDICT_DELETE_WITH_VALUES, VERDICT_IMMUTABLE, VERDICT_KEY_MISSING,
-    VERDICT_KEY_TOO_LONG, VERDICT_NOTHING_SET, VERDICT_NULL_FORBIDDEN, VERDICT_PRESENT,
+    VERDICT_ABSENT, VERDICT_AUTO_INCREMENT, VERDICT_CELL_TOO_LARGE, VERDICT_DELETE_WITH_VALUES, VERDICT_IMMUTABLE,
+    VERDICT_KEY_MISSING, VERDICT_KEY_TOO_LONG, VERDICT_NOTHING_SET, VERDICT_NULL_FORBIDDEN, VERDICT_PRESENT,
 )
 from kudu_storage._native.base.byte_buffer cimport buffer_free
 from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_varint, varint_size
@@ -51,6 +51,21 @@ cdef const char* _reason_of(int32_t verdict) noexcept nogil:
     return b"a cell is larger than max_cell_size allows"
 
 
+cdef const char* _logged_reason_of(int32_t verdict) noexcept nogil:
+    """What a COMMIT says, and so a server's answer. Programs of Kudu's users look for these words."""
+    if verdict == VERDICT_PRESENT:
+        return b"key already present"
+    if verdict == VERDICT_ABSENT:
+        return b"key not found"
+    if verdict == VERDICT_IMMUTABLE:
+        return b"UPDATE not allowed for immutable column"
+    if verdict == VERDICT_KEY_TOO_LONG:
+        return b"encoded primary key too large (above --max_encoded_key_size_bytes)"
+    if verdict == VERDICT_CELL_TOO_LARGE:
+        return b"value too large for column (above --max_cell_size_bytes)"
+    return _reason_of(verdict)
+
+
 cdef int32_t _status_of(int32_t verdict) noexcept nogil:
     if verdict == VERDICT_PRESENT:
         return STATUS_ALREADY_PRESENT
@@ -77,7 +92,7 @@ cdef class CommitWriter:
 
     cdef void refuse(self, int64_t number, const DecodedRow* row, Verdict verdict) noexcept nogil:
         """ops = 1 { failed_status = 2 { code = 1, message = 2 } }"""
-        cdef const char* reason = _reason_of(verdict)
+        cdef const char* reason = _logged_reason_of(verdict)
         cdef size_t size = strlen(reason)
         cdef Failure failure
         cdef uint8_t* out = buffer_room(&self.results, size + 16)

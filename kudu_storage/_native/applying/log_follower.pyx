@@ -1,32 +1,41 @@
 """See log_follower.pxd."""
 from cpython.buffer cimport PyBUF_SIMPLE, Py_buffer, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stdint cimport int64_t, uint8_t
-from libc.string cimport memset
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.string cimport memcpy, memset
 
 from kudu_storage._native.applying.applier cimport APPLIED, APPLY_MALFORMED, APPLY_MEMORY, WriteOperation
 from kudu_storage._native.applying.logged_writes cimport APPLY_NEEDS_SCHEMA, APPLY_TRANSACTION
-from kudu_storage._native.base.byte_buffer cimport buffer_free
-from kudu_storage._native.encoding.cursor cimport cursor_of
+from kudu_storage._native.applying.write_results cimport put_response, request_id_of
+from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free
+from kudu_storage._native.encoding.cursor cimport Slice, cursor_of
+from kudu_storage._native.rows.write_request cimport COMMIT_WAIT, WriteRequest, parse_write
 from kudu_storage._native.wal.entry cimport (
     ENTRY_REPLICATE, OP_ALTER_SCHEMA, OP_PARTICIPANT, OP_WRITE, next_entry,
 )
 
 from collections import namedtuple
 
-Applied = namedtuple("Applied", "last timestamp commits")
+Applied = namedtuple("Applied", "last timestamp commits ordered stopped answers")
+
+cdef struct Answer:
+    int64_t term
+    uint64_t timestamp
+    Slice request_id            # points into the batch
+    size_t size                 # of the response that follows; 0: the operation is no write
 
 
 cdef class LogFollower:
-    def __cinit__(self, LoggedWrites writes not None):
+    def __cinit__(self, LoggedWrites writes not None, WriteResults results=None):
         self.writes = writes
+        self.results = WriteResults() if results is None else results
 
-    def apply(self, entries, int64_t first, int64_t last):
+    def apply(self, entries, int64_t first, int64_t last, uint64_t newest=0):
         cdef Py_buffer view
         cdef Run run
         cdef int status = APPLY_NEEDS_SCHEMA
         memset(&run, 0, sizeof(Run))
-        run.next, run.last = first, last
+        run.next, run.last, run.newest = first, last, newest
         PyObject_GetBuffer(entries, &view, PyBUF_SIMPLE)
         try:
             run.entries = cursor_of(<const uint8_t*> view.buf, <size_t> view.len)
@@ -37,10 +46,12 @@ cdef class LogFollower:
                     self.writes.add_wanted()
             self.writes.raise_trouble(status, run.term, run.next)
             return Applied(run.next - 1, run.timestamp,
-                           PyBytes_FromStringAndSize(<const char*> run.commits.data, <Py_ssize_t> run.commits.size))
+                           PyBytes_FromStringAndSize(<const char*> run.commits.data, <Py_ssize_t> run.commits.size),
+                           run.ordered, run.stopped, _answers(self.results, &run.answers, first))
         finally:
             PyBuffer_Release(&view)
             buffer_free(&run.commits)
+            buffer_free(&run.answers)
 
     cdef int _apply(self, Run* run) except APPLY_RAISED nogil:
         cdef LogEntry entry
@@ -57,15 +68,17 @@ cdef class LogFollower:
                 run.term = entry.term
                 if entry.index > run.next:
                     return APPLY_MALFORMED          # one is missing
-                if entry.op_type == OP_ALTER_SCHEMA:
+                if entry.op_type == OP_ALTER_SCHEMA or (
+                        entry.op_type == OP_WRITE and run.newest and entry.timestamp <= run.newest):
+                    run.stopped = True
                     return APPLIED
                 status = self._apply_operation(&entry)
                 if status != APPLIED:
                     return status
                 self.writes.applier.commit.put_entry(&run.commits, entry.op_type, entry.term, entry.index)
-                if run.commits.failed:
+                _note(self, run, &entry)
+                if run.commits.failed or run.answers.failed:
                     return APPLY_MEMORY
-                run.timestamp = max(run.timestamp, entry.timestamp)
                 run.next += 1
             run.entries = behind
         return APPLIED
@@ -80,3 +93,46 @@ cdef class LogFollower:
         write.index, write.timestamp, write.first_ahead = entry.index, entry.timestamp, -1
         write.may_be_flushed = entry.index <= self.writes.found_until
         return self.writes.apply(entry.request, &write)
+
+
+cdef void _note(LogFollower self, Run* run, const LogEntry* entry) noexcept nogil:
+    """The times and the answer of the operation that was applied just now."""
+    cdef WriteRequest request
+    cdef Answer answer
+    cdef Slice results
+    cdef size_t at = run.answers.size
+    run.timestamp = max(run.timestamp, entry.timestamp)
+    if entry.op_type != OP_WRITE or (parse_write(entry.request, &request) and request.consistency != COMMIT_WAIT):
+        run.ordered = max(run.ordered, entry.timestamp)
+    memset(&answer, 0, sizeof(Answer))
+    answer.term, answer.timestamp = entry.term, entry.timestamp
+    if buffer_append(&run.answers, <const uint8_t*> &answer, sizeof(Answer)) or entry.op_type != OP_WRITE:
+        return
+    results.data = self.writes.applier.commit.results.data
+    results.size = self.writes.applier.commit.results.size if self.writes.applier.commit.failed_count else 0
+    put_response(&run.answers, results, entry.timestamp, &self.writes.applier.metrics)
+    answer.request_id, answer.size = request_id_of(entry.message), run.answers.size - at - sizeof(Answer)
+    memcpy(run.answers.data + at, &answer, sizeof(Answer))
+
+
+cdef list _answers(WriteResults results, const ByteBuffer* answers, int64_t index):
+    """(term, first index, responses) for each row of operations of one term. `results` remembers the responses."""
+    cdef list runs = [], responses = None
+    cdef int64_t term = -1
+    cdef size_t at = 0
+    cdef Answer answer
+    cdef bytes response
+    while at < answers.size:
+        memcpy(&answer, answers.data + at, sizeof(Answer))
+        at += sizeof(Answer)
+        if responses is None or answer.term != term:
+            term, responses = answer.term, []
+            runs.append((term, index, responses))
+        response = None
+        if answer.size:
+            response = PyBytes_FromStringAndSize(<const char*> answers.data + at, <Py_ssize_t> answer.size)
+            results.note(answer.request_id, answer.timestamp, response)
+        responses.append(response)
+        at += answer.size
+        index += 1
+    return runs

@@ -6,7 +6,7 @@ G2  A write whose rows are all in flushed stores, by its COMMIT, is passed over 
 G3  Python runs once for each schema of a client, never for an operation or a row.
 May not touch: files but rowsets' keys, locks. One thread at a time.
 """
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint32_t
 
 from kudu_storage._native.applying.applier cimport APPLY_RAISED, Applier, WriteOperation
 from kudu_storage._native.encoding.cursor cimport Slice
@@ -23,6 +23,8 @@ cdef class LoggedWrites:
     cdef readonly Applier applier
     cdef ClientSchemas schemas
     cdef Slice wanted_schema        # points into the request
+    cdef uint32_t cell_bytes_max    # A6 of applier.pxd; 0: there is no limit, for either
+    cdef size_t key_bytes_max
     cdef int64_t found_until        # A7 of applier.pxd: the last index that the log had when the tablet was opened
 
     # Applies a WriteRequestPB. The caller sets what `write` says of index, time and COMMIT.

@@ -8,9 +8,11 @@ class LoggedWrites:
         named: of the superblock with which the tablet was opened; needed for writes that have a COMMIT.
         found_until: the last index that the log had then: what a write up to there did may be in a rowset, though its
         COMMIT is lost (A7 of applier.pxd).
+        cell_bytes_max, key_bytes_max: rows of writes without a COMMIT are refused above these; 0: none is.
     """
 
-    def __init__(self, applier: Applier, named: NamedStores | None = None, *, found_until: int = 0) -> None: ...
+    def __init__(self, applier: Applier, named: NamedStores | None = None, *, found_until: int = 0,
+                 cell_bytes_max: int = 0, key_bytes_max: int = 0) -> None: ...
     @property
     def applier(self) -> Applier: ...
     def apply_request(self, request: bytes, term: int, index: int, timestamp: int,

@@ -1,7 +1,7 @@
 """See logged_writes.pxd."""
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memset
 
 from kudu_storage._native.applying.applier cimport APPLIED, APPLY_MALFORMED, APPLY_MEMORY, APPLY_RAISED, Counts
@@ -29,7 +29,9 @@ cdef inline bint _take(LoggedWrites self, const WriteRequest* parsed, WriteOpera
 
 
 cdef class LoggedWrites:
-    def __cinit__(self, Applier applier not None, NamedStores named=None, *, int64_t found_until=0):
+    def __cinit__(self, Applier applier not None, NamedStores named=None, *, int64_t found_until=0,
+                  uint32_t cell_bytes_max=0, size_t key_bytes_max=0):
+        self.cell_bytes_max, self.key_bytes_max = cell_bytes_max, key_bytes_max
         self.applier = applier
         self.schemas = ClientSchemas()
         self.found_until = found_until
@@ -51,6 +53,7 @@ cdef class LoggedWrites:
                 return APPLIED if status > 0 else APPLY_MALFORMED
         if not _take(self, &parsed, write):
             return APPLY_NEEDS_SCHEMA
+        write.cell_bytes_max, write.key_bytes_max = self.cell_bytes_max, self.key_bytes_max
         return self.applier.apply_write(write)
 
     cdef int _pass_over(self, Slice results) noexcept nogil:

@@ -11,11 +11,12 @@ from cpython.bytes cimport PyBytes_AS_STRING
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
-from libc.string cimport memcmp, memcpy
+from libc.string cimport memcpy
 
 from kudu_storage._native.base.bits cimport bit_is_set
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free, buffer_reserve
+from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free
 from kudu_storage._native.columns.kudu_buffer cimport WireBuffer
+from kudu_storage._native.rows.partition_key cimport append_key_cell, compare_key, murmur2_64
 from kudu_storage._native.rows.request cimport BatchColumn, RowBatch
 
 from kudu_storage.errors import InternalError, InvalidArgument, LimitExceeded
@@ -26,30 +27,6 @@ cdef enum:
     SLICE_BYTES = 16
     # Slots for tablets by bucket; a table of more is refused. Kudu's masters stop far below.
     SLOTS_MAX = 1 << 24
-
-cdef uint64_t MURMUR = <uint64_t> 0xC6A4A7935BD1E995
-
-
-cdef uint64_t murmur2_64(const uint8_t* data, size_t size, uint64_t seed) noexcept nogil:
-    """MurmurHash64A."""
-    cdef uint64_t h = seed ^ (<uint64_t> size * MURMUR), k
-    cdef size_t whole = size & ~(<size_t> 7), i = 0
-    while i < whole:
-        memcpy(&k, data + i, 8)
-        k *= MURMUR
-        k ^= k >> 47
-        k *= MURMUR
-        h ^= k
-        h *= MURMUR
-        i += 8
-    if whole < size:
-        k = 0
-        memcpy(&k, data + whole, size - whole)
-        h ^= k
-        h *= MURMUR
-    h ^= h >> 47
-    h *= MURMUR
-    return h ^ (h >> 47)
 
 
 cdef class RoutedRows:
@@ -304,23 +281,16 @@ cdef class _Splitting:
         while low < high:
             middle = (low + high) >> 1
             one = &self.router.ranges[middle]
-            if self.compare_key(bounds + one.start, one.start_bytes) >= 0:
+            if compare_key(&self.key, bounds + one.start, one.start_bytes) >= 0:
                 low = middle + 1
             else:
                 high = middle
         if low == 0:
             return NULL
         one = &self.router.ranges[low - 1]
-        if one.end_bytes and self.compare_key(bounds + one.start + one.start_bytes, one.end_bytes) >= 0:
+        if one.end_bytes and compare_key(&self.key, bounds + one.start + one.start_bytes, one.end_bytes) >= 0:
             return NULL
         return one
-
-    cdef int compare_key(self, const uint8_t* bound, size_t size) noexcept nogil:
-        cdef size_t common = min(size, self.key.size)
-        cdef int order = memcmp(self.key.data, bound, common) if common else 0
-        if order:
-            return order
-        return (self.key.size > size) - (self.key.size < size)
 
     cdef uint64_t hash_of(self, const Dimension* dimension) noexcept nogil:
         cdef int32_t column = self.router.columns[dimension.first]
@@ -332,34 +302,11 @@ cdef class _Splitting:
     cdef void encode(self, int32_t first, int32_t count) noexcept nogil:
         """These columns as a key: `key.failed` when out of memory."""
         cdef int32_t i, column
-        cdef uint32_t width, j
-        cdef uint64_t size, k
-        cdef const uint8_t* cell
-        cdef uint8_t* out
         self.key.size = 0
         for i in range(count):
             column = self.router.columns[first + i]
-            width, size, cell = self.batch.columns[column].width, self.sizes[column], self.cells[column]
-            if buffer_reserve(&self.key, 2 * size + 2):
-                self.key.failed = True
-                return
-            out = self.key.data + self.key.size
-            if width:
-                for j in range(width):
-                    out[j] = cell[width - 1 - j]
-                out[0] ^= 0x80
-                self.key.size += width
-            elif i == count - 1:
-                buffer_append(&self.key, cell, size)
-            else:
-                for k in range(size):
-                    out[0] = cell[k]
-                    out += 1
-                    if cell[k] == 0:
-                        out[0] = 1
-                        out += 1
-                out[0] = out[1] = 0
-                self.key.size = <size_t> (out + 2 - self.key.data)
+            append_key_cell(&self.key, self.cells[column], self.batch.columns[column].width, self.sizes[column],
+                            i == count - 1)
 
     # -- by tablet ---------------------------------------------------------------------------------------------------
     cdef object put_together(self):

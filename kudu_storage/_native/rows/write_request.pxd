@@ -2,16 +2,29 @@
 
 Source: tserver/tserver.proto (WriteRequestPB), common/wire_protocol.proto (RowOperationsPB). Unknown fields are skipped.
 """
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from kudu_storage._native.encoding.cursor cimport Slice
 
+# kudu.ExternalConsistencyMode
+cdef enum:
+    CLIENT_PROPAGATED = 1
+    COMMIT_WAIT = 2
+
 cdef struct WriteRequest:
+    Slice tablet_id
     Slice schema                # SchemaPB: the client's columns
     Slice rows                  # RowOperationsPB: for decode_row() of decoded_row.pxd
     Slice indirect
     int64_t auto_counter        # of the auto-incrementing column, before the first row
+    uint64_t propagated         # the highest timestamp that the client has seen; 0: none
+    int consistency
     bint has_transaction
 
-# False: malformed, or without a schema.
-cdef bint parse_write(Slice request, WriteRequest* write) noexcept nogil
+# False: malformed.
+cdef bint parse_write_fields(Slice request, WriteRequest* write) noexcept nogil
+
+
+cdef inline bint parse_write(Slice request, WriteRequest* write) noexcept nogil:
+    """False: malformed, or without a schema."""
+    return parse_write_fields(request, write) and write.schema.data != NULL

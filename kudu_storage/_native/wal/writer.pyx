@@ -21,7 +21,7 @@ from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_NO_OP, LogEntry,
 from kudu_storage._native.wal.batch cimport (
     BATCH_SLACK_BYTES, ENTRY_HEADER_BYTES, Batch, Epoch, batch_new, batch_release, epoch_release, kudu_add, kudu_load,
 )
-from kudu_storage._native.wal.cache cimport cache_find, cache_init
+from kudu_storage._native.wal.cache cimport cache_evict_to, cache_find, cache_init
 from kudu_storage._native.wal.entries cimport CachedBatch
 from kudu_storage._native.wal.ahead cimport ahead_prepare
 from kudu_storage._native.wal.core cimport (
@@ -844,6 +844,14 @@ cdef class LogWriter:
         found = CachedBatch.__new__(CachedBatch)
         found.batch = batch
         return found
+
+    def evict(self, int64_t index):
+        """Let the cache forget what is written, up to `index`: the caller knows that no reader will ask for it soon."""
+        if self.is_foreign():
+            raise self._foreign()
+        pthread_mutex_lock(&self.core.mutex)
+        cache_evict_to(&self.core.cache, min(index, self.core.written_index))
+        pthread_mutex_unlock(&self.core.mutex)
 
     @property
     def state(self):

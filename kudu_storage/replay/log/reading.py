@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from kudu_storage._native.base.uninterrupted import interruptible
+from kudu_storage._native.wal.segment import BatchChunk
 from kudu_storage.replay.log.driver import ReplayDriver
 from kudu_storage.replay.log.found import FoundLog
 from kudu_storage.replay.log.segment_feed import ScannedSegment, SegmentFeed
@@ -18,6 +19,8 @@ from kudu_storage.wal.report import Problem, SegmentReport
 
 # Called after each chunk with (bytes read, bytes in all, row operations applied).
 Progress = Callable[[int, int, int], None]
+# Called with each chunk that the replay has taken, so that a replica learns the rest of its log in the same pass.
+Observe = Callable[[BatchChunk], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +53,8 @@ class ReadSegment(NamedTuple):
     ops: SegmentOps
 
 
-def read_log(driver: ReplayDriver, log: FoundLog, progress: Progress | None = None) -> list[ReadSegment]:
+def read_log(driver: ReplayDriver, log: FoundLog, progress: Progress | None = None,
+             observe: Observe | None = None) -> list[ReadSegment]:
     """Feed all of the log; its segments. What is wrong goes to the driver's problems."""
     read: list[ReadSegment] = []
     feed = SegmentFeed(log.segments)
@@ -67,6 +71,8 @@ def read_log(driver: ReplayDriver, log: FoundLog, progress: Progress | None = No
             number, chunk, offset = item
             interruptible.check()
             driver.feed(chunk, number)
+            if observe is not None and driver.replayer.problem is None:
+                observe(chunk)
             if progress is not None:
                 counts = driver.replayer.counts
                 progress(done + offset, size_bytes,

@@ -1,0 +1,70 @@
+"""What a client is told of a write that is not done, in Kudu's codes. Clients go by the status: ILLEGAL_STATE and
+ABORTED send them to another replica, a server that is too busy gets the write again."""
+from __future__ import annotations
+
+from typing import Any, Final
+
+from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from kudu_storage.errors import InvalidArgument, NotLeader, ProposalsFull, ReplicaClosed, Timeout
+from kudu_storage.protos import message_class
+from kudu_storage.replicated.admission import Unfit
+from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.services import CallRefused, Request
+
+_UNKNOWN, _MISMATCHED = TabletError.UNKNOWN_ERROR, TabletError.MISMATCHED_SCHEMA
+# Other kinds are MISMATCHED_SCHEMA with INVALID_ARGUMENT.
+_UNFIT: Final = {
+    "bad_schema": (_UNKNOWN, AppStatus.INVALID_ARGUMENT),
+    "column_ids": (TabletError.INVALID_SCHEMA, AppStatus.INVALID_ARGUMENT),
+    "cut_off": (_MISMATCHED, AppStatus.CORRUPTION),
+    "bad_indirect": (_MISMATCHED, AppStatus.CORRUPTION),
+    "unknown_type": (_MISMATCHED, AppStatus.NOT_SUPPORTED),
+    "numbers_used_up": (_MISMATCHED, AppStatus.ILLEGAL_STATE),
+    "other_partition": (_UNKNOWN, AppStatus.NOT_FOUND),
+    "too_many_rows": (_UNKNOWN, AppStatus.INVALID_ARGUMENT),
+}
+
+
+def unparsed(why: str) -> CallRefused:
+    return CallRefused(f"Invalid argument: invalid parameter for call: {why}", code=RpcCode.ERROR_INVALID_REQUEST)
+
+
+def unfit(why: Unfit) -> TabletRefusal | CallRefused:
+    if why.kind == "unparsed":
+        return unparsed(why.text)
+    return TabletRefusal(*_UNFIT.get(why.kind, (_MISMATCHED, AppStatus.INVALID_ARGUMENT)), why.text)
+
+
+def not_leader(uuid: str, role: str) -> TabletRefusal:
+    return TabletRefusal(_UNKNOWN, AppStatus.ILLEGAL_STATE,
+                         f"replica {uuid} is not leader of this config: current role {role}")
+
+
+def not_running(why: str) -> TabletRefusal:
+    return TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.ILLEGAL_STATE, f"Tablet not RUNNING: {why}")
+
+
+def throttled(why: str) -> TabletRefusal:
+    return TabletRefusal(TabletError.THROTTLED, AppStatus.SERVICE_UNAVAILABLE, why)
+
+
+def of_member(error: Exception) -> TabletRefusal:
+    """Of what a member raises, or tells a proposer."""
+    if isinstance(error, ProposalsFull):
+        return throttled(f"rejecting write request: {error.detail}")
+    if isinstance(error, ReplicaClosed):
+        return not_running(error.detail)
+    # A write that may be applied yet must not be sent again without a request id, so it is not ABORTED.
+    status = AppStatus.TIMED_OUT if isinstance(error, Timeout) else \
+        AppStatus.INVALID_ARGUMENT if isinstance(error, InvalidArgument) else \
+        AppStatus.ILLEGAL_STATE if isinstance(error, NotLeader) else AppStatus.ABORTED
+    return TabletRefusal(_UNKNOWN, status, str(error))
+
+
+def refuse_write(request: Request, refusal: TabletRefusal) -> None:
+    if refusal.code is TabletError.THROTTLED:
+        request.fail(f"Service unavailable: {refusal.text}", RpcCode.ERROR_SERVER_TOO_BUSY)
+        return
+    response: Any = message_class("kudu.tserver.WriteResponsePB")()
+    refusal.fill(response.error)
+    request.respond(response.SerializeToString())

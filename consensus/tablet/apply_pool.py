@@ -1,0 +1,82 @@
+"""Threads that apply operations for all tablets of a server, and tell its event loop.
+
+An executor would do, at the price of two futures, a lock and a socket's write for each batch. Here a result costs an
+entry in a queue, and the loop is woken once for all that are ready.
+"""
+from __future__ import annotations
+
+import os
+import threading
+from asyncio import AbstractEventLoop
+from collections import deque
+from collections.abc import Callable
+from queue import SimpleQueue
+from typing import Any, Final, TypeVar
+
+# Also on few processors: a thread may wait for the disk, to find a key.
+_THREADS_MIN: Final = 4
+_Result = TypeVar("_Result")
+
+
+class ApplyPool:
+    """Used from the loop's thread. A thread is started when work finds none free."""
+
+    def __init__(self, loop: AbstractEventLoop, name: str) -> None:
+        self._loop = loop
+        self._name = name
+        self._threads_max = max(_THREADS_MIN, len(os.sched_getaffinity(0)))
+        self._threads: list[threading.Thread] = []
+        self._under_way = 0
+        self._work: SimpleQueue[tuple[Callable[[], Any], Callable[[Any], None]] | None] = SimpleQueue()
+        self._done: deque[tuple[Callable[[Any], None], Any]] = deque()
+        self._is_woken = False      # the loop will look at _done; it clears this before it does
+        self._fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        loop.add_reader(self._fd, self._tell)
+
+    def submit(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
+        """`done` is called from the loop, with what `work` gave or raised."""
+        self._under_way += 1
+        if len(self._threads) < min(self._under_way, self._threads_max):
+            self._threads.append(threading.Thread(target=self._serve, name=f"kudu-storage {self._name}", daemon=True))
+            self._threads[-1].start()
+        self._work.put((work, done))
+
+    def _serve(self) -> None:
+        while self._serve_one():
+            pass
+
+    def _serve_one(self) -> bool:
+        """A function of its own, so that an idle thread does not keep the last tablet alive."""
+        item = self._work.get()
+        if item is None:
+            return False
+        try:
+            self._done.append((item[1], item[0]()))
+        except BaseException as error:
+            self._done.append((item[1], error))
+        if not self._is_woken:
+            self._is_woken = True
+            os.eventfd_write(self._fd, 1)
+        return True
+
+    def _tell(self) -> None:
+        os.eventfd_read(self._fd)
+        self._is_woken = False
+        for _ in range(len(self._done)):
+            done, result = self._done.popleft()
+            self._under_way -= 1
+            try:
+                done(result)
+            except Exception as error:      # a bug in one tablet must not leave the others' results in the queue
+                self._loop.call_exception_handler({"message": "applied operations were not told", "exception": error})
+
+    def close(self) -> None:
+        """Once no work is under way."""
+        if self._fd >= 0:
+            for _ in self._threads:
+                self._work.put(None)
+            for thread in self._threads:
+                thread.join()
+            self._loop.remove_reader(self._fd)
+            os.close(self._fd)
+            self._fd = -1

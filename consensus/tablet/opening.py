@@ -1,0 +1,55 @@
+"""A replica's files opened, with what its member begins from. Blocks on the disk: an executor's work."""
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from consensus.raft.state import Recovered
+from consensus.replica.metadata import MetadataFile
+from consensus.replica.recovery import recovered_from
+from consensus.replica.snapshots import Snapshot
+from consensus.tablet.shared import Shared
+from kudu_storage.common.opid import OpId
+from kudu_storage.errors import MissingOperations
+from kudu_storage.replicated.store import ReplicaStore
+
+
+@dataclass(frozen=True, slots=True)
+class OpenedTablet:
+    """For ReplicatedTablet, which takes it over."""
+
+    store: ReplicaStore
+    metadata: MetadataFile
+    recovered: Recovered
+
+    def close(self) -> None:
+        """Of one that is not started after all. Blocks."""
+        self.store.close()
+
+
+def open_tablet(shared: Shared, tablet_id: str) -> OpenedTablet:
+    """It needs a READY superblock and consensus metadata; a new tablet has no log yet. Raises KuduStorageError."""
+    options, names = shared.options, shared.endpoint.names
+    store = ReplicaStore(shared.roots, tablet_id, shared.cache, log_options={"durability": "os", **options.log},
+                         history_seconds=options.history_seconds, limits=options.limits,
+                         segments_max=max(options.retained_segments_max, 1), disk=shared.disk)
+    try:
+        metadata = MetadataFile(str(store.cmeta_path), store.consensus.message, names, store.disk,
+                                waits_for_space=False)
+        recovered = recovered_from(metadata, _rows_as_snapshot(store), store.scan, store.log, names)
+    except BaseException:
+        store.close()
+        raise
+    shared.clock.observe(max(store.scan.timestamp, store.rows.applied_timestamp))
+    return OpenedTablet(store, metadata, recovered)
+
+
+def _rows_as_snapshot(store: ReplicaStore) -> Snapshot | None:
+    """For a member the rows are what a state machine's snapshot is: they stand for the log that was collected."""
+    index = store.rows.applied_index
+    if index == 0:
+        return None
+    terms = [term for term, first in store.scan.spans if first <= index]
+    if not terms:
+        raise MissingOperations(f"the log begins behind operation {index}, and none of its own is committed",
+                                path=store.log.path, advice="a copy of another replica")
+    return Snapshot(OpId(terms[-1], index), b"", b"")

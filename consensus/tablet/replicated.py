@@ -1,0 +1,250 @@
+"""ReplicatedTablet: a Member and a tablet's rows, joined. Here is its life; docs/internals/replicated_tablet.md has the
+way of a write.
+
+    opened = await loop.run_in_executor(None, open_tablet, shared, tablet_id)
+    tablet = ReplicatedTablet(shared, opened, copier=manager, on_change=report)
+    await tablet.start()
+
+A replica whose disk or files fail stops alone, and says so by `on_change`; its group mends it with a copy.
+Runs in the server's event loop, which never waits here for a file or a lock.
+"""
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, cast
+
+from consensus.raft import effects as fx
+from consensus.raft.configuration import Config
+from consensus.raft.inputs import AdvanceSafeTime
+from consensus.raft.status import Status
+from consensus.replica.failures import ANSWERS, PeerFailures
+from consensus.replica.member import Member
+from consensus.replica.ports import Network
+from consensus.tablet import answers
+from consensus.tablet.admin import TabletAdmin
+from consensus.tablet.machine import TabletMachine
+from consensus.tablet.opening import OpenedTablet
+from consensus.tablet.proposer import OPERATION_BYTES_MAX, Proposer, stamp
+from consensus.tablet.shared import Shared
+from consensus.tablet.upkeep import Upkeep
+from consensus.transport.ports import TabletCopier
+from kudu_storage.common.hybrid_time import to_micros
+from kudu_storage.common.opid import OpId
+from kudu_storage.copies.held_files import HeldFiles
+from kudu_storage.errors import InvalidArgument, KuduStorageError
+from kudu_storage.replicated import Applied
+
+_log = logging.getLogger(__name__)
+# A reader that waits asks for a safe time again so often: its timestamp may have been ahead of the leader's clock.
+ASK_AGAIN_S: Final = 0.1
+# The cache is told what peers have after so many bytes were applied.
+EVICT_EVERY_BYTES: Final = 64 << 10
+
+
+class ReplicatedTablet:
+    """One replica of a tablet. Implements tserver.ports.Readable and tablet_copy.ports.Source.
+
+    Args:
+        copier: gets the StartTabletCopy calls for this tablet.
+        on_change: its term, leader, configuration, schema version or a peer's health is another, or it has failed.
+    """
+
+    def __init__(self, shared: Shared, opened: OpenedTablet, *, copier: TabletCopier,
+                 on_change: Callable[[ReplicatedTablet], None]) -> None:
+        self.store = store = opened.store
+        self.tablet_id, self.rows = store.tablet_id, store.rows
+        self.failure: BaseException | None = None
+        self.peer_failures = PeerFailures(f"tablet {self.tablet_id}")
+        self._shared = shared
+        self._on_change = on_change
+        self._ended_by: str | None = None
+        self._leaving: asyncio.Task[None] | None = None
+        self._closing: asyncio.Task[OpId] | None = None
+        self._schema_version = store.rows.view.schema_version
+        self._evict_at_bytes = 0
+        in_loop = shared.loop.call_soon_threadsafe
+        self._upkeep = Upkeep(store, shared.scheduler, partial(in_loop, self._look_at_peers),
+                              lambda error: in_loop(self.fail, error))
+        self._machine = TabletMachine(shared, store, self, self._upkeep.weigh)
+        self._transport = shared.endpoint.transport(self.tablet_id)
+        self._events = _Events(self)
+        self.member = Member(
+            shared.endpoint.me, self.tablet_id, log=store.log, metadata=opened.metadata, recovered=opened.recovered,
+            timing=shared.options.timing, clock=shared.member_clock, random=shared.random,
+            transport=cast(Network, self._transport),       # without snapshots, which a member does not ask for
+            make_machine=lambda _: self._machine, owner=self._events, stamp=partial(stamp, shared.clock),
+            payload_bytes_max=OPERATION_BYTES_MAX)
+        self._transport.admin = TabletAdmin(self.member, copier)
+        self._transport.on_failure = self.peer_failures.failed
+        self._proposer = Proposer(shared, store, self.member)
+        self.write = self._proposer.write
+        self.alter_schema = self._proposer.alter
+
+    # -- life ----------------------------------------------------------------------------------------------------------
+    async def start(self) -> None:
+        """Take part in the group."""
+        self._events.config_activated(self.member.raft.state.configs.active)
+        await self._transport.start(self._received, self.member.driver.connection)
+        if self._shared.options.maintenance:
+            self._shared.scheduler.register(self._upkeep)
+        self.member.start()
+
+    def _received(self, sender: str, message: Any, call: object) -> None:
+        """replica.ports.Deliver."""
+        if self._ended_by is None:
+            if type(message) in ANSWERS:
+                self.peer_failures.heard(sender, message)
+            self.member.driver.received(sender, message, call)
+
+    def fail(self, error: BaseException) -> None:
+        """Its files are damaged, or its disk failed: it neither votes nor serves any more, and still wants close()."""
+        if self._ended_by is None:
+            self.failure = error
+            _log.error("tablet %s has failed: %s", self.tablet_id, error,
+                       exc_info=None if isinstance(error, KuduStorageError) else error)
+            self._end(f"the replica has failed: {error}")
+            self._on_change(self)
+
+    def _end(self, why: str) -> None:
+        self._ended_by = why
+        self._machine.close()
+        self._proposer.end(why)
+        self.member.end(why)
+        self._leaving = self._shared.loop.create_task(self._transport.stop())
+
+    async def close(self) -> OpId:
+        """Leave the group and close the files; the last operation of its log. A second call waits for the first."""
+        if self._closing is None:
+            if self._ended_by is None:
+                self._end("the replica is shutting down")
+            self._closing = self._shared.loop.create_task(self._close())
+        return await asyncio.shield(self._closing)
+
+    async def _close(self) -> OpId:
+        assert self._leaving is not None
+        await self._leaving
+        await asyncio.to_thread(self._stop_maintenance)
+        await self._machine.quiet()
+        await self.member.driver.quiet()
+        self.member.port.close()
+        await asyncio.to_thread(self.store.close)
+        return self.member.last_op_id(False)
+
+    def _stop_maintenance(self) -> None:
+        self.store.stop_maintenance()
+        self._shared.scheduler.unregister(self._upkeep)
+
+    # -- where it stands -----------------------------------------------------------------------------------------------
+    @property
+    def is_leader(self) -> bool:
+        return self._ended_by is None and self.member.raft.state.leadership is not None
+
+    @property
+    def superblock(self) -> Any:
+        """The TabletSuperBlockPB of now; do not change it."""
+        return self.store.metadata.message
+
+    def status(self) -> Status | None:
+        """None: it has failed, or is closed."""
+        return self.member.status() if self._ended_by is None else None
+
+    def sizes(self) -> tuple[int, int]:
+        """Bytes on disk, and live rows. Blocks."""
+        return self.store.sizes()
+
+    def hold_files(self, owner: str) -> HeldFiles:
+        """Its files as of now, for a copy. Blocks."""
+        self.rows.require_usable()
+        return self.store.holder.hold(owner)
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+    @property
+    def clean_time(self) -> int:
+        return self._machine.clean.time
+
+    async def until_clean(self, timestamp: int, timeout_s: float) -> None:
+        """See tserver.ports.Readable."""
+        loop, clean = self._shared.loop, self._machine.clean
+        deadline = loop.time() + timeout_s
+        while timestamp > clean.time:
+            if self._ended_by is not None:
+                raise answers.not_running(self._ended_by)
+            self.member.driver.feed(AdvanceSafeTime())
+            if not await clean.reached(timestamp, min(deadline - loop.time(), ASK_AGAIN_S)) and loop.time() >= deadline:
+                lag = f"is {to_micros(timestamp - clean.time) / 1e6:.3f} s behind it" if clean.time else \
+                    "has not heard a safe time since it started"
+                raise answers.throttled(f"Timed out waiting for timestamp {timestamp} to be safe: this replica {lag}")
+
+    # -- what the machine tells ----------------------------------------------------------------------------------------
+    def applied(self, applied: Applied) -> None:
+        """machine.Host."""
+        member = self.member
+        for term, first, responses in applied.answers:
+            member.applied(term, first, responses)
+        member.port.commits_queued()
+        self._proposer.applied(applied.last)
+        if self.store.applier.applied_bytes >= self._evict_at_bytes:
+            self._look_at_peers()
+        if self.rows.view.schema_version != self._schema_version:
+            self._schema_version = self.rows.view.schema_version
+            self._on_change(self)
+
+    def _look_at_peers(self) -> None:
+        """What every peer has and this replica has applied need not stay in the log's cache, nor for them on disk."""
+        if self._ended_by is None:
+            store, applied = self.store, self._machine.applied
+            self._evict_at_bytes = store.applier.applied_bytes + EVICT_EVERY_BYTES
+            store.kept.peers_need = needed = self.member.raft.retention_index()
+            store.log.writer.evict(min(applied, needed - 1) if self.is_leader else applied)
+
+
+class _Events:
+    """What follows for a tablet from what its driver tells: replica.ports.Owner."""
+
+    def __init__(self, tablet: ReplicatedTablet) -> None:
+        self._tablet = tablet
+        self._led_term = 0          # the term that it leads now
+
+    def role_changed(self, effect: fx.RoleChanged) -> None:
+        tablet = self._tablet
+        led_term = effect.term if effect.role is fx.Role.LEADER else 0
+        if led_term != self._led_term:
+            _log.info("tablet %s: %s in term %d", tablet.tablet_id, "leads" if led_term else "leads no more",
+                      effect.term)
+            self._led_term = led_term
+            tablet._proposer.role_changed()
+        tablet._on_change(tablet)
+
+    def voted(self, term: int, voted_for: str | None) -> None:
+        """The master hears of the term when it has a leader."""
+
+    def config_activated(self, config: Config) -> None:
+        tablet = self._tablet
+        tablet.peer_failures.follow(frozenset(peer.peer_id for peer in config.peers))
+        for peer in config.peers:
+            try:
+                tablet._transport.set_address(peer.peer_id, peer.address)
+            except InvalidArgument as error:
+                tablet.peer_failures.failed(peer.peer_id, str(error))
+
+    def config_committed(self, config: Config) -> None:
+        self._tablet._on_change(self._tablet)
+
+    def health_changed(self) -> None:
+        self._tablet._on_change(self._tablet)
+
+    def needs_copy(self, peer: str) -> None:
+        self._tablet._transport.ask_to_copy(peer, self._tablet.member.raft.state.term)
+
+    def address_of(self, peer: str) -> str:
+        member = self._tablet.member.raft.state.configs.active.peer(peer)
+        return "" if member is None else member.address
+
+    def alerted(self, text: str) -> None:
+        """The driver has logged it."""
+
+    def failed(self, error: BaseException) -> None:
+        self._tablet.fail(error)

@@ -1,0 +1,65 @@
+"""What the replicated tablets of one server share, and what they are told."""
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from consensus.raft.timing import TABLET_TIMING, Timing
+from consensus.replica.clock import LoopClock, SystemRandom
+from consensus.tablet.apply_pool import ApplyPool
+from consensus.transport import Endpoint
+from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage.fs import Disk
+from kudu_storage.fs.roots import ServerRoots
+from kudu_storage.replicated import BlockCache
+from kudu_storage.tablet.history import HISTORY_SECONDS_DEFAULT
+from kudu_storage.tablet.limits import RowLimits
+from kudu_storage.tablet.scheduler import Scheduler
+
+
+@dataclass(frozen=True, slots=True)
+class TabletOptions:
+    """The defaults are Kudu's.
+
+    Args:
+        log: durability, segment_size, compression and cache_size, as Log.open() takes them. Durability is "os" unless
+            it says otherwise.
+        history_seconds: how long versions of rows are kept, in tables without a setting of their own.
+        limits: of rows. All servers of a cluster need the same, or their replicas refuse different rows.
+        retained_segments_max: of a log, for peers that lag.
+        maintenance: whether the scheduler flushes, compacts and collects.
+    """
+
+    log: Mapping[str, Any] = field(default_factory=dict)
+    timing: Timing = TABLET_TIMING
+    history_seconds: int = HISTORY_SECONDS_DEFAULT
+    limits: RowLimits = field(default_factory=RowLimits)
+    retained_segments_max: int = 80
+    maintenance: bool = True
+
+
+class Shared:
+    """One a server, made in its event loop: folders, sockets, clock, block cache, scheduler and apply pool."""
+
+    def __init__(self, roots: ServerRoots, endpoint: Endpoint, clock: HybridClock, scheduler: Scheduler, *,
+                 cache_bytes: int, options: TabletOptions, disk: Disk | None = None) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.roots = roots
+        self.endpoint = endpoint
+        self.clock = clock
+        self.scheduler = scheduler
+        self.options = options
+        self.disk = disk
+        self.cache = BlockCache(cache_bytes)
+        self.member_clock = LoopClock(self.loop, clock)
+        self.random = SystemRandom()
+        self.pool = ApplyPool(self.loop, "apply")
+        # Schema changes wait for compactions: in the same threads they would hold up the writes of other tablets.
+        self.slow_pool = ApplyPool(self.loop, "alter")
+
+    def close(self) -> None:
+        """After all tablets are closed."""
+        self.pool.close()
+        self.slow_pool.close()

@@ -1,0 +1,63 @@
+"""A replicated tablet as the server's scheduler sees it. Its methods run in the scheduler's threads."""
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from kudu_storage.embedded.maintained import MaintainedTablet
+from kudu_storage.errors import CorruptionError, KuduStorageError, LogPoisoned, NoSpace, NoSuchBlock
+from kudu_storage.replicated.store import ReplicaStore
+from kudu_storage.tablet.maintenance_facts import TabletFacts
+from kudu_storage.tablet.maintenance_policy import Action
+from kudu_storage.tablet.scheduler import Scheduler
+
+# What another attempt would meet again. A flush that finds its data directory full is tried again.
+_FATAL: Final = (CorruptionError, NoSuchBlock, LogPoisoned)
+
+
+class Upkeep(MaintainedTablet):
+    """Args:
+        look_at_peers: has the store told soon what peers need of the log.
+        fail: the replica cannot go on.
+    """
+
+    def __init__(self, store: ReplicaStore, scheduler: Scheduler, look_at_peers: Callable[[], object],
+                 fail: Callable[[BaseException], object]) -> None:
+        super().__init__(store.kept, store.log, store.maintenance)
+        self._store = store
+        self._scheduler = scheduler
+        self._look_at_peers = look_at_peers
+        self._fail = fail
+
+    def weigh(self) -> None:
+        """Tell the scheduler what the rows and the log take, so that a flush begins in time."""
+        self._scheduler.weighed(self, self._store.rows.memory_bytes, self._log.bytes_from([0])[0])
+
+    def facts(self) -> TabletFacts | None:
+        if self._store.kept.peers_need <= self._store.rows.applied_index:
+            self._look_at_peers()       # they may have caught up while nothing was applied
+        try:
+            return super().facts()
+        except CorruptionError as error:
+            self._fail(error)
+            raise
+        finally:
+            self._check()
+
+    def run(self, action: Action) -> bool:
+        try:
+            return super().run(action)
+        except _FATAL as error:
+            self._fail(error)
+            raise
+        except KuduStorageError:
+            self._check()
+            raise
+
+    def _check(self) -> None:
+        if self._store.rows.failure is not None:
+            self._fail(self._store.rows.failure)
+        try:
+            self._store.kept.require_space()
+        except NoSpace as error:
+            self._fail(error)

@@ -1,0 +1,70 @@
+from collections.abc import Sequence
+from typing import final
+
+from typing_extensions import Buffer
+
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows.layout import Projection, RowLayout
+from kudu_storage._native.wal.writer import Append, LogWriter
+
+@final
+class Proposal:
+    """An operation that a leader is asked for."""
+
+    request_id: bytes | None        # a RequestIdPB
+
+    @staticmethod
+    def write(message: Buffer) -> Proposal:
+        """Of a WriteRequestPB, which must not change while this lives. Raises BadFormat."""
+    @staticmethod
+    def alteration(request: bytes) -> Proposal:
+        """Of an AlterSchemaRequestPB."""
+    @property
+    def tablet_id(self) -> str: ...
+    @property
+    def schema(self) -> bytes:
+        """The client's SchemaPB."""
+    @property
+    def propagated_timestamp(self) -> int: ...
+    @property
+    def consistency(self) -> int:
+        """kudu.ExternalConsistencyMode"""
+    @property
+    def has_transaction(self) -> bool: ...
+    @property
+    def size_bytes(self) -> int:
+        """In the log, about; of a write only once it has passed the check."""
+    @property
+    def timestamp(self) -> int:
+        """0 until it is appended."""
+
+@final
+class WriteCheck:
+    """Checks writes to one tablet.
+
+    Args:
+        dimensions: (columns, buckets, seed, this tablet's bucket) of each level of hashing.
+        start, end: the encoded bounds of the tablet's range; empty: open.
+    """
+
+    auto_counter: int       # the last number that the auto-incrementing column was given
+
+    def __init__(self, layout: RowLayout, dimensions: Sequence[tuple[Sequence[int], int, int, int]],
+                 range_columns: Sequence[int], start: bytes, end: bytes, rows_max: int) -> None: ...
+    def check(self, write: Proposal, projection: Projection, head: bytes) -> str | None:
+        """The name of what is wrong with `row`. None: the write may be proposed, and its rows are numbered.
+
+        head: the fields tablet_id and schema of the WriteRequestPB that the log gets.
+        """
+    @property
+    def row(self) -> int: ...
+
+def highest_number(block: ColumnBlock) -> int:
+    """In a block of an auto-incrementing column alone; 0 at least."""
+
+def append_proposals(writer: LogWriter, proposals: list[Proposal], term: int, first: int,
+                     timestamp: int) -> Append | None:
+    """Queue them as one batch, with consecutive timestamps. None: `first` is not the log's next index.
+
+    Raises as LogWriter.append_many().
+    """

@@ -1,0 +1,24 @@
+"""Answers to writes, made of their COMMITs' results, and remembered by request id: a write that is sent again gets the
+answer of its first attempt, from whichever replica leads by then.
+
+X1  Each replica notes each write that it applies or replays, so all know the same.
+X2  A request is new, answered or stale, and never new again while its client is known. It becomes stale when its client has
+    said that it has the answer, or RESPONSE_S after it was applied.
+X3  A client is forgotten CLIENT_S after its last write.
+Times are those of operations. The GIL guards the table: nothing here lets go of it in the middle of a change.
+"""
+from libc.stdint cimport uint64_t
+
+from kudu_storage._native.applying.applier cimport WriteMetrics
+from kudu_storage._native.base.byte_buffer cimport ByteBuffer
+from kudu_storage._native.encoding.cursor cimport Slice
+
+# Appends a WriteResponsePB. `results`: a TxResultPB, empty where no row failed. `metrics` may be NULL.
+cdef void put_response(ByteBuffer* out, Slice results, uint64_t timestamp, const WriteMetrics* metrics) noexcept nogil
+# The RequestIdPB of a ReplicateMsg; its data is NULL where there is none.
+cdef Slice request_id_of(Slice message) noexcept nogil
+
+cdef class WriteResults:
+    cdef dict clients               # by id
+    cdef uint64_t swept             # when what is too old was dropped last
+    cdef int note(self, Slice request_id, uint64_t timestamp, bytes response) except -1

@@ -1,0 +1,214 @@
+"""See write_results.pxd."""
+cimport cython
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from libc.stddef cimport size_t
+from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint32_t
+from libc.string cimport memcpy
+
+from kudu_storage._native.applying.applier cimport KIND_COUNT
+from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_append_byte, buffer_append_varint, buffer_free
+from kudu_storage._native.encoding.cursor cimport Cursor, Field, cursor_left, cursor_of, read_field
+from kudu_storage._native.encoding.protobuf_writer cimport put_varint, varint_size
+from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_ALTER_SCHEMA, OP_WRITE, LogEntry, next_entry
+from kudu_storage._native.wal.row_results cimport next_result
+from kudu_storage._native.wal.segment cimport BatchChunk
+
+cdef enum:
+    RESPONSE_S = 600            # Kudu's --remember_responses_ttl_ms
+    CLIENT_S = 3600             # and --remember_clients_ttl_ms
+    SWEEP_S = 60
+
+cdef uint64_t SECOND = (<uint64_t> 1000000) << 12       # of hybrid time
+# Fields of ResourceMetricsPB, by the kind of row.
+cdef uint8_t[KIND_COUNT] SUCCESSFUL = [8, 10, 11, 13]
+cdef uint8_t[KIND_COUNT] ERRORS_IGNORED = [9, 16, 12, 14]
+
+STALE = b""
+
+
+# -- answers -----------------------------------------------------------------------------------------------------------
+cdef inline Slice _field(Slice message, uint32_t number) noexcept nogil:
+    cdef Cursor cursor = cursor_of(message.data, message.size)
+    cdef Field field
+    while cursor_left(&cursor) and read_field(&cursor, &field):
+        if field.number == number and field.wire == 2:
+            return field.bytes
+    field.bytes.data, field.bytes.size = NULL, 0
+    return field.bytes
+
+
+cdef inline bytes _bytes(Slice data):
+    return PyBytes_FromStringAndSize(<const char*> data.data, <Py_ssize_t> data.size)
+
+
+cdef Slice request_id_of(Slice message) noexcept nogil:
+    return _field(message, 8)
+
+
+cdef void put_response(ByteBuffer* out, Slice results, uint64_t timestamp, const WriteMetrics* metrics) noexcept nogil:
+    """per_row_errors = 2 {row_index = 1, error = 2} | resource_metrics = 4 | timestamp = 3, last for timestamp_of()"""
+    cdef Cursor cursor = cursor_of(results.data, results.size)
+    cdef Slice result, status
+    cdef uint64_t row = 0
+    cdef uint8_t[2 * KIND_COUNT * 12] counts
+    cdef uint8_t* end = counts
+    cdef int kind
+    while next_result(&cursor, &result) == 1:
+        status = _field(result, 2)
+        if status.data != NULL:
+            buffer_append_byte(out, 0x12)
+            buffer_append_varint(out, 2 + varint_size(row) + varint_size(status.size) + status.size)
+            buffer_append_byte(out, 0x08)
+            buffer_append_varint(out, row)
+            _put_field(out, 0x12, status.data, status.size)
+        row += 1
+    if metrics != NULL:
+        for kind in range(KIND_COUNT):
+            end = put_varint(put_varint(end, SUCCESSFUL[kind] << 3), <uint64_t> metrics.successful[kind])
+            end = put_varint(put_varint(end, ERRORS_IGNORED[kind] << 3), <uint64_t> metrics.errors_ignored[kind])
+        _put_field(out, 0x22, counts, <size_t> (end - counts))
+    buffer_append_byte(out, 0x19)
+    buffer_append(out, <const uint8_t*> &timestamp, 8)
+
+
+cdef inline void _put_field(ByteBuffer* out, uint8_t tag, const uint8_t* data, size_t size) noexcept nogil:
+    buffer_append_byte(out, tag)
+    buffer_append_varint(out, size)
+    buffer_append(out, data, size)
+
+
+cpdef uint64_t timestamp_of(bytes response) except? 0:
+    cdef uint64_t timestamp = 0
+    if len(response) >= 8:
+        memcpy(&timestamp, PyBytes_AS_STRING(response) + len(response) - 8, 8)
+    return timestamp
+
+
+# -- by request id -----------------------------------------------------------------------------------------------------
+@cython.no_gc
+@cython.final
+cdef class _Client:
+    cdef int64_t stale_below
+    cdef uint64_t heard             # timestamp of its last write
+    cdef dict responses             # by sequence number
+    cdef Py_ssize_t prune_at        # a client with many writes under way is not looked through at each of them
+
+    def __cinit__(self):
+        self.stale_below, self.responses = INT64_MIN, {}
+
+    cdef int prune(self, uint64_t older_than) except -1:
+        for number, response in list(self.responses.items()):
+            if timestamp_of(response) < older_than:
+                self.stale_below = max(self.stale_below, min(<int64_t> number, INT64_MAX - 1) + 1)
+        self.responses = {number: response for number, response in self.responses.items() if number >= self.stale_below}
+        self.prune_at = 2 * len(self.responses)
+        return 0
+
+
+cdef _Client _client(WriteResults self, bytes client_id, int64_t stale_below, uint64_t heard):
+    cdef _Client client = self.clients.get(client_id)
+    if client is None:
+        client = self.clients[client_id] = _Client()
+    client.stale_below, client.heard = max(client.stale_below, stale_below), max(client.heard, heard)
+    return client
+
+
+cdef class WriteResults:
+    def __cinit__(self):
+        self.clients = {}
+
+    cdef int note(self, Slice request_id, uint64_t timestamp, bytes response) except -1:
+        """RequestIdPB: client_id = 1 | seq_no = 2 | first_incomplete_seq_no = 3"""
+        cdef Cursor cursor = cursor_of(request_id.data, request_id.size)
+        cdef Field field
+        cdef int64_t number = 0, first_incomplete = 0
+        cdef _Client client
+        if request_id.data == NULL:
+            return 0
+        while cursor_left(&cursor) and read_field(&cursor, &field):
+            if field.number == 2:
+                number = <int64_t> field.value
+            elif field.number == 3:
+                first_incomplete = <int64_t> field.value
+        client = _client(self, _bytes(_field(request_id, 1)), first_incomplete, timestamp)
+        client.responses[number] = response
+        if len(client.responses) > client.prune_at:
+            client.prune(0)
+        if timestamp > self.swept + SWEEP_S * SECOND:
+            self.sweep(timestamp)
+        return 0
+
+    def sweep(self, uint64_t now):
+        cdef _Client client
+        self.swept = now
+        for client_id, client in self.clients.copy().items():
+            if client.heard + CLIENT_S * SECOND < now:
+                del self.clients[client_id]
+            elif client.responses and now > RESPONSE_S * SECOND:
+                client.prune(now - RESPONSE_S * SECOND)
+
+    def find(self, bytes client_id not None, int64_t number):
+        cdef _Client client = self.clients.get(client_id)
+        if client is None:
+            return None
+        return STALE if number < client.stale_below else client.responses.get(number)
+
+    def remembered(self):
+        cdef _Client client
+        found = []
+        for client_id, client in self.clients.copy().items():
+            responses = client.responses.copy()     # first: what is dropped from it later is below the bound that follows
+            found.append((client_id, client.stale_below, client.heard, responses))
+        return found
+
+    def remember(self, bytes client_id not None, int64_t stale_below, uint64_t heard, dict responses not None):
+        _client(self, client_id, stale_below, heard).responses.update(responses)
+
+
+# -- of a whole log ----------------------------------------------------------------------------------------------------
+cdef class ResultScan:
+    cdef WriteResults results
+    cdef dict waiting               # index -> (timestamp, RequestIdPB or AlterSchemaRequestPB), until its COMMIT comes
+    cdef readonly list alterations
+    cdef ByteBuffer response
+
+    def __cinit__(self, WriteResults results not None):
+        self.results, self.waiting, self.alterations = results, {}, []
+
+    def __dealloc__(self):
+        buffer_free(&self.response)
+
+    def add(self, BatchChunk chunk not None):
+        cdef Py_ssize_t i
+        for i in range(chunk.count):
+            self._take(cursor_of(chunk.data + chunk.batches[i].data_offset, chunk.batches[i].data_bytes))
+
+    def add_batch(self, bytes batch not None):
+        self._take(cursor_of(<const uint8_t*> PyBytes_AS_STRING(batch), <size_t> len(batch)))
+
+    cdef int _take(self, Cursor batch) except -1:
+        cdef LogEntry entry
+        cdef Slice kept
+        while next_entry(&batch, &entry) == 1:
+            found = self.waiting.pop(entry.index, None)     # a REPLICATE replaces it
+            if entry.type == ENTRY_REPLICATE:
+                kept = entry.request if entry.op_type == OP_ALTER_SCHEMA else request_id_of(entry.message)
+                if kept.data != NULL:
+                    self.waiting[entry.index] = entry.timestamp, _bytes(kept)
+            elif found is not None:
+                self._committed(&entry, found[0], found[1])
+        return 0
+
+    cdef int _committed(self, const LogEntry* commit, uint64_t timestamp, bytes kept) except -1:
+        cdef Slice request_id, response
+        if commit.op_type == OP_ALTER_SCHEMA and _field(_field(commit.result, 1), 2).data == NULL:
+            self.alterations.append((commit.index, kept))
+        if commit.op_type != OP_WRITE:
+            return 0
+        self.response.size = 0
+        put_response(&self.response, commit.result, timestamp, NULL)
+        if self.response.failed:
+            raise MemoryError()
+        request_id.data, request_id.size = <const uint8_t*> PyBytes_AS_STRING(kept), <size_t> len(kept)
+        response.data, response.size = self.response.data, self.response.size
+        return self.results.note(request_id, timestamp, _bytes(response))

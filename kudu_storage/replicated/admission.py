@@ -1,0 +1,135 @@
+"""Whether a write fits a tablet: its client's columns the tablet's, its rows the partition. Opens nothing.
+
+The rules are those of a Kudu server (write_op.cc, row_operations.cc), since its followers decode each write again.
+One thread at a time.
+"""
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any, Final, NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from kudu_storage._native.applying.proposals import Proposal, WriteCheck
+from kudu_storage._native.rows.layout import Projection, RowLayout
+from kudu_storage.common.cell_text import column_text
+from kudu_storage.common.limits import MIB
+from kudu_storage.common.partition import Partition, PartitionSchema
+from kudu_storage.common.row_codec import map_columns, same_type
+from kudu_storage.common.schema import Schema
+from kudu_storage.errors import BadFormat, Contradiction, KuduStorageError
+from kudu_storage.protos import message_class
+
+# If each of them is refused as a duplicate, the answer still fits into one frame.
+ROWS_MAX: Final = 1_500_000
+SCHEMA_BYTES_MAX: Final = 1 * MIB
+_SCHEMAS_KEPT: Final = 16
+_TEXTS: Final = {
+    "cut_off": "Not enough data: the operations end within row {row}",
+    "bad_indirect": "Bad indirect slice in row {row}",
+    "unknown_type": "Unknown operation type of row {row}",
+    "no_write": "Invalid write operation type of row {row}",
+    "number_set": "auto-incrementing column should not be set for INSERT/INSERT_IGNORE operations (row {row})",
+    "number_missing": "auto-incrementing column should be set for UPSERT/UPSERT_IGNORE operations, and not below zero "
+                      "(row {row})",
+    "numbers_used_up": "max auto-incrementing column value reached",
+    "immutable_null": "row {row} updates an immutable column that is not nullable to NULL",
+    "other_partition": "Row not in tablet partition: row {row} of this write belongs to another tablet",
+    "too_many_rows": "a write has {row} rows at most",
+}
+
+
+class Unfit(NamedTuple):
+    """Why a whole write is refused. kind: a key of _TEXTS, "unparsed", "bad_schema", "column_ids" or "other_columns".
+    """
+
+    kind: str
+    text: str
+
+
+class Admission:
+    """For one layout of one tablet. auto_counter: the last number that the log has given to a row."""
+
+    def __init__(self, superblock: Any, layout: RowLayout, auto_counter: int) -> None:
+        """Raises BadFormat, Unsupported: the superblock's partition makes no sense."""
+        self._tablet_id = superblock.tablet_id
+        self._layout = layout
+        partition = Partition.from_pb(superblock.partition)
+        table = PartitionSchema.from_pb(superblock.partition_schema, layout.schema)
+        dimensions = table.dimensions_at(partition.range_start)
+        if len(dimensions) != len(partition.hash_buckets):
+            raise BadFormat(f"a partition with {len(partition.hash_buckets)} buckets in {len(dimensions)} dimensions")
+        self._check = WriteCheck(
+            layout, [(level.columns, level.bucket_count, level.seed, bucket)
+                     for level, bucket in zip(dimensions, partition.hash_buckets, strict=True)],
+            table.range_columns, partition.range_start, partition.range_end, ROWS_MAX)
+        self._check.auto_counter = auto_counter
+        self._schemas: dict[bytes, tuple[Projection, bytes]] = {}       # by the client's SchemaPB
+
+    def check(self, write: Proposal) -> Unfit | None:
+        """None: it may be proposed."""
+        schema = write.schema
+        if schema not in self._schemas and (unfit := self._learn(schema)) is not None:
+            return unfit
+        kind = self._check.check(write, *self._schemas[schema])
+        return None if kind is None else Unfit(kind, _TEXTS[kind].format(row=self._check.row))
+
+    def _learn(self, data: bytes) -> Unfit | None:
+        client = _parsed(data)
+        if isinstance(client, Unfit):
+            return client
+        tablet = self._layout.schema
+        difference = _difference(client, tablet)
+        if difference is not None:
+            return Unfit("other_columns", difference)
+        own = {column.name: replace(column, id=None, comment="") for column in tablet}
+        head: Any = message_class("kudu.tserver.WriteRequestPB")(tablet_id=self._tablet_id)
+        Schema(tuple(own[name] for name in client.names)).to_pb(head.schema)
+        if len(self._schemas) == _SCHEMAS_KEPT:
+            del self._schemas[next(iter(self._schemas))]
+        self._schemas[data] = Projection(client, self._layout), head.SerializeToString()
+        return None
+
+
+def _parsed(data: bytes) -> Schema | Unfit:
+    if len(data) > SCHEMA_BYTES_MAX:
+        return Unfit("bad_schema", f"a client's schema of {len(data)} bytes; {SCHEMA_BYTES_MAX} is the limit")
+    try:
+        message: Any = message_class("kudu.SchemaPB").FromString(data)
+        if not message.IsInitialized():
+            return Unfit("unparsed", "missing fields: " + ", ".join(message.FindInitializationErrors()[:10]))
+        client = Schema.from_pb(message)
+    except DecodeError:
+        return Unfit("unparsed", "the client's schema cannot be parsed")
+    except KuduStorageError as error:
+        return Unfit("bad_schema", f"Cannot decode client schema: {error.detail}")
+    if any(column.id is not None for column in client):
+        return Unfit("column_ids", "User requests should not have Column IDs")
+    return client
+
+
+def _difference(client: Schema, tablet: Schema) -> str | None:
+    try:
+        map_columns(client, tablet)
+    except Contradiction as error:
+        return error.detail
+    if client.primary_keys() != tablet.primary_keys():
+        return f"the client's key is {client.primary_keys()}, the tablet's {tablet.primary_keys()}"
+    return None
+
+
+def why_not_altered(old: Schema, new: Schema) -> str | None:
+    """Why no replica could apply this change of columns; None: it can."""
+    if not len(new) or new.columns[0].id is None:
+        return "Missing Column IDs"
+    if [(c.id, c.auto_incrementing) for c in old.key_columns] != [(c.id, c.auto_incrementing) for c in new.key_columns]:
+        return "the columns of the key can only be renamed"
+    before = {column.id: column for column in old}
+    for column in new:
+        if column.id in before and not same_type(column, before[column.id]):
+            return f"column {column_text(before[column.id])} cannot become {column_text(column)}"
+        if column.id not in before and not column.nullable and column.read_default is None:
+            return f"the new column {column_text(column)} needs a default"
+        if column.auto_incrementing and not column.is_key:
+            return f"column {column_text(column)} is auto-incrementing and not of the key"
+    return None

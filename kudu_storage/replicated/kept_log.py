@@ -1,0 +1,140 @@
+"""A replica's log as its rows see it: COMMITs go in, and segments go once nothing needs them. Operations are appended
+by the replica's member, beside this.
+
+ K1  A COMMIT that found no space, or was never made, is an error from then on: no store is named as flushed behind it
+     (C2 of docs/tablet.md).
+ K2  The last operation applied stays in the log, with its COMMIT: the next start learns its term from it.
+ K3  What a peer lacks stays, up to `segments_max` segments. Behind that the peer needs a copy.
+ K4  A schema change stays until the header of the first segment that is kept has its columns. Segments are begun
+     between its append and its turn to be applied, and a replay could not decode their writes without it.
+Thread-safe. commit() does not block.
+"""
+from __future__ import annotations
+
+import os
+import threading
+from collections import deque
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from kudu_storage._native.applying.write_results import WriteResults
+from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.wal.writer import Append
+from kudu_storage.errors import NoSpace, TabletFailed
+from kudu_storage.fs.layout import segment_name
+from kudu_storage.replicated.results_file import write_results
+from kudu_storage.tablet.rows import IN_FLIGHT_OWNER, TabletRows
+from kudu_storage.wal.anchors import Anchor, AnchorKind
+from kudu_storage.wal.log import Log
+from kudu_storage.wal.reader import open_segment
+
+PEERS_OWNER: Final = "peers that lag"
+SCHEMA_OWNER: Final = "a schema change"
+_KINDS: Final[dict[str, AnchorKind]] = {PEERS_OWNER: "reader", SCHEMA_OWNER: "operation", IN_FLIGHT_OWNER: "operation"}
+
+
+class KeptLog:
+    """Implements tablet.ports.LogKeeper. alterations: (index, schema version) of those that the log has."""
+
+    def __init__(self, log: Log, rows: TabletRows, results: WriteResults, alterations: Iterable[tuple[int, int]], *,
+                 segments_max: int, disk: Disk) -> None:
+        self.log = log
+        self.rows = rows
+        self.peers_need = 0             # the first index that a peer may lack; the event loop writes it
+        self._results = results
+        self._segments_max = segments_max
+        self._disk = disk
+        self._commits: deque[Append] = deque()      # not known to be written; under rows.applying
+        self._lock = threading.RLock()              # over the rest; taken before rows.applying
+        self._alterations = list(alterations)
+        self._anchors: dict[str, Anchor] = {}
+        self._versions: dict[int, int] = {}         # of the schemas in headers, by sequence number
+
+    # -- COMMITs -------------------------------------------------------------------------------------------------------
+    def commit(self, entries: bytes) -> None:
+        """Queue a batch of COMMITs, to be written with what comes next. Raises NoSpace (K1), LogPoisoned."""
+        commits = self._commits
+        while commits and commits[0].done:
+            commits.popleft()
+        commits.append(self.log.writer.append_entries(entries, lazy=True))
+
+    def note_failure(self, error: Exception) -> None:
+        """Rows may have changed that have no COMMIT. Under rows.applying."""
+        if self.rows.failure is None:
+            self.rows.failure = TabletFailed(f"a committed operation could not be applied: {error}", intact="the log")
+
+    def require_space(self) -> None:
+        """Raises NoSpace if anything was ever lost for want of it."""
+        if self.log.writer.state["no_space_count"]:
+            raise NoSpace("the disk of the tablet's log was full", path=self.log.path,
+                          advice="free space; the replica is copied from its peers, or opened at the next start")
+
+    def sync_log(self) -> None:
+        self.rows.require_usable()
+        self.log.flush()
+        self.require_space()
+        self.log.sync()
+
+    def note_alteration(self, index: int, version: int) -> None:
+        """Before the operation counts as applied."""
+        with self._lock:
+            self._alterations.append((index, version))
+
+    # -- what stays ----------------------------------------------------------------------------------------------------
+    def log_bytes_from(self, indexes: Sequence[int]) -> list[int]:
+        return self.log.bytes_from(indexes)
+
+    def move_anchors(self) -> None:
+        with self._lock:
+            with self.rows.applying:
+                wanted = self.rows.wanted_anchors()
+            wanted[IN_FLIGHT_OWNER] -= 1        # K2
+            if self.peers_need <= wanted[IN_FLIGHT_OWNER]:
+                wanted[PEERS_OWNER] = max(self.peers_need, self._oldest_for_peers())
+            for owner, index in wanted.items():
+                self._anchor(owner, index)
+            for owner in self._anchors.keys() - wanted.keys():
+                self._anchors.pop(owner).release()
+            self._keep_alterations()
+
+    def _anchor(self, owner: str, index: int) -> None:
+        index, held = max(index, self.log.first_index), self._anchors.get(owner)
+        if held is None:
+            self._anchors[owner] = self.log.anchors.register(index, owner, kind=_KINDS.get(owner, "store"))
+        elif held.index != index:
+            held.move_to(index)
+
+    def _oldest_for_peers(self) -> int:
+        """K3."""
+        return max((facts.last_index or 0 for facts in self.log.segments()[:-self._segments_max]), default=0) + 1
+
+    def _keep_alterations(self) -> None:
+        """K4. To keep one keeps an older segment, whose header may lack another."""
+        first_index = self.log.first_index
+        self._alterations = left = [found for found in self._alterations if found[0] >= first_index]
+        while left and (plan := self.log.gc_plan()).remove:
+            version = self._version_in(plan.keep[0].sequence)
+            lacking = [index for index, made in left if made > version]
+            if not lacking:
+                return
+            self._anchor(SCHEMA_OWNER, min(lacking))
+            left = [found for found in left if found[1] <= version]
+
+    def _version_in(self, sequence: int) -> int:
+        if sequence not in self._versions:
+            with open_segment(os.path.join(self.log.path, segment_name(sequence)), ignore_footer=True) as segment:
+                self._versions[sequence] = segment.header.schema_version
+        return self._versions[sequence]
+
+    def collect_log(self) -> int:
+        with self._lock:
+            self.move_anchors()
+            plan = self.log.gc_plan()
+            if not plan.remove:
+                return 0
+            self.sync_log()
+            write_results(self.log.path, self._results, self._disk)
+            self._versions.clear()
+            # A copy may let go meanwhile, and K4 was judged by this plan.
+            with self.log.anchor(plan.first_kept_index or 0, "a collection"):
+                return self.log.gc().bytes

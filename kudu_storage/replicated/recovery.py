@@ -1,0 +1,132 @@
+"""A replica's files made into running rows, in one pass over its log. Blocks on the disk.
+
+ O1  An operation is applied if it or a later one has a COMMIT. All behind that stay pending, until the group says what
+     becomes of them.
+ O2  A replica that has voted and has no log any more is damaged, not new: it may have acknowledged operations.
+"""
+from __future__ import annotations
+
+import shutil
+from dataclasses import dataclass
+from typing import Any
+
+from kudu_storage._native.applying.proposals import highest_number
+from kudu_storage._native.applying.write_results import ResultScan, WriteResults
+from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage._native.wal.segment import BatchChunk
+from kudu_storage.common.hybrid_clock import AHEAD_US_MAX
+from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.embedded.recovery import apply_pending, rows_of
+from kudu_storage.errors import DiskError, MissingSegment
+from kudu_storage.fs.blocks import BlockManager
+from kudu_storage.fs.consensus_metadata import ConsensusMetadata
+from kudu_storage.fs.layout import RECOVERY_SUFFIX, TabletFiles
+from kudu_storage.fs.superblock import Superblock
+from kudu_storage.protos import message_class
+from kudu_storage.replay.recovered_rows import no_rows, recover_rows
+from kudu_storage.replay.rowsets_on_disk import is_flushed, newest_flushed
+from kudu_storage.replicated.results_file import read_results
+from kudu_storage.tablet.limits import RowLimits
+from kudu_storage.tablet.metadata import SchemaChange, SuperblockChange, TabletMetadata
+from kudu_storage.tablet.rows import TabletRows
+from kudu_storage.tablet.scanner import scan_view
+from kudu_storage.wal.entries import COMMIT
+from kudu_storage.wal.log import Log
+from kudu_storage.wal.log_batches import entry_bytes
+from kudu_storage.wal.log_scan import LogScan
+from kudu_storage.wal.reader import list_segments
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveredReplica:
+    """scan: terms and configurations. The others are as KeptLog and LogApplier take them."""
+
+    rows: TabletRows
+    scan: LogScan
+    results: WriteResults
+    alterations: list[tuple[int, int]]
+    version: int
+    lost_until: int
+    clean_time: int     # no operation will come below it
+
+
+def prepare_log_folder(files: TabletFiles, superblock: Superblock, consensus: ConsensusMetadata, disk: Disk) -> None:
+    """Afterwards the tablet's folder is there, with its whole log. Raises MissingSegment (O2), DiskError."""
+    folder = files.wal_dir
+    recovery = folder.with_name(folder.name + RECOVERY_SUFFIX)
+    if recovery.is_dir():       # a Kudu server was stopped while it copied the log from there
+        try:
+            if folder.exists():
+                shutil.rmtree(folder)
+        except OSError as error:
+            raise DiskError(f"cannot remove half a copy of the log: {error.strerror}", path=str(folder)) from error
+        disk.rename(str(recovery), str(folder))
+        disk.sync_dir(str(folder.parent))
+    is_there = folder.is_dir()
+    if is_there and list_segments(folder):
+        return
+    if is_flushed(superblock) or consensus.message.committed_config.opid_index > 0 \
+            or (consensus.current_term and not is_there):
+        raise MissingSegment("the replica has taken part in its group, and its log is gone", path=str(folder),
+                             advice="a copy of another replica")
+    if not is_there:
+        disk.make_dir(str(folder))
+        disk.sync_dir(str(folder.parent))
+
+
+def recover_replica(files: TabletFiles, superblock: Superblock, metadata: TabletMetadata, log: Log,
+                    blocks: BlockManager, cache: BlockCache, *, history_seconds: int, limits: RowLimits
+                    ) -> RecoveredReplica:
+    """Raises CorruptionError, Unsupported, DiskError, NoSuchBlock, NoSpace."""
+    results = read_results(log.path)
+    scan, answers = LogScan(), ResultScan(results)
+
+    def observe(chunk: BatchChunk) -> None:
+        scan.add(chunk)
+        answers.add(chunk)
+
+    def log_commit(message: bytes) -> None:
+        commits.append(entry_bytes(COMMIT, message))
+        answers.add_batch(commits[-1])
+
+    is_new = not log.last.index and not is_flushed(superblock)
+    recovered = no_rows(superblock) if is_new else recover_rows(files, blocks, cache, observe)
+    rows = rows_of(superblock, recovered, metadata, log.first_index, history_seconds=history_seconds, limits=limits,
+                   is_numbered=True)
+    flushed = newest_flushed(recovered.rowsets)
+    lost_until = flushed if flushed > recovered.applied_timestamp else 0
+    commits: list[bytes] = []
+    version = apply_pending(
+        rows, [operation for operation in recovered.pending if operation.index <= scan.commit_index],
+        recovered.replayed_version, superblock, metadata, log_commit,
+        found_until=scan.commit_index if lost_until else 0, cell_bytes_max=limits.cell_bytes,
+        key_bytes_max=limits.key_bytes)
+    log.set_schema(rows.schema, rows.view.schema_version)
+    for entry in commits:
+        log.append_entries(entry).wait()
+    recovered.rows.share()
+    # The newest write may be one of COMMIT_WAIT, ahead of those that follow it by the error of its leader's clock.
+    clean_time = max(recovered.applied_timestamp - from_micros(AHEAD_US_MAX), 0)
+    return RecoveredReplica(rows, scan, results, _alterations(answers, metadata), version, lost_until, clean_time)
+
+
+def _alterations(answers: ResultScan, metadata: TabletMetadata) -> list[tuple[int, int]]:
+    """(index, version) of the log's. The superblock of a copy may be older than its log, and is brought level."""
+    found = []
+    for index, data in sorted(answers.alterations):
+        request: Any = message_class("kudu.tserver.AlterSchemaRequestPB").FromString(data)
+        if request.schema_version > metadata.message.schema_version:
+            metadata.commit(SuperblockChange(schema=SchemaChange.of_request(request)))
+        found.append((index, request.schema_version))
+    return found
+
+
+def highest_row_number(rows: TabletRows) -> int:
+    """Of the auto-incrementing column, where there is one. No file has the counter, so Kudu too reads the column."""
+    names = [column.name for column in rows.schema if column.auto_incrementing]
+    if not names:
+        return 0
+    return max(map(highest_number, scan_view(rows.view, RowLayout(rows.schema.project(names)), rows.latest())),
+               default=0)

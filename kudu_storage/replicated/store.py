@@ -1,0 +1,119 @@
+"""All of one replica that is on the disk, open: superblock, log, rows and their maintenance.
+
+Opening, sizes() and close() block. The consensus metadata is only read here; the replica's member writes it.
+"""
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+from typing import Any, Final
+
+from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.memrowset.memrowset import RowScan
+from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage.copies.held_files import FileHolder
+from kudu_storage.embedded.openable import check_group, check_ready
+from kudu_storage.errors import BadFormat, KuduStorageError
+from kudu_storage.fs.consensus_metadata import read_consensus_metadata
+from kudu_storage.fs.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles
+from kudu_storage.fs.roots import ServerRoots
+from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.fs.tenancy import open_tenant
+from kudu_storage.replicated.applying import LogApplier
+from kudu_storage.replicated.kept_log import KeptLog
+from kudu_storage.replicated.recovery import highest_row_number, prepare_log_folder, recover_replica
+from kudu_storage.tablet.disk_rowset import BATCH_ROWS
+from kudu_storage.tablet.limits import RowLimits
+from kudu_storage.tablet.maintenance import Maintenance
+from kudu_storage.tablet.metadata import TabletMetadata
+from kudu_storage.tablet.rows import TabletRows
+from kudu_storage.wal.log import Log
+
+# Never reached: a leader bounds what is not committed, and a follower gets a window of that. A COMMIT cannot wait.
+_QUEUE_BYTES: Final = 2 << 30
+
+
+class ReplicaStore:
+    """Opens a replica whose superblock is READY. Raises CorruptionError, Unsupported, NotFound, DiskError.
+
+    Args:
+        log_options: of Log.open().
+        history_seconds: of tables that have no setting of their own.
+        segments_max: of the log that are kept for peers.
+    """
+
+    def __init__(self, roots: ServerRoots, tablet_id: str, cache: BlockCache, *, log_options: Mapping[str, Any],
+                 history_seconds: int, limits: RowLimits, segments_max: int, disk: Disk | None = None) -> None:
+        self.tablet_id = tablet_id
+        self.cmeta_path = roots.metadata_root / CONSENSUS_META / tablet_id
+        path = roots.metadata_root / TABLET_META / tablet_id
+        files = TabletFiles(tablet_id, roots.wal_root / WALS / tablet_id, None, self.cmeta_path, path)
+        self.disk = Disk() if disk is None else disk
+        with contextlib.ExitStack() as opened:
+            tenant = opened.enter_context(open_tenant(roots, tablet_id, disk=disk))
+            superblock, consensus = read_superblock(path), read_consensus_metadata(self.cmeta_path)
+            if superblock.tablet_id != tablet_id:
+                raise BadFormat(f"the metadata of another tablet, {superblock.tablet_id}", path=str(path))
+            check_ready(superblock, path)
+            check_group(superblock, tenant.directories, roots)
+            prepare_log_folder(files, superblock, consensus, self.disk)
+            self.log = Log.open(files.wal_dir, create=True, tablet_id=tablet_id, schema=superblock.schema,
+                                schema_version=superblock.schema_version, disk=self.disk, queue_size=_QUEUE_BYTES,
+                                **log_options)
+            opened.callback(self._close_log)
+            self.metadata = TabletMetadata(path, superblock.message, tenant.blocks, disk=self.disk)
+            self.metadata.check_directories()
+            found = recover_replica(files, superblock, self.metadata, self.log, tenant.blocks, cache,
+                                    history_seconds=history_seconds, limits=limits)
+            self.consensus, self.scan, self.rows, self.results = consensus, found.scan, found.rows, found.results
+            self.clean_at_start = found.clean_time
+            self.kept = KeptLog(self.log, self.rows, self.results, found.alterations, segments_max=segments_max,
+                                disk=self.disk)
+            self.maintenance = Maintenance(self.kept, self.metadata, tenant.blocks, cache)
+            self.applier = LogApplier(self.kept, self.maintenance, self.results, version=found.version,
+                                      lost_until=found.lost_until, auto_counter=highest_row_number(self.rows),
+                                      history_seconds=history_seconds)
+            self.holder = FileHolder(self.metadata, self.log, self.cmeta_path, tenant.blocks)
+            self._rows_before = _live_rows(self.rows) - self._rows_gained()
+            tenant.delete_garbage()
+            self.maintenance.clean_up()
+            opened.callback(self.holder.close)
+            opened.callback(self.rows.close)
+            self._opened = opened.pop_all()
+
+    def sizes(self) -> tuple[int, int]:
+        """Bytes on disk, the log's among them, and live rows."""
+        size = 0
+        with contextlib.suppress(KuduStorageError):     # blocks of a rowset that is compacted just now
+            size = self.log.bytes_from([0])[0]
+            size += sum(self.maintenance.sizes.facts(flushed).disk_bytes for flushed in self.rows.view.flushed)
+        with self.rows.applying:
+            return size, self._rows_before + self._rows_gained()
+
+    def _rows_gained(self) -> int:
+        counts = self.rows.counts()
+        return counts["inserted"] - counts["deleted"]
+
+    def stop_maintenance(self) -> None:
+        """Undo the flushes and compactions that run, and begin no more."""
+        self.maintenance.close(at_once=True)
+
+    def close(self) -> None:
+        """Once nothing is applied any more. What is in memory stays in the log."""
+        with self._opened:
+            self.stop_maintenance()
+
+    def _close_log(self) -> None:
+        # What it cannot write any more was never acknowledged, or is a COMMIT, which the next start makes again.
+        with contextlib.suppress(KuduStorageError):
+            self.log.close()
+
+
+def _live_rows(rows: TabletRows) -> int:
+    view = rows.view
+    count = sum(flushed.store.live.row_count - flushed.store.live.dead_count for flushed in view.flushed)
+    if view.memory[0].rows.row_count:
+        key = RowLayout(view.schema.project(view.schema.names[:1]))
+        count += sum(map(len, RowScan(view.memrowsets, key, [rows.latest()], BATCH_ROWS)))
+    return count
