@@ -16,13 +16,18 @@
  S8  No exception of a signal handler cuts a step, such as the claim of an action and its end; each wait is a window
      (`interruptible`), and what was left can be waited for again. Finalizers may call all of it: they wait for no
      action of their own thread, nor for its choice.
+ S9  A look asks at most LOOK_COUNT tablets, and the few that weigh most. Where there are more, a tablet with nothing to
+     do rests until it tells its weight, a store of it is old enough to be flushed, or its turn comes again: so idle
+     tablets cost the same however many they are.
 Locks: `_choosing`, then `_condition`'s; neither is held while an action runs. May not touch: files, tablets but through
 Maintained.
 """
 from __future__ import annotations
 
 import atexit
+import heapq
 import logging
+import math
 import os
 import random
 import threading
@@ -31,6 +36,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -52,6 +58,9 @@ INTERVAL_S: Final = 0.25            # Kudu's --maintenance_manager_polling_inter
 # Looks that find nothing to do are twice as far apart each time, up to this: what is urgent wakes the thread.
 INTERVAL_MAX_S: Final = 2.0
 HISTORY_COUNT: Final = 8            # Kudu's --maintenance_manager_history_size
+LOOK_COUNT: Final = 32              # S9
+HEAVIEST_COUNT: Final = 4           # by memory, and as many by log
+REST_S: Final = 0.1                 # for each registered tablet
 RETRY_AFTER_S: Final = 1.0
 RETRY_AFTER_MAX_S: Final = 300.0
 _FORGET_AFTER_S: Final = 2 * RETRY_AFTER_MAX_S
@@ -143,6 +152,9 @@ class _Member:
     failures: dict[tuple[Kind, int | None], _Failure] = field(default_factory=dict)
     facts_failure: _Failure | None = None
     memory_bytes: int = 0
+    log_bytes: int = 0
+    due: float = 0.0                # when it is to be asked again (S9)
+    has_told: bool = False          # its weight, since it was last asked
 
     def flush_failure(self, now: float) -> _Failure | None:
         """Why nothing makes room, if that is so: a flush that failed and is not tried again yet."""
@@ -193,7 +205,9 @@ class Scheduler:
         self._choosing = StepLock("the choice of what maintenance does next", held_long=True)
         self._condition = StepCondition()
         # All below are read and written under the condition's lock.
-        self._members: list[_Member] = []
+        self._members: dict[int, _Member] = {}      # by id() of the tablet
+        self._member_bytes = 0                  # their memory_bytes together
+        self._peak_bytes = 0
         self._running: list[_Running] = []
         self._threads: set[threading.Thread] = set()
         self._ended: deque[_Ended] = deque(maxlen=HISTORY_COUNT)
@@ -210,14 +224,16 @@ class Scheduler:
     def register(self, tablet: Maintained) -> None:
         """Take care of a tablet from now on. Raises InvalidArgument: it is registered, or stop() was called."""
         with uninterrupted, self._condition:
-            self._forget_collected()
+            if id(tablet) in self._members:     # it may be of one that was collected
+                self._forget_collected()
             if self._stopped:
                 raise InvalidArgument("maintenance was stopped")
             if self._member_of(tablet) is not None:
                 raise InvalidArgument(f"tablet {tablet.tablet_id} is registered")
-            self._members.append(_Member(tablet.tablet_id, weakref.ref(tablet)))
+            self._members[id(tablet)] = _Member(tablet.tablet_id, weakref.ref(tablet), due=self._clock.now())
             self._start_threads()
-            self._wake()
+            if len(self._members) <= LOOK_COUNT or not len(self._members) % LOOK_COUNT:     # a look takes that many
+                self._wake()
 
     def unregister(self, tablet: Maintained) -> None:
         """Until nothing of the tablet runs, and nothing is begun any more (S4). A second time nothing happens.
@@ -228,7 +244,7 @@ class Scheduler:
             with self._condition:
                 member = self._member_of(tablet)
                 if member is not None:
-                    self._members.remove(member)
+                    self._remove(id(tablet))
                     self._count_memory()
                     self._condition.notify_all()            # its writers
                 if not self._members:
@@ -249,7 +265,7 @@ class Scheduler:
         """Until no action holds a tablet of this id that was dropped without close(): then its folder is free."""
         with uninterrupted:
             with self._condition:
-                dropped = [tablet for tablet in (member.tablet() for member in self._members)
+                dropped = [tablet for tablet in (member.tablet() for member in self._all())
                            if tablet is not None and tablet.tablet_id == tablet_id
                            and getattr(tablet, "is_dropped", False)]
             while dropped:
@@ -274,6 +290,16 @@ class Scheduler:
             self._count_memory()
             self._wake()
 
+    @property
+    def used_bytes(self) -> int:
+        """What tablets hold in memory, as last counted."""
+        return self._counted_bytes
+
+    @property
+    def peak_bytes(self) -> int:
+        """The most that was ever counted."""
+        return self._peak_bytes
+
     def weighed(self, tablet: Maintained, memory_bytes: int, log_bytes: int) -> None:
         """What a tablet weighs now. When that calls for a flush, it begins at once, not after the interval."""
         counted = self._used_bytes() if self._used_bytes else None
@@ -282,7 +308,8 @@ class Scheduler:
             member = self._member_of(tablet)
             if member is None:
                 return
-            member.memory_bytes = memory_bytes
+            self._weigh(member, memory_bytes, log_bytes)
+            member.due, member.has_told = min(member.due, self._clock.now()), True
             used = self._count_memory(counted)
             if memory_bytes >= bounds.flush_bytes or log_bytes >= bounds.log_bytes_max or used.is_short:
                 self._wake()
@@ -300,7 +327,7 @@ class Scheduler:
             member = self._member_of(tablet)
 
             def is_settled() -> bool:
-                return (not self._full or self._stopped or member not in self._members
+                return (not self._full or self._stopped or not self._has(member)
                         or (member is not None and member.flush_failure(self._clock.now()) is not None))
 
             self._wake()
@@ -310,7 +337,7 @@ class Scheduler:
             finally:
                 self._waiting_count -= 1
             failure = None if member is None else member.flush_failure(self._clock.now())
-            if not self._full or self._stopped or member not in self._members or (in_time and failure is None):
+            if not self._full or self._stopped or not self._has(member) or (in_time and failure is None):
                 return
             used = self._count_memory().used_bytes
         why = f"a flush failed: {failure.error}" if failure else f"flushes made no room within {timeout} s"
@@ -318,11 +345,17 @@ class Scheduler:
             f"tablets of this process hold {used} bytes in memory, their budget is {self._budget_bytes}; {why}",
             intact="what is in the log", advice="again later, smaller flush_bytes, or a larger memory_budget_bytes")
 
+    def _weigh(self, member: _Member, memory_bytes: int, log_bytes: int) -> None:
+        """Under the condition's lock."""
+        if self._has(member):
+            self._member_bytes += memory_bytes - member.memory_bytes
+            member.memory_bytes, member.log_bytes = memory_bytes, log_bytes
+
     def _count_memory(self, counted: int | None = None) -> MemoryFacts:
         """Under the condition's lock. counted: by used_bytes()."""
         if counted is None:
-            counted = self._counted_bytes if self._used_bytes else sum(member.memory_bytes for member in self._members)
-        self._counted_bytes = counted
+            counted = self._counted_bytes if self._used_bytes else self._member_bytes
+        self._counted_bytes, self._peak_bytes = counted, max(self._peak_bytes, counted)
         was_full, self._full = self._full, counted >= self._budget_bytes
         if self._full and not was_full:
             _log.warning("tablets hold %d bytes in memory, their budget is %d: writers wait for flushes", counted,
@@ -381,7 +414,10 @@ class Scheduler:
             memory = self._count_memory(counted)
         chosen = next_action(known, memory, self.policy, dice=self._dice, withheld=withheld)
         with self._condition:
-            if chosen is None or self._stopped or chosen[0] not in self._members:
+            for member in tablets:
+                rests = chosen is None and not member.has_told
+                member.due = now + self._rest_s(member, known.get(member), now) if rests else now
+            if chosen is None or self._stopped or not self._has(chosen[0]):
                 return None
             member, action = chosen
             running = _Running(member, action, self._clock.now(), threading.get_ident())
@@ -394,7 +430,8 @@ class Scheduler:
             self._forget_collected()
             tablets = {}
             withheld: dict[_Member, Withheld] = {}
-            for member in self._members:
+            for member in self._to_ask(now):
+                member.has_told = False
                 tablet = member.tablet()
                 if tablet is None or (member.facts_failure is not None and member.facts_failure.until > now):
                     continue
@@ -403,6 +440,27 @@ class Scheduler:
             for running in self._running:
                 _withhold(withheld, running.member, withheld_while_running(running.action))
             return tablets, withheld
+
+    def _to_ask(self, now: float) -> list[_Member]:
+        """Under the condition's lock (S9)."""
+        members = self._all()
+        if len(members) <= LOOK_COUNT:
+            return members
+        due = [member for member in members if member.due <= now]
+        if len(due) > LOOK_COUNT:
+            self._idle_s = self._interval_s
+        urgent = members if self._count_memory().is_short else due
+        urgent = [member for member in urgent if member.memory_bytes and member.flush_failure(now) is None]
+        return list(dict.fromkeys((*heapq.nsmallest(LOOK_COUNT, due, key=attrgetter("due")),
+                                   *heapq.nlargest(HEAVIEST_COUNT, urgent, key=attrgetter("memory_bytes")),
+                                   *heapq.nlargest(HEAVIEST_COUNT, urgent, key=attrgetter("log_bytes")))))
+
+    def _rest_s(self, member: _Member, facts: TabletFacts | None, now: float) -> float:
+        """How long a tablet that has nothing to do is left alone (S9)."""
+        waits = [failure.until - now for *_, failure in member.all_failures()]
+        if facts is not None:
+            waits += [store.anchor.since + self.policy.maintenance.flush_after_s - facts.now for store in facts.stores]
+        return min([REST_S * len(self._members), *(wait for wait in waits if wait >= 0)])
 
     def _facts_of(self, member: _Member, tablet: Maintained) -> TabletFacts | None:
         error = None
@@ -414,7 +472,9 @@ class Scheduler:
         with self._condition:
             member.facts_failure = None if error is None else self._failed_again(member.facts_failure, error)
             if error is None:
-                member.memory_bytes = 0 if facts is None else facts.memory_bytes
+                stores = () if facts is None else facts.stores
+                self._weigh(member, sum(store.memory_bytes for store in stores),
+                            max((store.anchor.log_bytes for store in stores), default=0))
         return facts
 
     def _note_end(self, running: _Running, outcome: str, error: str) -> None:
@@ -429,6 +489,7 @@ class Scheduler:
             setattr(total, outcome, getattr(total, outcome) + 1)
             total.seconds += seconds
             member = running.member
+            member.due = -math.inf      # first: its weight has changed, and one action often leads to another
             before = {key: f for key, f in member.failures.items() if f.until + _FORGET_AFTER_S > now}
             member.failures = {key: f for key, f in before.items() if key not in _units(action)}
             if outcome != "done":
@@ -477,10 +538,24 @@ class Scheduler:
         self._condition.notify_all()
 
     def _forget_collected(self) -> None:
-        self._members = [member for member in self._members if member.tablet() is not None]
+        for key in [key for key, member in self._members.copy().items() if member.tablet() is None]:
+            self._remove(key)
+
+    def _remove(self, key: int) -> None:
+        member = self._members.pop(key, None)
+        if member is not None:
+            self._member_bytes -= member.memory_bytes
+
+    def _all(self) -> list[_Member]:
+        """A copy: a finalizer may unregister a tablet in the middle of a loop."""
+        return list(self._members.values())
 
     def _member_of(self, tablet: Maintained) -> _Member | None:
-        return next((member for member in self._members if member.tablet() is tablet), None)
+        member = self._members.get(id(tablet))
+        return member if member is not None and member.tablet() is tablet else None
+
+    def _has(self, member: _Member | None) -> bool:
+        return member is not None and self._members.get(id(member.tablet())) is member
 
     def _own_action(self) -> _Running | None:
         me = threading.get_ident()
@@ -493,14 +568,14 @@ class Scheduler:
         with self._condition:
             now = self._clock.now()
             return {
-                "tablets": sorted(member.tablet_id for member in self._members), "threads": len(self._threads),
+                "tablets": sorted(member.tablet_id for member in self._all()), "threads": len(self._threads),
                 "stopped": self._stopped, "trouble": self._trouble,
                 "memory": self._memory_json(),
                 "running": [{**_said(r.action, r.plan), "seconds": now - r.started} for r in self._running],
                 "ended": [{**_said(e.action, e.plan), "seconds": e.seconds, "seconds_ago": now - e.ended,
                            "outcome": e.outcome, "error": e.error or None} for e in self._ended],
                 "failures": [_failure_json(member.tablet_id, kind, rowset_id, failure, now)
-                             for member in self._members
+                             for member in self._all()
                              for kind, rowset_id, failure in member.all_failures()],
                 "totals": {kind: {"done": t.done, "nothing": t.nothing, "failed": t.failed, "seconds": t.seconds}
                            for kind, t in sorted(self._totals.items())},
@@ -523,10 +598,12 @@ class Scheduler:
             "short": self._memory.is_short, "full": self._full, "writers_waiting": self._waiting_count}
 
     def check(self) -> None:
-        """Derive S1 and S2 again. Raises InternalError."""
+        """Derive S1, S2 and S6 again. Raises InternalError."""
         with self._condition:
             if len(self._threads) > self._thread_count:
                 raise InternalError(f"S1: {len(self._threads)} threads")
+            if self._member_bytes != sum(member.memory_bytes for member in self._all()):
+                raise InternalError(f"S6: {self._member_bytes} bytes are not the sum of the tablets'")
             claimed: dict[_Member, Withheld] = {}
             for running in self._running:
                 action = running.action

@@ -633,3 +633,56 @@ def test_the_budget_is_of_what_a_container_may_use(tmp_path: Path, monkeypatch: 
         total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
         assert default_budget_bytes() == (max(64 * MIB, total // 2) if budget is None else budget), text
     assert whole <= max(64 * MIB, total // 2)
+
+
+# -- many tablets (S9) -------------------------------------------------------------------------------------------------
+class Counted(FakeTablet):
+    looks = 0
+
+    def facts(self) -> TabletFacts | None:
+        self.looks += 1
+        return super().facts()
+
+
+def resting(scheduler: Scheduler, first: TabletFacts = IDLE) -> list[Counted]:
+    tablets = [Counted(first), *(Counted(IDLE) for _ in range(999))]
+    for one in tablets:
+        scheduler.register(one)
+    assert [scheduler.run_one() for _ in range(50)] == [None] * 50
+    return tablets
+
+
+def test_of_many_idle_tablets_each_is_asked_once_a_rest(clock: ManualClock) -> None:
+    scheduler = manual(clock)
+    tablets = resting(scheduler)
+    assert {one.looks for one in tablets} == {1}
+    clock.time += 1000 * scheduler_module.REST_S
+    scheduler.run_one()
+    assert sum(one.looks for one in tablets) == 1000 + scheduler_module.LOOK_COUNT
+
+
+def test_a_resting_tablet_that_tells_a_large_weight_goes_before_all_that_are_due(clock: ManualClock) -> None:
+    scheduler = manual(clock)
+    tablets = resting(scheduler)
+    clock.time += 1000
+    tablets[-1].current = OLD
+    scheduler.weighed(tablets[-1], MIB, MIB)
+    assert tablets[-1].ran == [scheduler.run_one()]
+    scheduler.check()
+
+
+def test_a_resting_tablet_is_asked_when_its_rows_are_old_enough(clock: ManualClock) -> None:
+    scheduler = manual(clock)
+    tablets = resting(scheduler, tablet(rows_in_memory(age_s=110)))
+    clock.time += 11
+    tablets[0].current = tablet(rows_in_memory(age_s=121))
+    assert tablets[0].ran == [scheduler.run_one()]
+
+
+def test_a_resting_tablet_is_flushed_when_memory_is_short(clock: ManualClock) -> None:
+    scheduler = manual(clock)
+    tablets = resting(scheduler, tablet(rows_in_memory(100 * MIB, age_s=1)))
+    scheduler.memory_budget_bytes = 120 * MIB
+    assert tablets[0].ran == [scheduler.run_one()]
+    scheduler.unregister(tablets[0])
+    assert (scheduler.used_bytes, scheduler.peak_bytes) == (0, 100 * MIB)
