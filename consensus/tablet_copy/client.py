@@ -191,13 +191,21 @@ class TabletCopy:
             superblock = begun.superblock
             if superblock is None:
                 superblock = await self._fetch_superblock(begun)
-            await self._disk.run(self._target.begin, begun.source_uuid, superblock, begun.sequences, begun.term)
+            await self.begin(begun, superblock)
             await self._fetch_all(begun, superblock)
-            await self._disk.run(self._target.finish, begun.term, begun.config)
+            await self.finish(begun)
         except BaseException as error:
             await self._source.end(begun.session_id, str(error) or type(error).__name__)
             raise
         await self._source.end(begun.session_id)
+
+    async def begin(self, begun: Begun, superblock: Any) -> None:
+        """A session has begun: make room for its files. A server extends this step and the next."""
+        await self._disk.run(self._target.begin, begun.source_uuid, superblock, begun.sequences, begun.term)
+
+    async def finish(self, begun: Begun) -> None:
+        """All files are here: make them a replica. The source keeps its log until this returns."""
+        await self._disk.run(self._target.finish, begun.term, begun.config)
 
     async def _fetch_superblock(self, begun: Begun) -> Any:
         """One that is too large for a message comes as the file that it is."""

@@ -79,11 +79,13 @@ class TabletCopyService:
     Args:
         find: the tablet with an id, or None. From the loop's thread; must not block.
         server_uuid: who we are.
+        on_damage: a file of this tablet cannot be read. From the loop's thread.
     """
 
     def __init__(self, find: Callable[[str], Source | None], server_uuid: str,
-                 options: SourceOptions | None = None) -> None:
-        self._find, self._uuid = find, server_uuid.encode()
+                 options: SourceOptions | None = None, *,
+                 on_damage: Callable[[str, KuduStorageError], None] | None = None) -> None:
+        self._find, self._uuid, self._on_damage = find, server_uuid.encode(), on_damage
         self.options = options or SourceOptions()
         self._sessions: dict[bytes, _Session] = {}
         self._reads = asyncio.Semaphore(self.options.reads_max)
@@ -106,6 +108,12 @@ class TabletCopyService:
         """End all sessions; no other begins."""
         self._closed = True
         await asyncio.gather(*(self._drop(session) for session in list(self._sessions.values())))
+
+    async def drop_tablet(self, tablet_id: str) -> None:
+        """End the sessions of a tablet that is about to be closed."""
+        ending = b"-" + tablet_id.encode()
+        for session in [session for session in self._sessions.values() if session.id.endswith(ending)]:
+            await self._drop(session)
 
     def _typed(self, name: str, answer: Callable[[Any, Request], Any]) -> Handler:
         request_type = typed_method(SERVICE, name).request_type
@@ -227,7 +235,13 @@ class TabletCopyService:
             if request.peer.unsent_bytes > self.options.unsent_bytes_max:
                 raise CallRefused("the pieces before this one were not taken", code=RpcCode.ERROR_SERVER_TOO_BUSY)
             held = await asyncio.shield(session.held)
-            return await _aside(_read_piece, held, file, message.offset, message.max_length)
+            try:
+                return await _aside(_read_piece, held, file, message.offset, message.max_length)
+            except CallRefused as refused:
+                cause = refused.__cause__
+                if isinstance(cause, CorruptionError) and self._on_damage and self._sessions.get(session.id) is session:
+                    self._on_damage(held.superblock.tablet_id.decode("latin-1"), cause)
+                raise
 
 
 def _read_piece(held: Held, file: FileId, offset: int, wanted: int) -> tuple[bytes, bytes, bytes]:

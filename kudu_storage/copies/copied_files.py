@@ -164,26 +164,15 @@ class CopiedFiles:
         """Nothing of an earlier copy or replica is of use. It is COPYING before anything of it goes (D1)."""
         self._group = self._blocks.create_group()
         leftover = () if local is None else tuple(named_block_ids(local))
-        write_superblock(self._superblock_path, copying_superblock(superblock, local, self._group, leftover),
-                         disk=self._disk)
+        copying = copying_superblock(superblock, local, self._group, leftover)
+        if local is None and os.path.exists(self._cmeta_path):      # a replica was here, and what it logged is lost
+            copying.ClearField("tombstone_last_logged_opid")
+        write_superblock(self._superblock_path, copying, disk=self._disk)
         self._blocks.delete_blocks(leftover)
-        self._remove_log()
+        remove_log(self._wal, self._disk)
         self._disk.make_dir(self._wal)
         self._disk.sync_dir(os.path.dirname(self._wal))
         self._journal.begin(source or "?" * 32)
-
-    def _remove_log(self) -> None:
-        """Durably: a folder of recovery that came back would be taken for the log."""
-        for folder in (self._wal, self._wal + RECOVERY_SUFFIX):
-            if not os.path.isdir(folder):
-                continue
-            for name in os.listdir(folder):
-                self._disk.unlink(os.path.join(folder, name))
-            try:
-                os.rmdir(folder)
-            except OSError as error:
-                raise DiskError(f"cannot remove the old log: {error.strerror}", path=folder) from error
-        self._disk.sync_dir(os.path.dirname(self._wal))
 
     def _note_copying(self, new: Iterable[int] = ()) -> None:
         """The superblock names what is here, so that any server that finds a copy given up can delete it."""
@@ -303,10 +292,24 @@ class CopiedFiles:
         if self._copying is None:
             return
         self._blocks.delete_blocks(kept.id for kept in self._journal.blocks.values())
-        self._remove_log()
+        remove_log(self._wal, self._disk)
         write_superblock(self._superblock_path, tombstone(self._copying), disk=self._disk)
         self._copying = None
         self._journal.remove()
+
+
+def remove_log(wal_dir: str, disk: Disk) -> None:
+    """Durably, with its folder of recovery: one that came back would be taken for the log. Raises DiskError."""
+    for folder in (wal_dir, wal_dir + RECOVERY_SUFFIX):
+        if not os.path.isdir(folder):
+            continue
+        for name in os.listdir(folder):
+            disk.unlink(os.path.join(folder, name))
+        try:
+            os.rmdir(folder)
+        except OSError as error:
+            raise DiskError(f"cannot remove the old log: {error.strerror}", path=folder) from error
+    disk.sync_dir(os.path.dirname(wal_dir))
 
 
 class _IncomingBlock:

@@ -8,14 +8,16 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, ReplicaNewer, ReplicaPresent
-from kudu_storage.fs.block_references import live_references
+from kudu_storage.fs.block_references import live_references, named_block_ids
 from kudu_storage.fs.superblock import COPYING, READY, STATES, TYPE, from_message
 from kudu_storage.protos import enum_name, message_class
 
 TOMBSTONED: Final = "TABLET_DATA_TOMBSTONED"
+DELETED: Final = "TABLET_DATA_DELETED"
 # Of a replica in one of these states no data count any more.
-_REPLACEABLE: Final = frozenset({COPYING, TOMBSTONED, "TABLET_DATA_DELETED"})
+_REPLACEABLE: Final = frozenset({COPYING, TOMBSTONED, DELETED})
 _CONSENSUS_METADATA: Final = "kudu.consensus.ConsensusMetadataPB"
 
 
@@ -67,6 +69,8 @@ def copying_superblock(source: Any, local: Any | None, group: Iterable[str], orp
     _make_local(changed, group, orphaned, COPYING)
     if local is not None and local.HasField("tombstone_last_logged_opid"):
         changed.tombstone_last_logged_opid.CopyFrom(local.tombstone_last_logged_opid)
+    elif local is not None:     # what that replica had acknowledged is not known, so it must not vote
+        changed.ClearField("tombstone_last_logged_opid")
     else:       # Kudu's, for a replica that can vote though it never had anything
         changed.tombstone_last_logged_opid.term, changed.tombstone_last_logged_opid.index = 1, 0
     return changed
@@ -78,6 +82,20 @@ def tombstone(copying: Any) -> Any:
     changed.CopyFrom(copying)
     changed.tablet_data_state = _number(TOMBSTONED)
     del changed.orphaned_blocks[:]
+    return changed
+
+
+def emptied(superblock: Any, state: str, last: OpId | None) -> Any:
+    """What stands for a replica whose data go: all its blocks are orphaned. last: of its log; None: as it says."""
+    changed: Any = message_class(TYPE)()
+    changed.CopyFrom(superblock)
+    del changed.rowsets[:]
+    _make_local(changed, (), named_block_ids(superblock), state)
+    changed.ClearField("data_dir_group")
+    if last is not None:
+        changed.tombstone_last_logged_opid.term, changed.tombstone_last_logged_opid.index = last
+    elif state_of(superblock) == READY:     # it may be left from an earlier tombstone, and the log has gone on since
+        changed.ClearField("tombstone_last_logged_opid")
     return changed
 
 
