@@ -26,7 +26,7 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
     "replay": ("kudu_storage.cli.replay", "replay", "Rebuild a tablet's rows from its log segments."),
     "table": ("kudu_storage.cli.online.table", "table", "Make, list, change and drop tables of a cluster; read them."),
     "tablet": ("kudu_storage.cli.online.tablet", "tablet", "Move the replicas of a cluster's tablets; change leaders."),
-    "tserver": ("kudu_storage.cli.online.servers", "tserver", "List tablet servers, look into one, change its flags."),
+    "tserver": ("kudu_storage.cli.online.servers", "tserver", "Run a tablet server; list them, look into one."),
     "wal": ("kudu_storage.cli.wal", "wal", "Look into write-ahead log segments."),
 }
 

@@ -14,6 +14,7 @@ from kudu_storage.cli.online.connection import (
     with_masters,
     with_tablet_server,
 )
+from kudu_storage.cli.plugged import PluggedGroup
 from kudu_storage.cli.table import FORMATS
 
 if TYPE_CHECKING:
@@ -24,7 +25,11 @@ if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
 
 
-@click.group("tserver", cls=OnlineGroup)
+class ServerGroup(OnlineGroup, PluggedGroup):
+    """Commands that ask servers, and the one that runs a server, which is plugged in."""
+
+
+@click.group("tserver", cls=ServerGroup)
 def tserver() -> None:
     """Tablet servers. TSERVER is one server's `host:port`, MASTERS the masters'."""
 

@@ -1,0 +1,52 @@
+"""Who may call what, by the name that a caller gives: Kudu's users, superusers and service user.
+
+Names are not proved (SASL PLAIN), so this guards against mistakes, as it does in a Kudu without Kerberos.
+May not touch: files, sockets.
+"""
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.rpc.services import CallRefused, Service
+
+
+class Callers(enum.Flag):
+    """Kinds of callers. Superusers may call everything."""
+
+    SUPERUSERS = 0
+    USERS = enum.auto()
+    SERVERS = enum.auto()
+
+
+class Access:
+    """service_user: the name of the cluster's servers. superusers: none means that one. users: "*" means all."""
+
+    def __init__(self, service_user: str, superusers: Sequence[str], users: Sequence[str]) -> None:
+        for flag, names in (("superuser_acl", superusers), ("user_acl", users)):
+            if list(names) != ["*"] and not all(name[0].isalnum() or name[0] == "_" for name in names):
+                raise InvalidArgument(f"--{flag} takes names of users, or * alone, not {','.join(names)!r:.80}")
+        self._superusers = frozenset(superusers or [service_user])
+        self._others = {Callers.USERS: users, Callers.SERVERS: [service_user]}
+
+    def guarded(self, service: Service, callers: Callers, **exceptions: Callers) -> Service:
+        """The service for these callers only. exceptions: the callers of single methods."""
+        def guard(handlers: dict[str, Any]) -> dict[str, Any]:
+            return {method: self._guard(method, handler, exceptions.get(method, callers))
+                    for method, handler in handlers.items()}
+
+        return Service(service.name, guard(service.methods), service.feature_flags, together=guard(service.together))
+
+    def _guard(self, method: str, handler: Callable[[Any], Any], callers: Callers) -> Callable[[Any], Any]:
+        allowed = self._superusers.union(*(self._others[kind] for kind in callers))
+        if "*" in allowed:
+            return handler
+
+        def checked(request: Any) -> Any:
+            if request.peer.user not in allowed:
+                raise CallRefused(f"Not authorized: unauthorized access to method: {method}")
+            return handler(request)
+
+        return checked

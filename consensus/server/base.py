@@ -1,0 +1,164 @@
+"""What a server is before it serves anything of its own: folders, a clock, a scheduler, an endpoint.
+
+    ServerBase(flags)  ->  open(): the folders are locked  ->  listen()  ->  close()
+
+Runs on one loop's thread; files are an executor's work.
+"""
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import socket
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from typing import Any, Final
+
+from consensus.replica.clock import elapsed_us
+from consensus.server.access import Access, Callers
+from consensus.server.common_flags import addresses_of
+from consensus.server.flags import Flags
+from consensus.server.folders import open_folders
+from consensus.server.generic import GenericService
+from consensus.transport.addresses import check_callable, is_wildcard, join_address
+from consensus.transport.krpc import Endpoint, TransportOptions
+from consensus.transport.peers import default_options
+from consensus.transport.ports import TabletCopier
+from kudu_storage import __version__
+from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import ConnectionLost, InvalidArgument
+from kudu_storage.fs import Disk
+from kudu_storage.fs.pb_container import replace_file
+from kudu_storage.fs.roots import server_roots
+from kudu_storage.protos import message_class
+from kudu_storage.rpc.negotiation import trusted_subnets
+from kudu_storage.rpc.options import ServerOptions, this_user
+from kudu_storage.rpc.services import Service
+from kudu_storage.tablet.maintenance_policy import Policy
+from kudu_storage.tablet.scheduler import Scheduler, default_budget_bytes
+from kudu_storage.tablet.scoring import MaintenancePolicy
+
+VERSION: Final = f"kudu-storage {__version__}"
+# One connection carries the calls of all tablets that two servers share.
+_CALLS_MAX: Final = 50_000
+_UPDATE_TIMEOUT_S: Final = 30.0     # Kudu's --consensus_rpc_timeout_ms
+_GRACE_S: Final = 1.0               # for answers that are on their way when the server stops
+_NO_LIMIT: Final = 1 << 62
+_log = logging.getLogger(__name__)
+
+
+class ServerBase:
+    """`uuid`, `tenant` and `endpoint` are there from open() on, `advertised` from listen() on."""
+
+    def __init__(self, flags: Flags, default_port: int, disk: Disk | None = None) -> None:
+        """Raises InvalidArgument for flags that make no server."""
+        self.flags, self.disk = flags, disk
+        self.roots = server_roots(flags["fs_wal_dir"], flags.items_of("fs_data_dirs"), flags["fs_metadata_dir"])
+        self._bind = addresses_of(flags, "rpc_bind_addresses", default_port, any_port=True)
+        if not self._bind:
+            raise InvalidArgument("--rpc_bind_addresses names no address")
+        self.advertised = addresses_of(flags, "rpc_advertised_addresses", default_port)
+        for address in self.advertised:
+            check_callable(join_address(*address), "this server")
+        self.bound: list[tuple[str, int]] = []
+        self._subnets = trusted_subnets(flags["trusted_subnets"] if "trusted_subnets" in flags.given else None)
+        self._access = Access(this_user(), flags.items_of("superuser_acl"), flags.items_of("user_acl"))
+        self.clock = HybridClock(elapsed_us=elapsed_us)
+        limit = flags["memory_limit_hard_bytes"]
+        self.cache_bytes: int = min(flags["block_cache_capacity_mb"] * MIB, limit // 4 if limit > 0 else _NO_LIMIT)
+        self._default_budget_bytes = default_budget_bytes()
+        self.scheduler = Scheduler(thread_count=flags["maintenance_manager_num_threads"],
+                                   interval_s=flags["maintenance_manager_polling_interval_ms"] / 1000)
+        flags.watch(self._tune_scheduler)
+        self._opened = AsyncExitStack()
+
+    def _tune_scheduler(self) -> None:
+        flags, limit = self.flags, self.flags["memory_limit_hard_bytes"]
+        self.scheduler.policy = Policy(MaintenancePolicy(
+            log_bytes_max=flags["log_target_replay_size_mb"] * MIB, flush_after_s=flags["flush_threshold_secs"],
+            flush_bytes=max(1, flags["flush_threshold_mb"] * MIB)))
+        self.scheduler.memory_budget_bytes = (max(MIB, limit - self.cache_bytes) if limit > 0
+                                              else _NO_LIMIT if limit < 0 else self._default_budget_bytes)
+
+    async def open(self, copier: TabletCopier) -> None:
+        """Raises as open_folders() does."""
+        flags = self.flags
+        for warning in flags.warnings:
+            _log.warning("%s", warning)
+        if flags["webserver_port"]:
+            _log.warning("--webserver_port=%d opens no port: this server has no web pages", flags["webserver_port"])
+        self.uuid, self.tenant = await asyncio.to_thread(open_folders, self.roots, flags["block_manager"], self.disk)
+        self._opened.push_async_callback(asyncio.to_thread, self.tenant.close)
+        self._opened.push_async_callback(asyncio.to_thread, self.scheduler.stop)
+        frame_bytes = flags["rpc_max_message_size"]
+        self.endpoint = Endpoint(
+            self.uuid, join_address(*self._bind[0]), copier=copier,
+            options=TransportOptions(update_timeout_s=_UPDATE_TIMEOUT_S, generic_service=False),
+            connection_options=replace(default_options(), frame_bytes_max=frame_bytes, calls_max=_CALLS_MAX),
+            server_options=ServerOptions(
+                frame_bytes_max=frame_bytes, calls_max=_CALLS_MAX, trusted_subnets=self._subnets,
+                negotiation_s=flags["rpc_negotiation_timeout_ms"] / 1000,
+                idle_s=max(0, flags["rpc_default_keepalive_time_ms"]) / 1000))
+        registry = self.endpoint.registry
+        for service in filter(None, map(registry.find, registry.names())):      # the endpoint's own: consensus
+            registry.remove(service.name)
+            self.serve(service, Callers.SERVERS)
+        self.serve(GenericService(self.status, flags, self.clock, self.scheduler).service(), Callers.SUPERUSERS,
+                   GetStatus=Callers.USERS, ServerClock=Callers.USERS)
+
+    def serve(self, service: Service, callers: Callers, **exceptions: Callers) -> None:
+        """Add a service for these callers. exceptions: the callers of single methods."""
+        self.endpoint.registry.add(self._access.guarded(service, callers, **exceptions))
+
+    async def listen(self) -> None:
+        """Raises ConnectionLost for an address that cannot be had, DiskError for --server_dump_info_path."""
+        try:
+            await self.endpoint.start()
+            self._opened.push_async_callback(self.endpoint.stop, _GRACE_S)
+            server = self.endpoint.server
+            assert server is not None
+            for address in self._bind[1:]:
+                await server.start(*address)
+        except OSError as error:
+            detail = error.detail if isinstance(error, ConnectionLost) else \
+                f"cannot listen on {self.flags['rpc_bind_addresses']}: {error.strerror}"
+            raise ConnectionLost(detail, advice="--rpc_bind_addresses=HOST:PORT with an address of this machine and a "
+                                                "free port; port 0 takes any") from error
+        self.bound = server.addresses
+        self.advertised = self.advertised or await asyncio.to_thread(_callable, self.bound)
+        if self.flags["server_dump_info_path"]:
+            await asyncio.to_thread(replace_file, self.flags["server_dump_info_path"], self._info(), durable=False)
+
+    async def close(self) -> None:
+        """Undo as much as was done."""
+        await self._opened.aclose()
+
+    # -- who it is -----------------------------------------------------------------------------------------------------
+    def status(self) -> Any:
+        """A ServerStatusPB."""
+        return message_class("kudu.server.ServerStatusPB")(**self._status(self.uuid.encode()))
+
+    def registration(self) -> Any:
+        """A ServerRegistrationPB."""
+        return message_class("kudu.ServerRegistrationPB")(
+            rpc_addresses=_host_ports(self.advertised), software_version=VERSION,
+            start_time=self.endpoint.instance_seqno // 1_000_000)
+
+    def _status(self, uuid: str | bytes) -> dict[str, Any]:
+        return {"node_instance": {"permanent_uuid": uuid, "instance_seqno": self.endpoint.instance_seqno},
+                "bound_rpc_addresses": _host_ports(self.bound), "version_info": {"version_string": VERSION}}
+
+    def _info(self) -> bytes:
+        if self.flags["server_dump_info_format"] == "pb":
+            return bytes(self.status().SerializeToString())
+        return json.dumps(self._status(self.uuid), indent=4).encode()
+
+
+def _host_ports(addresses: list[tuple[str, int]]) -> list[dict[str, Any]]:
+    return [{"host": host, "port": port} for host, port in addresses]
+
+
+def _callable(bound: list[tuple[str, int]]) -> list[tuple[str, int]]:
+    """The machine's name stands for "all addresses", as in Kudu. May wait for the resolver."""
+    return [(socket.getfqdn() if is_wildcard(join_address(host, port)) else host, port) for host, port in bound]

@@ -1,0 +1,86 @@
+"""The flags of every server, with Kudu's names and defaults; only the address to listen on is loopback. Pure."""
+from __future__ import annotations
+
+from typing import Final
+
+from consensus.server.flags import Flag, Flags
+from consensus.transport.addresses import split_address
+from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
+from kudu_storage.errors import InvalidArgument
+
+_NOT_REQUIRED: Final = ("optional", "disabled")
+
+COMMON_FLAGS: Final = (
+    Flag("fs_wal_dir", "", "Folder of the logs. Required. Laid out if it is empty or missing."),
+    Flag("fs_data_dirs", "", "Folders of the data, with commas. Default: that of the logs."),
+    Flag("fs_metadata_dir", "", "Folder of the tablets' metadata. Default: that of the logs."),
+    Flag("block_manager", "log", "How new folders keep blocks: log or file.", choices=("log", "file"),
+         lacking="another block manager"),
+    Flag("rpc_bind_addresses", "127.0.0.1", "Where to listen: host[:port], with commas. Port 0: any free one."),
+    Flag("rpc_advertised_addresses", "", "Where others reach this server. Default: where it listens."),
+    Flag("rpc_max_message_size", RPC_FRAME_BYTES_MAX, "Bytes of the largest request or answer.", least=MIB),
+    Flag("rpc_negotiation_timeout_ms", 3000, "Time for a caller to introduce itself.", least=1),
+    Flag("rpc_default_keepalive_time_ms", 65_000, "Idle connections end after this time; -1: never.", least=-1),
+    Flag("trusted_subnets", "", "Whose calls are served, with commas. Default: private and local subnets."),
+    Flag("superuser_acl", "", "Users who may administer, with commas. Default: the server's own."),
+    Flag("user_acl", "*", "Users who may read and write, with commas."),
+    Flag("webserver_port", 0, "Opens no port: this server has no web pages.", most=65535),
+    Flag("server_dump_info_path", "", "File that gets uuid and addresses once the server listens."),
+    Flag("server_dump_info_format", "json", "Of that file: json or pb.", choices=("json", "pb")),
+    Flag("memory_limit_hard_bytes", 0, "For rows in memory and the block cache. 0: half of the machine's memory for "
+         "rows; -1: no limit.", least=-1, most=1 << 62, runtime=True),
+    Flag("block_cache_capacity_mb", 512, "Of the block cache; at most a quarter of the memory limit.", least=1),
+    Flag("maintenance_manager_num_threads", 1, "Threads that flush and compact.", least=1, most=256),
+    Flag("maintenance_manager_polling_interval_ms", 250, "How often they look for work.", least=1),
+    Flag("flush_threshold_mb", 1024, "A store in memory of this size is flushed.", runtime=True),
+    Flag("flush_threshold_secs", 120, "A store in memory of this age is flushed.", runtime=True),
+    Flag("log_target_replay_size_mb", 1024, "A store that holds this much log is flushed.", runtime=True),
+    Flag("log_dir", "", "Folder for a log file. Default: standard error."),
+    Flag("logtostderr", False, "Log to standard error in spite of --log_dir."),
+    Flag("minloglevel", 0, "0: all; 1: warnings and errors; 2: errors.", most=3, runtime=True),
+    Flag("v", 0, "Above 0: log details too.", runtime=True),
+
+    # Refused.
+    Flag("rpc_authentication", "optional", choices=_NOT_REQUIRED, lacking="authentication"),
+    Flag("rpc_encryption", "optional", choices=_NOT_REQUIRED, lacking="TLS"),
+    Flag("rpc_encrypt_loopback_connections", False, lacking="TLS"),
+    Flag("rpc_certificate_file", "", lacking="TLS"),
+    Flag("rpc_private_key_file", "", lacking="TLS"),
+    Flag("rpc_ca_certificate_file", "", lacking="TLS"),
+    Flag("keytab_file", "", lacking="Kerberos"),
+    Flag("enable_jwt_token_auth", False, lacking="authentication by JWT"),
+    Flag("encrypt_data_at_rest", False, lacking="encryption of files"),
+    Flag("enable_multi_tenancy", False, lacking="encryption of files"),
+    Flag("rpc_listen_on_unix_domain_socket", False, lacking="UNIX domain sockets"),
+    Flag("rpc_proxy_advertised_addresses", "", lacking="addresses behind a proxy"),
+    Flag("rpc_proxied_addresses", "", lacking="addresses behind a proxy"),
+    Flag("use_hybrid_clock", True, lacking="a logical clock"),
+    Flag("time_source", "system", choices=("system", "system_unsync"), lacking="a clock other than the system's"),
+    Flag("raft_prepare_replacement_before_eviction", True, lacking="eviction before replacement"),
+
+    # Taken without a word: they unlock or turn off what is not here. ksck compares the last one between servers.
+    Flag("unlock_unsafe_flags", False),
+    Flag("unlock_experimental_flags", False),
+    Flag("rpc_server_allow_ephemeral_ports", False),
+    Flag("wall_clock_jump_detection", "auto"),
+    Flag("enable_minidumps", True),
+    Flag("webserver_enabled", True),
+    Flag("webserver_interface", ""),
+    Flag("builtin_ntp_servers", ",".join(f"{number}.pool.ntp.org" for number in range(4))),
+)
+
+
+def addresses_of(flags: Flags, name: str, default_port: int, *, any_port: bool = False) -> list[tuple[str, int]]:
+    """Hosts and ports of a flag, each once. any_port: 0 is a port too. Raises InvalidArgument."""
+    found = []
+    for item in flags.items_of(name):
+        is_any = any_port and item.endswith(":0")
+        address = item.removesuffix(":0") if is_any else item
+        if is_any or ":" not in item or item.endswith("]"):
+            address = f"{address}:{default_port}"
+        try:
+            host, port = split_address(address)
+        except InvalidArgument as error:
+            raise InvalidArgument(f"--{name}: {error.detail}", advice=error.advice) from None
+        found.append((host, 0 if is_any else port))
+    return list(dict.fromkeys(found))

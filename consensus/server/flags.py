@@ -1,0 +1,231 @@
+"""A server's flags, in the spellings of gflags: `--name=value`, `-name value`, `--name`, `--noname`, `--flagfile=FILE`.
+
+ F1  The last value of a flag counts; a flag file stands for its lines at the place where it is named.
+ F2  An unknown flag is a warning, so that the command line of a real server can be kept. A value that demands what this
+     server lacks is an error: a server must not run without the protection that it was asked for.
+ F3  A line of a flag file that cannot be a flag is an error with its number. gflags would skip all that follows it.
+Reads flag files, nothing else.
+"""
+from __future__ import annotations
+
+import codecs
+import difflib
+import os
+import re
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, TypeAlias
+
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import InvalidArgument, Unsupported
+
+Value: TypeAlias = bool | int | float | str
+FILE_BYTES_MAX: Final = 1 * MIB
+FILES_MAX: Final = 100      # of one command line; files that name each other end here
+_TRUTH: Final = {**dict.fromkeys(("true", "t", "yes", "y", "1"), True),
+                 **dict.fromkeys(("false", "f", "no", "n", "0"), False)}
+_ARGUMENT: Final = re.compile(r"--?([A-Za-z][\w-]*)(?:=(.*))?\Z", re.DOTALL | re.ASCII)
+_LINE: Final = re.compile(r"--?([A-Za-z][A-Za-z0-9_-]*)(?:(?:\s*=\s*|\s+)(.*))?\Z")
+_MORE_IN_LINE: Final = re.compile(r"\s(#|--?[A-Za-z]|\\\Z)")
+
+
+@dataclass(frozen=True, slots=True)
+class Flag:
+    """One flag. Its values have the type of `default`.
+
+    help: empty for a flag that is taken and changes nothing here.
+    least, most: of a number. choices: of text, in lower case; empty: any.
+    runtime: SetFlag may change it.
+    lacking: what this server would need for a value other than the default or the choices (F2).
+    """
+
+    name: str
+    default: Value
+    help: str = ""
+    least: float = 0
+    most: float = (1 << 31) - 1
+    choices: tuple[str, ...] = ()
+    runtime: bool = False
+    lacking: str = ""
+
+    def parse(self, text: str) -> Value:
+        """Raises InvalidArgument."""
+        if isinstance(self.default, bool):
+            if text.lower() not in _TRUTH:
+                raise self._refused(text, "true or false")
+            return _TRUTH[text.lower()]
+        if not isinstance(self.default, str):
+            return self._number(text)
+        if "\0" in text:
+            raise self._refused(text, "text without NUL")
+        if self.choices and not self.lacking and text.lower() not in self.choices:
+            raise self._refused(text, f"one of {', '.join(self.choices)}")
+        return text.lower() if self.choices else text
+
+    def _number(self, text: str) -> int | float:
+        is_whole = isinstance(self.default, int)
+        wanted = f"a {'whole ' if is_whole else ''}number from {self.least} to {self.most}"
+        try:
+            number = int(text, 16 if text[:2].lower() == "0x" else 10) if is_whole else float(text)
+        except ValueError:
+            raise self._refused(text, wanted) from None
+        if not self.least <= number <= self.most:
+            raise self._refused(text, wanted)
+        return number
+
+    def _refused(self, text: str, wanted: str) -> InvalidArgument:
+        return InvalidArgument(f"--{self.name} takes {wanted}, not {text!r:.80}")
+
+    def check_supported(self, value: Value) -> None:
+        """Raises Unsupported (F2)."""
+        if self.lacking and value != self.default and value not in self.choices:
+            other = f"{' or '.join(self.choices)}" if self.choices else "without the flag"
+            raise Unsupported(f"--{self.name}={text_of(value)} needs {self.lacking}, which this server does not have",
+                              advice=f"{other}, if the cluster can do without; else a server of Apache Kudu")
+
+
+def text_of(value: object) -> str:
+    """As gflags prints it."""
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+class Flags:
+    """The values of one server's flags. `warnings`: about what was passed over, for the log."""
+
+    def __init__(self, known: Iterable[Flag], arguments: Sequence[str] = (),
+                 values: Mapping[str, object] | None = None) -> None:
+        """arguments: a command line. values: by name, behind it; these must be known. Raises InvalidArgument,
+        Unsupported."""
+        self.known = {flag.name: flag for flag in known}
+        self.given: dict[str, Value] = {}
+        self.warnings: list[str] = []
+        self._watchers: list[Callable[[], None]] = []
+        self._file_count = 0
+        for name, text in self._pairs(arguments):
+            self._take(name, text)
+        for name, value in (values or {}).items():
+            if name not in self.known:
+                raise InvalidArgument(f"there is no flag {name}{self._guess(name)}")
+            self._take(name, ",".join(map(str, value)) if isinstance(value, (list, tuple)) else text_of(value))
+        for name, given in self.given.items():
+            self.known[name].check_supported(given)
+
+    def __getitem__(self, name: str) -> Any:
+        return self.given.get(name, self.known[name].default)
+
+    def items_of(self, name: str) -> list[str]:
+        """The parts of a value with commas."""
+        return _items(self[name])
+
+    def change(self, name: str, text: str) -> None:
+        """Give a runtime flag another value. Raises InvalidArgument."""
+        flag = self.known.get(name)
+        if flag is None or not flag.runtime:
+            raise InvalidArgument(f"--{name} cannot change while the server runs")
+        self.given[name] = flag.parse(text)
+        for watcher in self._watchers:
+            watcher()
+
+    def watch(self, watcher: Callable[[], None]) -> None:
+        """Call it now, and after each change."""
+        self._watchers.append(watcher)
+        watcher()
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+    def _pairs(self, arguments: Sequence[str]) -> Iterator[tuple[str, str | None]]:
+        left = deque(arguments)
+        while left:
+            argument = left.popleft()
+            found = _ARGUMENT.match(argument)
+            if found is None:
+                raise InvalidArgument(f"{argument!r:.80} is no flag", advice="--name=value")
+            name, text = found[1].replace("-", "_"), found[2]
+            if text is None and left and not _ARGUMENT.match(left[0]) and self._switch(name) is None:
+                text = left.popleft()
+            yield name, text
+
+    def _switch(self, name: str) -> Flag | None:
+        """The flag that is true or false which this name turns on or off."""
+        flag = self.known.get(name) or self.known.get(name.removeprefix("no"))
+        return flag if flag is not None and isinstance(flag.default, bool) else None
+
+    def _take(self, name: str, text: str | None) -> None:
+        switch = self._switch(name)
+        if switch is not None and text is None:
+            self.given[switch.name] = name == switch.name
+        elif switch is not None and name != switch.name:
+            raise InvalidArgument(f"--{name} takes no value", advice=f"--{switch.name}=false")
+        elif name not in self.known and name not in ("flagfile", "fromenv", "tryfromenv"):
+            if name.lower() in self.known:      # it may be one that must not be passed over (F2)
+                raise InvalidArgument(f"--{name} is written --{name.lower()}")
+            self.warnings.append(f"--{name} is not a flag of this server and is ignored{self._guess(name)}")
+        elif text is None:
+            raise InvalidArgument(f"--{name} needs a value", advice=f"--{name}=VALUE")
+        elif name == "flagfile":
+            for path in _items(text):
+                self._take_file(path)
+        elif name in self.known:
+            self.given[name] = self.known[name].parse(text)
+        else:
+            self._take_environment(_items(text), must_be_there=name == "fromenv")
+
+    def _take_environment(self, names: Iterable[str], *, must_be_there: bool) -> None:
+        for name in names:
+            text = os.environ.get(f"FLAGS_{name}")
+            if text is not None and not name.endswith("fromenv"):
+                self._take(name, text)
+            elif must_be_there:
+                raise InvalidArgument(f"--fromenv: FLAGS_{name} is not in the environment")
+
+    def _take_file(self, path: str) -> None:
+        self._file_count += 1
+        if self._file_count > FILES_MAX:
+            raise InvalidArgument(f"more than {FILES_MAX} flag files: do they name each other?", path=path)
+        for number, line in enumerate(map(str.strip, _read(path).splitlines()), 1):
+            try:
+                if line and not line.startswith("#"):
+                    self._take(*_pair_of_line(line))
+            except InvalidArgument as error:
+                error.path = error.path or f"{path} line {number}"
+                raise
+
+    def _guess(self, name: str) -> str:
+        close = difflib.get_close_matches(name[:100], self.known, n=1, cutoff=0.9)
+        return f"; did you mean --{close[0]}?" if close else ""
+
+
+def _items(text: str) -> list[str]:
+    return [item for item in map(str.strip, text.split(",")) if item]
+
+
+def _pair_of_line(line: str) -> tuple[str, str | None]:
+    """Quotes around a value are dropped, as a shell would: no folder's name is meant to begin with one."""
+    found = _LINE.match(line)
+    if found is None:
+        raise InvalidArgument(f"{line!r:.80} is no flag", advice="--name=value, or # before a comment")
+    name, text = found[1].replace("-", "_"), found[2]
+    if text and text[0] in "'\"" and text.find(text[0], 1) == len(text) - 1:
+        return name, text[1:-1]
+    if _MORE_IN_LINE.search(line):
+        raise InvalidArgument(f"{line!r:.80} has more than one flag's value",
+                              advice="one flag or one comment a line; quotes, if all of it is the value")
+    return name, text
+
+
+def _read(path: str) -> str:
+    try:
+        with open(path, "rb") as file:
+            data = file.read(FILE_BYTES_MAX + 1)
+    except (OSError, ValueError) as error:
+        raise InvalidArgument(f"cannot read the flag file: {getattr(error, 'strerror', error)}", path=path) from None
+    if len(data) > FILE_BYTES_MAX:
+        raise InvalidArgument(f"a flag file has at most {FILE_BYTES_MAX} bytes", path=path)
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return data.decode("utf-16", "replace")
+    return data.decode("utf-8-sig", "surrogateescape")      # names of files may have any bytes
+
+
+def help_rows(known: Iterable[Flag]) -> list[tuple[str, str]]:
+    """For --help: the flags that do something, with their defaults."""
+    return [(f"--{flag.name}={text_of(flag.default)}", flag.help) for flag in known if flag.help]

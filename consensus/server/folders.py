@@ -1,0 +1,61 @@
+"""A server's directories at its start: laid out if they are new, checked, and locked. Blocks on the disk.
+
+ D1  Only empty folders are laid out, and only if all of them are: a server that came up with its old uuid and without
+     its logs or its votes would break the promises that it gave.
+"""
+from __future__ import annotations
+
+import logging
+import os
+from pathlib import Path
+
+from kudu_storage.errors import DirectoryLocked, DiskError, InvalidArgument, NotFound
+from kudu_storage.fs import Disk
+from kudu_storage.fs.file_system import all_roots, format_file_system, server_instance
+from kudu_storage.fs.layout import CONSENSUS_META, INSTANCE, TABLET_META, WALS
+from kudu_storage.fs.roots import ServerRoots
+from kudu_storage.fs.tenancy import Tenant, open_tenant
+
+_log = logging.getLogger(__name__)
+# In place of a tablet's id, so that a second server of this process is refused like one of another process.
+_SERVER = "server"
+
+
+def open_folders(roots: ServerRoots, block_manager: str, disk: Disk | None) -> tuple[str, Tenant]:
+    """The server's uuid, and its hold on the directories. Raises InvalidArgument, NotFound, DirectoryLocked,
+    CorruptionError, Unsupported, DiskError."""
+    if not any(os.path.exists(root / INSTANCE) for root in all_roots(roots)):
+        _lay_out(roots, block_manager, disk)
+    uuid = server_instance(roots).uuid
+    for flag, root, name in (("fs_wal_dir", roots.wal_root, WALS),
+                             ("fs_metadata_dir", roots.metadata_root, TABLET_META),
+                             ("fs_metadata_dir", roots.metadata_root, CONSENSUS_META)):
+        if not os.path.isdir(root / name):
+            raise NotFound(f"server {uuid} has no folder {name} here", path=str(root),
+                           advice=f"the --{flag} that it ran with; if that is lost, empty folders for a new server")
+    try:
+        tenant = open_tenant(roots, _SERVER, disk=disk)
+    except DirectoryLocked as error:
+        raise DirectoryLocked("another server or tool has this folder open", path=error.path,
+                              advice="stop it first, or give this server folders of its own") from error
+    tenant.delete_garbage()
+    return uuid, tenant
+
+
+def _lay_out(roots: ServerRoots, block_manager: str, disk: Disk | None) -> None:
+    try:
+        for root in all_roots(roots):
+            _check_empty(root)
+        for root in all_roots(roots):
+            os.makedirs(root.parent, exist_ok=True)
+    except OSError as error:
+        raise DiskError(f"cannot use this as a folder: {error.strerror}", path=str(error.filename)) from error
+    instance = format_file_system(roots, block_manager=block_manager, disk=disk)
+    _log.info("laid out %s for a new server, %s", ", ".join(map(str, all_roots(roots))), instance.uuid)
+
+
+def _check_empty(root: Path) -> None:
+    names = sorted(os.listdir(root)) if root.exists() else []
+    if names:
+        raise InvalidArgument(f"this is no server's folder, and it is not empty (it has {names[0]!r})", path=str(root),
+                              advice=f"a new folder, such as {root / 'kudu'}")

@@ -1,0 +1,99 @@
+"""A server as a process in the foreground: its log, its limits, and signals.
+
+SIGTERM and SIGINT stop it in order; a second one ends it at once, which its files survive like any crash.
+"""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+import logging.handlers
+import os
+import queue
+import resource
+import signal
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final
+
+from consensus.server.flags import Flags
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import DiskError
+
+_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+_LEVELS: Final = (logging.INFO, logging.WARNING, logging.ERROR, logging.CRITICAL)
+_FORMAT: Final = "%(levelname).1s%(asctime)s.%(msecs)03d %(module)s] %(message)s"
+_LOG_FILE_BYTES: Final = 100 * MIB
+_LOG_FILES_KEPT: Final = 9
+_OPEN_FILES_WANTED: Final = 8192        # a tablet takes a few, and so does each container of blocks
+# They wait for disks: votes of many tablets are synced side by side, however few cores there are.
+_EXECUTOR_THREADS: Final = 16
+_log = logging.getLogger(__name__)
+
+
+def run_until_signal(server: contextlib.AbstractAsyncContextManager[object], flags: Flags, name: str) -> None:
+    """From the main thread. name: of the log file. Raises what keeps the server from starting."""
+    with _logging(flags, name):
+        _raise_open_files_limit()
+        gc.freeze()     # modules stay for good, so full collections need not look at them
+        asyncio.run(_serve(server))
+        _log.info("stopped")
+
+
+async def _serve(server: contextlib.AbstractAsyncContextManager[object]) -> None:
+    loop, stopping = asyncio.get_running_loop(), asyncio.Event()
+    loop.set_default_executor(ThreadPoolExecutor(_EXECUTOR_THREADS, "server"))
+
+    def stop(received: signal.Signals) -> None:
+        _log.info("%s: stopping; a second one ends the process at once", received.name)
+        stopping.set()
+        for number in _SIGNALS:
+            loop.remove_signal_handler(number)
+            signal.signal(number, signal.SIG_DFL)
+
+    for number in _SIGNALS:
+        loop.add_signal_handler(number, stop, number)
+    async with server:
+        await stopping.wait()
+
+
+@contextlib.contextmanager
+def _logging(flags: Flags, name: str) -> Iterator[None]:
+    """A thread writes the lines, so that a slow terminal or disk does not hold up the loop."""
+    writer = _writer(flags, name)
+    writer.setFormatter(logging.Formatter(_FORMAT, "%Y%m%d %H:%M:%S"))
+    records: queue.SimpleQueue[logging.LogRecord] = queue.SimpleQueue()
+    handler, listener = logging.handlers.QueueHandler(records), logging.handlers.QueueListener(records, writer)
+    root = logging.getLogger()
+    flags.watch(lambda: root.setLevel(logging.DEBUG if flags["v"] else _LEVELS[flags["minloglevel"]]))
+    root.addHandler(handler)
+    listener.start()
+    try:
+        yield
+    finally:
+        root.removeHandler(handler)
+        listener.stop()
+        writer.close()
+
+
+def _writer(flags: Flags, name: str) -> logging.Handler:
+    if flags["logtostderr"] or not flags["log_dir"]:
+        return logging.StreamHandler()
+    path = os.path.join(flags["log_dir"], f"{name}.log")
+    try:
+        return logging.handlers.RotatingFileHandler(path, maxBytes=_LOG_FILE_BYTES, backupCount=_LOG_FILES_KEPT,
+                                                    encoding="utf-8", errors="backslashreplace")
+    except OSError as error:
+        raise DiskError(f"cannot write the log: {error.strerror}", path=path,
+                        advice="a --log_dir that exists, or --logtostderr") from error
+
+
+def _raise_open_files_limit() -> None:
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    with contextlib.suppress(OSError, ValueError):      # the warning below tells what is left
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    if 0 <= limit < _OPEN_FILES_WANTED:
+        _log.warning("this process may open %d files, enough for about %d tablets; raise `ulimit -Hn` for more",
+                     limit, limit // 8)

@@ -1,0 +1,118 @@
+"""Heartbeats to one master: that this server lives, and what has changed of its replicas.
+
+ H1  A change is sent at once; changes that come meanwhile travel together in the next heartbeat.
+ H2  The report is full after any failure, when the master asks, when it has become the leader, and every half hour. So
+     no change is lost, and a master has the tombstones of dropped tables deleted.
+ H3  Each master has a task of its own: one that hangs keeps no other waiting.
+May not touch: files. Runs on one loop's thread.
+"""
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Any, Final
+
+from consensus.server.base import ServerBase
+from consensus.transport.addresses import join_address
+from consensus.tserver.reports import Reports
+from kudu_storage.errors import KuduStorageError
+from kudu_storage.rpc.channel import Channel
+from kudu_storage.rpc.proxy import CallOptions, Proxy, typed_method
+
+_SERVICE: Final = "kudu.master.MasterService"
+_REPLICA_MANAGEMENT: Final = 4      # of MasterFeatures
+_NO_KEYS: Final = (1 << 63) - 1     # as latest_tsk_seq_num: this server checks no tokens, so it wants no keys
+_FULL_EVERY_S: Final = 1800.0
+_PAUSE_S: Final = 0.02              # between two heartbeats at least; doubled for each failure, up to the interval
+_log = logging.getLogger(__name__)
+
+
+class Heartbeater:
+    """`joined` is set once the master leads and has taken a full report."""
+
+    def __init__(self, master: tuple[str, int], base: ServerBase, reports: Reports, joined: asyncio.Event) -> None:
+        self._address, self._base, self._reports, self._joined = join_address(*master), base, reports, joined
+        self._channel = Channel(*master, base.endpoint.peers.options)
+        self._loop = asyncio.get_running_loop()
+        self._changed: set[str] = set()
+        self._due = asyncio.Event()
+        self._sequence = 0
+        self._is_registered = self._leads = False
+        self._full_at = 0.0         # when the next full report is due
+        self._task = asyncio.create_task(self._run())
+
+    def changed(self, tablet_id: str) -> None:
+        self._changed.add(tablet_id)
+        self._due.set()
+
+    async def close(self) -> None:
+        self._task.cancel()
+        await asyncio.wait([self._task])
+        await self._channel.close()
+
+    async def _run(self) -> None:
+        pause_s, said = _PAUSE_S, None
+        while True:
+            self._due.clear()
+            try:
+                trouble = await self._beat()
+            except Exception as error:      # also a bug: without heartbeats the master would give the server up
+                trouble = str(error)
+                if not isinstance(error, KuduStorageError) and trouble != said:
+                    _log.exception("cannot make a heartbeat")
+            interval_s = self._base.flags["heartbeat_interval_ms"] / 1000
+            pause_s = _PAUSE_S if trouble is None else min(2 * pause_s, interval_s)
+            if trouble is not None:
+                self._is_registered, self._full_at = False, 0.0
+                if trouble != said:
+                    _log.warning("master %s takes no heartbeat: %s%s", self._address, trouble, _hint(trouble))
+            said = trouble
+            timer = self._loop.call_later(interval_s, self._due.set)
+            try:
+                await asyncio.sleep(pause_s)
+                if self._is_registered and self._full_at:
+                    await self._due.wait()
+            finally:
+                timer.cancel()
+
+    async def _beat(self) -> str | None:
+        """Why the master refused, if it did."""
+        proxy = Proxy(self._channel, _SERVICE)
+        if not self._is_registered:
+            await proxy.call("Ping")        # no full report is made for a master that is down
+        is_full = self._full_at <= self._loop.time()
+        options = CallOptions(timeout_s=self._base.flags["heartbeat_rpc_timeout_ms"] / 1000,
+                              required_flags=() if self._is_registered else (_REPLICA_MANAGEMENT,))
+        response, _ = await proxy.call("TSHeartbeat", self._request(is_full), options)
+        if response.HasField("error"):
+            return str(response.error.status.message)
+        if not self._is_registered and not response.needs_reregister:
+            _log.info("registered with master %s", self._address)
+        self._is_registered = not response.needs_reregister
+        if response.needs_full_tablet_report or (response.leader_master and not self._leads and not is_full):
+            self._full_at = 0.0
+        elif is_full:
+            self._full_at = self._loop.time() + _FULL_EVERY_S
+            if response.leader_master:
+                self._joined.set()
+        self._leads = response.leader_master
+        return None
+
+    def _request(self, is_full: bool) -> Any:
+        request = typed_method(_SERVICE, "TSHeartbeat").request_type(latest_tsk_seq_num=_NO_KEYS)
+        request.common.ts_instance.CopyFrom(self._base.status().node_instance)
+        if not self._is_registered:
+            request.registration.CopyFrom(self._base.registration())
+            management = request.replica_management_info
+            management.replacement_scheme = management.PREPARE_REPLACEMENT_BEFORE_EVICTION
+        changed, self._changed = self._changed, set()
+        self._reports.fill_heartbeat(request, None if is_full else changed)
+        self._sequence = request.tablet_report.sequence_number = (self._sequence + 1) % (1 << 31)
+        return request
+
+
+def _hint(trouble: str) -> str:
+    """For the operator; a master tells these two only as text."""
+    if "unauthorized access" in trouble:
+        return "; try: run this server as the user that the master runs as"
+    return "; try: the address that this server had before" if "different host/port" in trouble else ""

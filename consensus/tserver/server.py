@@ -1,0 +1,187 @@
+"""A tablet server: its parts, put together and taken apart in order.
+
+    async with TabletServer(fs_wal_dir="t1", tserver_master_addrs="127.0.0.1:7051") as server:
+        await server.ready()
+
+ T1  It listens only once it knows all its replicas: a leader that heard "no such tablet" would begin a copy.
+ T2  It answers from then on, while replicas are still being opened.
+Runs on one loop's thread.
+"""
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack
+from typing import Final, Self
+
+from consensus.server.access import Callers
+from consensus.server.base import VERSION, ServerBase
+from consensus.server.common_flags import addresses_of
+from consensus.server.flags import Flags
+from consensus.tablet.shared import Shared
+from consensus.tablet_copy.client import CopyOptions
+from consensus.tablet_copy.service import SourceOptions, TabletCopyService
+from consensus.transport.addresses import join_address
+from consensus.transport.codes import CopyDenial
+from consensus.transport.ports import CopyRequest
+from consensus.tserver.flags import FLAGS, MASTER_PORT, PORT, scan_options, tablet_options
+from consensus.tserver.heartbeats import Heartbeater
+from consensus.tserver.replicas.files import MASTERS_TABLET, ReplicaFiles
+from consensus.tserver.replicas.manager import TabletManager
+from consensus.tserver.replicas.replica import Host
+from consensus.tserver.reports import Reports
+from consensus.tserver.scans import ScanService
+from consensus.tserver.services import TabletServices
+from kudu_storage.errors import InvalidArgument, Timeout
+from kudu_storage.fs import Disk
+
+# Kudu has no limit, and its servers give a copy up that is refused for long. Ten for each of 1,000 servers.
+_SESSIONS_MAX: Final = 10_000
+_SPARE_THREADS: Final = 4       # create and delete while all others replay
+_log = logging.getLogger(__name__)
+
+
+class TabletServer:
+    """A tablet server in this process. It is started once; a new one can take over its folders.
+
+    Args:
+        arguments: as on the command line of `kudu-storage tserver run`.
+        values: more flags, by name.
+        disk: what all writes go through.
+    Raises:
+        InvalidArgument, Unsupported: for flags.
+    """
+
+    def __init__(self, *arguments: str, disk: Disk | None = None, **values: object) -> None:
+        self.flags = Flags(FLAGS, arguments, values)
+        self._base = ServerBase(self.flags, PORT, disk)
+        self._masters = addresses_of(self.flags, "tserver_master_addrs", MASTER_PORT)
+        self._tablet_options, self._scan_options = tablet_options(self.flags), scan_options(self.flags)
+        self._heartbeaters: list[Heartbeater] = []
+        self._joined = asyncio.Event()
+        self._parts = AsyncExitStack()
+        self._starting: asyncio.Task[None] | None = None
+        self._stopping: asyncio.Task[None] | None = None
+
+    @property
+    def uuid(self) -> str:
+        """From start() on."""
+        return self._base.uuid
+
+    @property
+    def address(self) -> str:
+        """host:port where others reach it; from start() on."""
+        return join_address(*self._base.advertised[0])
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
+
+    async def start(self) -> None:
+        """Until it listens. Raises DirectoryLocked, ConnectionLost (the port), and errors of its folders."""
+        if self._starting is not None or self._stopping is not None:
+            raise InvalidArgument("a server is started once", advice="a new TabletServer with the same flags")
+        self._starting = asyncio.create_task(self._start())
+        try:
+            await asyncio.shield(self._starting)    # a thread that is locking the folders cannot be cancelled
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def ready(self, timeout: float | None = 60.0) -> None:
+        """Until each replica is open or has failed, and the leading master knows the server. Raises Timeout."""
+        waiting_for = "replicas are still being opened or copied"
+        try:
+            async with asyncio.timeout(timeout):
+                await self.manager.settled()
+                waiting_for = f"no leading master at {self.flags['tserver_master_addrs']} has taken a heartbeat"
+                if self._masters:
+                    await self._joined.wait()
+        except TimeoutError:
+            raise Timeout(f"not ready after {timeout} s: {waiting_for}") from None
+
+    async def stop(self) -> None:
+        """Until the folders and the port are free. Rows in memory are not flushed: the logs have them."""
+        self._stopping = self._stopping or asyncio.create_task(self._stop())
+        await asyncio.shield(self._stopping)
+
+    async def _stop(self) -> None:
+        if self._starting is not None:
+            await asyncio.wait([self._starting])
+        await self._parts.aclose()
+
+    # -- putting it together -------------------------------------------------------------------------------------------
+    async def _start(self) -> None:
+        base, parts = self._base, self._parts
+        parts.push_async_callback(base.close)
+        await base.open(self)
+        self.manager = await self._find_replicas()
+        self._reports = Reports(self.manager, {directory.uuid.encode(): os.fsencode(directory.path)
+                                               for directory in base.tenant.directories})
+        self._add_services()
+        parts.push_async_callback(self.manager.close)
+        await base.listen()
+        _log.info("%s: tablet server %s listens on %s, with %d replicas in %s", VERSION, self.uuid,
+                  ", ".join(join_address(*bound) for bound in base.bound), len(self.manager.replicas),
+                  base.roots.wal_root)
+        self.manager.start()
+        parts.callback(asyncio.create_task(self._keep_measuring()).cancel)
+        self._heartbeaters = [Heartbeater(master, base, self._reports, self._joined) for master in self._masters]
+        for heartbeater in self._heartbeaters:
+            parts.push_async_callback(heartbeater.close)
+
+    async def _find_replicas(self) -> TabletManager:
+        base, flags = self._base, self.flags
+        files = ReplicaFiles(base.roots, base.tenant.blocks, disk=base.disk,
+                             dirs_per_tablet=flags["fs_target_data_dirs_per_tablet"])
+        found = await asyncio.to_thread(files.find_all)
+        if MASTERS_TABLET in found:
+            raise InvalidArgument("this is a master's folder", path=str(base.roots.wal_root),
+                                  advice="a tablet server's folder, or a new one")
+        shared = Shared(base.roots, base.endpoint, base.clock, base.scheduler, cache_bytes=base.cache_bytes,
+                        options=self._tablet_options, disk=base.disk)
+        self._parts.callback(shared.close)
+        opens_max = flags["num_tablets_to_open_simultaneously"] or min(8, max(2, len(os.sched_getaffinity(0))))
+        executor = ThreadPoolExecutor(opens_max + _SPARE_THREADS, "replicas")
+        self._parts.callback(executor.shutdown, wait=False)
+        return TabletManager(
+            Host(shared, files, executor, self, self._changed, self._release), found, opens_max=opens_max,
+            copies_max=flags["num_tablets_to_copy_simultaneously"],
+            copy_options=CopyOptions(files_at_once=flags["tablet_copy_download_threads_nums_per_session"]))
+
+    def _add_services(self) -> None:
+        base, manager = self._base, self.manager
+        base.endpoint.service.why_absent = manager.why_absent
+        self._scans = ScanService(manager.running, base.clock, self._scan_options)
+        self._parts.push_async_callback(self._scans.close)
+        options = SourceOptions(idle_s=self.flags["tablet_copy_idle_timeout_sec"], sessions_max=_SESSIONS_MAX)
+        self._source = TabletCopyService(manager.find, base.uuid, options, on_damage=manager.note_damage)
+        self._parts.push_async_callback(self._source.close)
+        services = TabletServices(manager, self._reports, self._scans)
+        base.serve(services.data(), Callers.USERS, Ping=Callers.USERS | Callers.SERVERS)
+        base.serve(services.admin(), Callers.SERVERS)
+        base.serve(self._source.service(), Callers.SERVERS)
+
+    # -- between its parts ---------------------------------------------------------------------------------------------
+    async def start_tablet_copy(self, request: CopyRequest) -> CopyDenial | None:
+        """Implements TabletCopier for the endpoint, which is made before the manager."""
+        return await self.manager.start_tablet_copy(request)
+
+    def _changed(self, tablet_id: str) -> None:
+        self._reports.changed(tablet_id)
+        for heartbeater in self._heartbeaters:
+            heartbeater.changed(tablet_id)
+
+    async def _release(self, tablet_id: str) -> None:
+        await self._scans.drop_tablet(tablet_id)
+        await self._source.drop_tablet(tablet_id)
+
+    async def _keep_measuring(self) -> None:
+        while True:
+            await asyncio.sleep(self.flags["update_tablet_stats_interval_ms"] / 1000)
+            await self._reports.measure()
