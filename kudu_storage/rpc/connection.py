@@ -462,7 +462,7 @@ class ClientConnection:
         if response.is_error:
             outcome = remote_error(response.message, f"{call.method} on {self.peer_text}")
             if is_fatal(outcome.code) and self.state is State.OPEN:
-                self.state = State.CLOSING      # the server closes; what it still answers is taken
+                self.state = State.CLOSING      # this side closes, once the other calls have their answers
                 self.error = ConnectionLost(f"{self.peer_text} said {outcome.detail}")
         else:
             outcome = Reply(response.message, response.sidecars)

@@ -146,7 +146,7 @@ class FakeOwner:
         return peer
 
     committed = read_ready = not_leading = _ignore
-    role_changed = voted = config_activated = config_committed = alerted = _ignore
+    role_changed = voted = config_activated = config_committed = alerted = health_changed = _ignore
 
 
 class Bench:

@@ -20,9 +20,10 @@ from consensus.transport.codes import AppStatus, CopyDenial, TabletError
 from consensus.transport.ports import CopyRequest
 from consensus.transport.service import SERVICE
 from kudu_storage.common.opid import OpId
-from kudu_storage.errors import Unsupported, WaitTimeout
+from kudu_storage.errors import RemoteError, Unsupported, WaitTimeout
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import Proxy, connect
+from kudu_storage.rpc.codes import RpcCode
 
 C = "c" * 32
 Ask = Callable[..., Awaitable[Any]]
@@ -110,6 +111,16 @@ def test_a_leader_reports_its_peers_health_when_asked() -> None:
         admin.state = replace(admin.state, role=Role.FOLLOWER)
         state = (await ask("GetConsensusState", report_health=2)).tablets[0].cstate
         assert not state.committed_config.peers[1].HasField("health_report")
+
+    asked(conversation)
+
+
+def test_a_change_during_a_transfer_is_one_to_try_again() -> None:
+    async def conversation(ask: Ask, admin: FakeAdmin, _: Node) -> None:
+        admin.refusal = Refusal.TRANSFERRING
+        with pytest.raises(RemoteError) as raised:
+            await ask("ChangeConfig", type=2, server={"permanent_uuid": C.encode()})
+        assert raised.value.code == RpcCode.ERROR_SERVER_TOO_BUSY
 
     asked(conversation)
 

@@ -154,6 +154,14 @@ def test_a_request_that_was_impossible_is_answered_with_the_term_and_without_a_w
     assert wire.decode_update_response(data, B, 7) == UpdateResponse(B, 5, error=UpdateError.MALFORMED, seq=7)
 
 
+@pytest.mark.parametrize("error", [None, UpdateError.PRECEDING_ENTRY_DIDNT_MATCH])
+def test_an_answer_says_that_its_server_quiesces(error: UpdateError | None) -> None:
+    answer = UpdateResponse(B, 3, error=error, seq=7, time_floor=5, quiescing=True)
+    data = wire.encode_update_response(answer, Names())
+    assert message_class("kudu.consensus.ConsensusResponsePB").FromString(data).server_quiescing
+    assert wire.decode_update_response(data, B, 7) == answer
+
+
 def test_errors_of_kudu_servers_are_failures_of_the_call() -> None:
     for code in codes.TabletError:
         message: Any = message_class("kudu.consensus.ConsensusResponsePB")()
