@@ -26,6 +26,7 @@ class AppStatus(IntEnum):
     ABORTED = 11
     SERVICE_UNAVAILABLE = 13
     TIMED_OUT = 14
+    UNINITIALIZED = 15
 
 
 class TabletError(IntEnum):

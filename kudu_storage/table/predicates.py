@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Any, Literal, NoReturn, TypeAlias
 
 from kudu_storage.common.arguments import items
-from kudu_storage.common.keys import encode_key_cell
+from kudu_storage.common.keys import decode_key, encode_key_cell
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.common.schema_builder import cell_of
-from kudu_storage.errors import InvalidArgument, WrongType
+from kudu_storage.errors import BadFormat, InvalidArgument, WrongType
 
 _NO_TRUTH = "(a >= 1) & (a < 5), a.between(1, 5), or one add_predicate() for each"
 _NO_CHOICE = "in_list() for several values of a column; else a scan for each, or filter what comes out"
@@ -55,7 +55,7 @@ class _Condition:
 
 @dataclass(frozen=True, slots=True)
 class Predicate(_Condition):
-    """One column against values. `kind`: eq, lt, le, gt, ge, in, null, not_null; `cells` are raw."""
+    """One column against values. `kind`: eq, lt, le, gt, ge, in, null, not_null, bloom; `cells` are raw."""
 
     column: str
     kind: str
@@ -214,11 +214,12 @@ def _range_of(prefix: bytes, column: ColumnSchema, mine: Sequence[Predicate], re
               is_last: bool) -> KeyRange:
     lowers = [prefix] if prefix else []
     uppers = [_after(prefix)]
-    said = []
+    said = set()
     for predicate in mine:
-        if not predicate.cells:
+        if not predicate.cells or predicate.kind == "bloom":
             continue
-        bounds = sorted(prefix + encode_key_cell(column, cell, is_last=is_last) for cell in predicate.cells)
+        encoded = [encode_key_cell(column, cell, is_last=is_last) for cell in predicate.cells]
+        bounds = prefix + min(encoded), prefix + max(encoded)
         # The first key behind those whose column has a value: at the end of a key nothing follows a byte string.
         behind = [bound + b"\0" if is_last else _after(bound) for bound in bounds]
         if predicate.kind in ("ge", "gt"):
@@ -234,16 +235,31 @@ def _range_of(prefix: bytes, column: ColumnSchema, mine: Sequence[Predicate], re
             continue
         else:
             continue
-        said.append(predicate)
+        said.add(id(predicate))
     ends = [upper for upper in uppers if upper is not None]
-    return KeyRange(max(lowers, default=None), min(ends, default=None),
-                    tuple(p for p in rest if not any(p is other for other in said)))
+    return KeyRange(max(lowers, default=None), min(ends, default=None), tuple(p for p in rest if id(p) not in said))
 
 
 def _after(prefix: bytes) -> bytes | None:
     """The first byte string above all that start with `prefix`; None: there is none."""
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes([stripped[-1] + 1]) if stripped else None
+
+
+def only_key(schema: Schema, lower: bytes | None, upper: bytes | None) -> bytes | None:
+    """The one encoded key in [lower, upper), as clients ask for a row by its key; None: there may be others."""
+    if lower is None or upper is None:
+        return None
+    if upper != lower + b"\0":
+        if len(upper) != len(lower) or int.from_bytes(upper) != int.from_bytes(lower) + 1:
+            return None
+        if schema.key_columns[-1].type.is_binary:
+            return None
+    try:
+        decode_key(schema, lower)       # a part of a key stands for many
+    except BadFormat:
+        return None
+    return lower
 
 
 def key_points(schema: Schema, predicates: Sequence[Predicate], most: int) -> list[bytes] | None:

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from kudu_storage._native.cfile.reader import CFileReader
+from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.predicates import ColumnTests
 from kudu_storage._native.deltas.apply import DeltaApplier
 from kudu_storage._native.deltas.change_list import DeltaCells, DeltaRun
@@ -33,7 +34,6 @@ from kudu_storage.tablet.delta_files import DeltaFile
 
 if TYPE_CHECKING:
     from kudu_storage._native.cfile.block_cache import BlockCache
-    from kudu_storage._native.columns.block import ColumnBlock
     from kudu_storage.fs.blocks.manager import BlockManager
 
 BATCH_ROWS = 8192
@@ -41,6 +41,8 @@ BATCH_ROWS = 8192
 _FEW_ROWS = 16
 _BATCH_BYTES = 16 * MIB
 _MIN_KEY, _MAX_KEY = "min_key", "max_key"
+# Stands for a batch of which no row was left, in scans whose caller has a time budget.
+PULSE = ColumnBlock.from_tuples(Schema(()), ())
 
 
 class DiskRowSet:
@@ -171,6 +173,18 @@ class DiskRowSet:
             self._bloom = BloomReader(self._open(self.message.bloom_block.id, "bloom filter"))
         return self._bloom
 
+    def data_bytes(self, column_ids: Sequence[int | None] | None = None) -> int:
+        """Of the files of these columns; None: of all columns and the REDO deltas."""
+        block_ids = [block_id for column_id, block_id in self._column_blocks.items()
+                     if column_ids is None or column_id in column_ids]
+        if column_ids is None:
+            block_ids += [delta.block.id for delta in self.message.redo_deltas]
+        total = 0
+        for block_id in block_ids:
+            with self._blocks.open_block(block_id) as block:
+                total += block.length
+        return total
+
     def _memory_runs(self) -> list[DeltaRun]:
         """The store that is being flushed, as the deltas of a file."""
         if self.flushing is None or not self.flushing.change_count:
@@ -234,8 +248,9 @@ class DiskRowSet:
 
     def batches(self, layout: RowLayout, snapshot: Snapshot, ranges: Sequence[tuple[int, int]], *,
                 batch_rows: int = BATCH_ROWS, since: Snapshot | None = None, deleted_column: str | None = None,
-                tests: ColumnTests | None = None, kept: int | None = None) -> Iterator[ColumnBlock]:
-        """As scan(), for several ranges of rows, one after the other."""
+                tests: ColumnTests | None = None, kept: int | None = None,
+                pulses: bool = False) -> Iterator[ColumnBlock]:
+        """As scan(), for several ranges of rows, one after the other. pulses: PULSE for a batch without rows."""
         applier = DeltaApplier(layout, snapshot, since=since, deleted_column=deleted_column)
         undos = [f.window() for f in self.undo_files if f.matters(snapshot, since)]
         redos = [f.window() for f in self.redo_files if f.matters(snapshot, since)]
@@ -261,6 +276,8 @@ class DiskRowSet:
                 step = _next_step(count, reader.read_bytes, batch_rows)
                 if block is not None:
                     yield block
+                elif pulses:
+                    yield PULSE
 
     # -- history -------------------------------------------------------------------------------------------------------
     @property

@@ -6,7 +6,7 @@ height at a key is the number of rowsets a lookup of it must ask. Source of the 
 """
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
@@ -60,12 +60,10 @@ def _tail(key: bytes, start: int) -> int:
     return int.from_bytes(key[start:start + _TAIL_BYTES].ljust(_TAIL_BYTES, b"\0"), "big")
 
 
-def lay_out(rowsets: Iterable[RowSetFacts]) -> Layout:
-    """Place the rowsets by sweeping over their ends."""
-    ordered = sorted(rowsets, key=lambda r: (r.min_key, r.max_key, r.id))
-    ends = sorted({key for r in ordered for key in (r.min_key, r.max_key)})
-    position = {ends[0]: 0.0} if ends else {}
-    height_sum = total = 0.0
+def stretches(rowsets: Iterable[RowSetFacts], cuts: Iterable[bytes] = ()) -> Iterator[tuple[bytes, bytes, float, int]]:
+    """From each end of a rowset, or cut, to the next: both keys, the bytes between them, and the height there."""
+    ordered = sorted(rowsets, key=lambda r: r.min_key)
+    ends = sorted({key for r in ordered for key in (r.min_key, r.max_key)}.union(cuts))
     active: list[RowSetFacts] = []
     upcoming = iter(ordered)
     following = next(upcoming, None)
@@ -74,8 +72,16 @@ def lay_out(rowsets: Iterable[RowSetFacts]) -> Layout:
             active.append(following)
             following = next(upcoming, None)
         active = [r for r in active if r.max_key > low]
-        width = sum(r.data_bytes * share_of(r, low, high) for r in active)
-        height_sum += len(active) * width
+        yield low, high, sum(r.data_bytes * share_of(r, low, high) for r in active), len(active)
+
+
+def lay_out(rowsets: Iterable[RowSetFacts]) -> Layout:
+    """Place the rowsets by sweeping over their ends."""
+    ordered = sorted(rowsets, key=lambda r: (r.min_key, r.max_key, r.id))
+    position = {ordered[0].min_key: 0.0} if ordered else {}
+    height_sum = total = 0.0
+    for _, high, width, height in stretches(ordered):
+        height_sum += height * width
         total += width
         position[high] = total
     scale = 1 / total if total else 0.0

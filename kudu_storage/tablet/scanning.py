@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
-from itertools import pairwise
+from functools import lru_cache, partial
+from itertools import accumulate, pairwise
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.filter import BlockFilter
@@ -24,7 +24,7 @@ from kudu_storage._native.rows.layout import RowLayout, with_deleted_column
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.table.predicates import Predicate, key_points, key_range
+from kudu_storage.table.predicates import Predicate, key_points, key_range, only_key
 from kudu_storage.tablet.disk_rowset import BATCH_ROWS, DiskRowSet
 from kudu_storage.tablet.read_ahead import ReadAhead, Source, in_any_order, in_order
 from kudu_storage.tablet.wire_blocks import ColumnarAnswers, RowwiseAnswers
@@ -36,52 +36,54 @@ _BATCH_BYTES = 1 << 19
 _BATCH_ROWS_MAX = 8 * BATCH_ROWS
 # Keys of an in-list that are looked up one by one; more of them are a range and a test.
 POINTS_MAX = 256
+# Looking up one key in a MemRowSet takes as long as reading so many of its rows.
+_LOOKUP_ROWS = 500
+# Shapes that are kept: working one out takes longer than reading a row by its key.
+_SHAPES_MAX = 1024
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class StoreScan:
     """What each store is asked for.
 
     Attributes:
         layout: columns read, by id. The first `kept` of them come out; those behind are there to be tested.
-        tests: that rows must pass in every store; `more`: those that the key range [lower, upper) does not imply.
+        tests: that rows must pass beside having a key in [lower, upper).
         points: encoded keys that alone can match, ascending; None: any.
         since, deleted_column: of a diff scan.
+        pulses: a batch of which no row is left comes as an empty block.
     """
 
     layout: RowLayout
     snapshot: Snapshot
     kept: int
     tests: ColumnTests | None = None
-    more: ColumnTests | None = None
     lower: bytes | None = None
     upper: bytes | None = None
     points: Sequence[bytes] | None = None
     batch_rows: int = BATCH_ROWS
     since: Snapshot | None = None
     deleted_column: str | None = None
-
-    def may_hold(self, rowset: DiskRowSet) -> bool:
-        """Whether the rowset's keys could match, by its first and last one."""
-        low, high = rowset.min_key, rowset.max_key
-        if not rowset.row_count or (self.lower is not None and high < self.lower) \
-                or (self.upper is not None and low >= self.upper):
-            return False
-        return self.points is None or any(low <= key <= high for key in self.points)
+    pulses: bool = False
 
     def row_ranges(self, rowset: DiskRowSet) -> list[tuple[int, int]]:
         """The rows whose keys could match."""
         if self.points is None:
             return [rowset.row_range(self.lower, self.upper)]
         finder = rowset.finder()
-        rows = [finder.find_row(key) for key in self.points
-                if (self.lower is None or key >= self.lower) and (self.upper is None or key < self.upper)]
+        rows = [finder.find_row(key) for key in self._points_in_range()]
         return [(row, row + 1) for row in rows if row is not None]
+
+    def _points_in_range(self) -> list[bytes]:
+        return [key for key in self.points or ()
+                if (self.lower is None or key >= self.lower) and (self.upper is None or key < self.upper)]
 
     def rowset(self, rowset: DiskRowSet, ranges: Sequence[tuple[int, int]] | None = None) -> Iterator[ColumnBlock]:
         rows = self.row_ranges(rowset) if ranges is None else ranges
-        yield from rowset.batches(self.layout, self.snapshot, rows, batch_rows=self.batch_rows, since=self.since,
-                                  deleted_column=self.deleted_column, tests=self.more, kept=self.kept)
+        if rows:
+            yield from rowset.batches(self.layout, self.snapshot, rows, batch_rows=self.batch_rows, since=self.since,
+                                      deleted_column=self.deleted_column, tests=self.tests, kept=self.kept,
+                                      pulses=self.pulses)
 
     def pieces(self, rowset: DiskRowSet) -> list[Source]:
         """A rowset as several scans."""
@@ -92,9 +94,16 @@ class StoreScan:
         cuts = [*range(first, end, PIECE_ROWS), end]
         return [partial(self.rowset, rowset, [piece]) for piece in pairwise(cuts)]
 
+    def _unfiltered(self, rows: MemRowSet) -> Iterator[ColumnBlock]:
+        ranges, batch_rows = [(self.lower, self.upper)], self.batch_rows
+        if self.points is not None and len(self.points) * _LOOKUP_ROWS < rows.row_count:
+            ranges, batch_rows = [(key, key + b"\0") for key in self._points_in_range()], 1
+        for lower, upper in ranges:
+            yield from RowScan([rows], self.layout, [self.snapshot], batch_rows, lower=lower, upper=upper,
+                               since=self.since, deleted_column=self.deleted_column)
+
     def memory(self, rows: MemRowSet) -> Iterator[ColumnBlock]:
-        scan = RowScan([rows], self.layout, [self.snapshot], self.batch_rows, lower=self.lower, upper=self.upper,
-                       since=self.since, deleted_column=self.deleted_column)
+        scan = self._unfiltered(rows)
         read = self.layout.schema
         if self.tests is None and self.kept == len(read):
             yield from scan
@@ -106,8 +115,16 @@ class StoreScan:
         chosen = BlockFilter(read, kept, self.tests or (), places)
         for block in scan:
             found = chosen.apply(block)
-            if len(found):
+            if len(found) or self.pulses:
                 yield found
+
+
+def _may_hold(rowset: DiskRowSet, lower: bytes | None, upper: bytes | None, points: Sequence[bytes] | None) -> bool:
+    """Whether the rowset's keys could match, by its first and last one."""
+    low, high = rowset.min_key, rowset.max_key
+    if not rowset.row_count or (lower is not None and high < lower) or (upper is not None and low >= upper):
+        return False
+    return points is None or any(low <= key <= high for key in points)
 
 
 def scan_stores(rowsets: Sequence[DiskRowSet], memory: Sequence[MemRowSet], layout: RowLayout, snapshot: Snapshot, *,
@@ -129,7 +146,7 @@ def scan_stores(rowsets: Sequence[DiskRowSet], memory: Sequence[MemRowSet], layo
     """
     scan = StoreScan(layout, snapshot, len(layout.schema), lower=lower, upper=upper, batch_rows=batch_rows, since=since,
                      deleted_column=deleted_column)
-    touched = [r for r in rowsets if scan.may_hold(r)]
+    touched = [r for r in rowsets if _may_hold(r, lower, upper, None)]
     if not ordered or len(touched) + len(memory) <= 1:
         return _store_by_store(scan, touched, memory, ordered, threads)
     wide, keys = with_key_columns(layout, tablet_schema or layout.schema)
@@ -166,7 +183,7 @@ def _merged(scan: StoreScan, rowsets: Sequence[DiskRowSet], memory: Sequence[Mem
     try:
         ahead.start()
         yield from BlockMerge(ahead.iterators(), schema, keys, scan.batch_rows, columns=columns, lower_keys=starts,
-                              deleted_column=scan.deleted_column is not None)
+                              deleted_column=scan.deleted_column is not None, pulses=scan.pulses)
     finally:
         ahead.close()
 
@@ -190,6 +207,40 @@ def _with_columns(schema: Schema, wanted: Sequence[ColumnSchema]) -> tuple[Schem
     return (schema if len(columns) == len(schema) else Schema(tuple(columns))), places
 
 
+class _Same:
+    """A schema as a key, by identity: hashing all its columns would cost what the cache saves."""
+
+    __slots__ = ("schema",)
+
+    def __init__(self, schema: Schema) -> None:
+        self.schema = schema
+
+    def __hash__(self) -> int:
+        return id(self.schema)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Same) and other.schema is self.schema
+
+
+@dataclass(frozen=True, slots=True)
+class _Shape:
+    """The columns of a scan: `shown` come out, the first `kept` of `read` leave the stores, `keys` order a merge."""
+
+    shown: Schema
+    read: RowLayout
+    kept: int
+    keys: Sequence[int]
+
+
+@lru_cache(_SHAPES_MAX)
+def _shape(tablet: _Same, columns: tuple[str, ...] | None, tested: frozenset[str], merged: bool) -> _Shape:
+    schema = tablet.schema
+    shown = schema if columns is None else schema.project(columns)
+    kept, keys = _with_columns(shown, schema.key_columns if merged else ())
+    read, _ = _with_columns(kept, [schema.columns[_position(schema, name)] for name in sorted(tested)])
+    return _Shape(shown, RowLayout(read), len(kept), keys)
+
+
 class TabletScan:
     """A scan of a tablet's stores: column blocks when iterated, or an Arrow C stream; from the start each time.
 
@@ -206,8 +257,10 @@ class TabletScan:
         lower, upper: encoded keys; rows in [lower, upper).
         since: a diff scan: rows that changed after this snapshot, as they are at `snapshot`.
         deleted_column: of a diff scan: with the rows deleted since, marked in a BOOL column of that name.
+        pulses: empty blocks, of any columns, come while no row passes: the caller can keep to a time budget.
     Attributes:
         schema: of what comes out.
+        is_lookup_in_memory: it is for one key, which no rowset on disk can hold: it takes microseconds.
     Raises:
         InvalidArgument: a column that is not there. While rows are taken: CorruptionError's kinds, DiskError.
     """
@@ -215,35 +268,43 @@ class TabletScan:
     def __init__(self, rowsets: Sequence[DiskRowSet], memory: Sequence[MemRowSet], schema: Schema, snapshot: Snapshot,
                  *, columns: Sequence[str] | None = None, predicates: Sequence[Predicate] = (), ordered: bool = False,
                  threads: int = 1, limit: int | None = None, batch_rows: int | None = None, lower: bytes | None = None,
-                 upper: bytes | None = None, since: Snapshot | None = None, deleted_column: str | None = None) -> None:
-        kept = schema if columns is None else schema.project(columns)
-        self.schema = kept if deleted_column is None else with_deleted_column(kept, deleted_column)
-        self._columns = len(kept)
+                 upper: bytes | None = None, since: Snapshot | None = None, deleted_column: str | None = None,
+                 pulses: bool = False) -> None:
         self._threads = threads
         self._limit = limit
         keys = key_range(schema, predicates)
         lower = keys.lower if lower is None else lower if keys.lower is None else max(lower, keys.lower)
         upper = keys.upper if upper is None else upper if keys.upper is None else min(upper, keys.upper)
-        scan = StoreScan(RowLayout(kept), snapshot, len(kept), lower=lower, upper=upper, since=since,
-                         points=key_points(schema, predicates, POINTS_MAX), deleted_column=deleted_column)
-        self._rowsets = [r for r in rowsets if scan.may_hold(r)]
+        only = only_key(schema, lower, upper)
+        points = key_points(schema, predicates, POINTS_MAX) if only is None else [only]
+        self._rowsets = [r for r in rowsets if _may_hold(r, lower, upper, points)]
         self._memory = list(memory)
         self._ordered = ordered
         self._merged = ordered and len(self._rowsets) + len(self._memory) > 1
-        self._keys: list[int] = []
-        if self._merged:
-            kept, self._keys = _with_columns(kept, schema.key_columns)
-        read, _ = _with_columns(kept, [schema.columns[_position(schema, p.column)] for p in predicates])
+        self.is_lookup_in_memory = only is not None and not self._rowsets
+        shape = _shape(_Same(schema), None if columns is None else tuple(columns),
+                       frozenset([p.column for p in keys.rest]), self._merged)
+        self.schema = shape.shown if deleted_column is None else with_deleted_column(shape.shown, deleted_column)
+        self._columns, self._keys = len(shape.shown), shape.keys
+        read, kept = shape.read.schema, shape.kept
+        tests = _tests(read, keys.rest)
         self._late: BlockFilter | None = None
-        if self._merged and since is not None and predicates:      # N1
+        if self._merged and since is not None and tests is not None:      # N1
             self._late = BlockFilter(read if deleted_column is None else with_deleted_column(read, deleted_column),
-                                     self.schema, _tests(read, predicates) or (),
+                                     self.schema, tests,
                                      [*range(self._columns), *([len(read)] if deleted_column is not None else [])])
-            scan = replace(scan, layout=RowLayout(read), kept=len(read))
-        else:
-            scan = replace(scan, layout=RowLayout(read), kept=len(kept), tests=_tests(read, predicates),
-                           more=_tests(read, keys.rest))
-        self._scan = replace(scan, batch_rows=batch_rows or _batch_rows(read, bool(keys.rest), threads))
+            tests, kept = None, len(read)
+        batch_rows = batch_rows or (_batch_rows(read, bool(keys.rest), threads, limit) if only is None else 1)
+        self._scan = StoreScan(shape.read, snapshot, kept, tests, lower, upper, points, batch_rows, since,
+                               deleted_column, pulses)
+
+    @property
+    def stores_at_once(self) -> int:
+        """How many stores it has a block of at the same time, at most."""
+        if not self._merged:
+            return 1
+        ends = sorted(end for r in self._rowsets for end in ((r.min_key, -1), (r.max_key, 1)))
+        return len(self._memory) - min(accumulate(step for _, step in ends), default=0)
 
     def __iter__(self) -> Iterator[ColumnBlock]:
         blocks = self._blocks()
@@ -255,8 +316,8 @@ class TabletScan:
             return
         columns = self._columns if self._late is None else self._scan.kept
         for block in _merged(self._scan, self._rowsets, self._memory, self._keys, columns, self._threads):
-            found = block if self._late is None else self._late.apply(block)
-            if len(found):
+            found = block if self._late is None or not len(block) else self._late.apply(block)
+            if len(found) or self._scan.pulses:
                 yield found
 
     def blocks(self) -> Iterator[ColumnBlock]:
@@ -281,10 +342,12 @@ class TabletScan:
         return f"<TabletScan of {', '.join(self.schema.names)}; {stores}>"
 
 
-def _batch_rows(read: Schema, tested: bool, threads: int) -> int:
+def _batch_rows(read: Schema, tested: bool, threads: int, limit: int | None) -> int:
     """As many rows as fill the second-level cache, so that Python runs seldom; more where it must change threads."""
     if tested:
         return 4 * BATCH_ROWS
+    if limit is not None and limit < BATCH_ROWS:
+        return max(limit, BATCH_ROWS // 32)     # not too few: many rows in a row may be deleted
     if any(column.type.is_binary for column in read):
         return 2 * BATCH_ROWS if threads > 1 else BATCH_ROWS
     width = sum(column.type.width_bytes for column in read)

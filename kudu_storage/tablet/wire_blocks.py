@@ -11,13 +11,17 @@ One thread at a time. Messages are filled by their attributes only. May not touc
 """
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.columns.filter import BlockFilter
 from kudu_storage._native.columns.kudu_columnar import ColumnarEncoder
 from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder
+from kudu_storage._native.columns.row_checksum import checksum
 from kudu_storage.common.schema import Schema
 
 # --scanner_default_batch_size_bytes
@@ -98,37 +102,81 @@ class _Encoder(Protocol):
 _Answer = TypeVar("_Answer", RowwiseAnswer, ColumnarAnswer)
 
 
-class _Answers(Generic[_Answer]):
-    """Where a scan is between two answers."""
+class BlockCursor:
+    """Where a scan is between two answers. A deadline is by time.monotonic(), and is looked at between blocks."""
 
-    def __init__(self, scan: Blocks, encoder: _Encoder) -> None:
+    def __init__(self, scan: Blocks) -> None:
         self._blocks = iter(scan.blocks())
-        self._encoder = encoder
         self._block: ColumnBlock | None = None      # begun; rows before _row went out
         self._row = 0
 
-    def has_more(self) -> bool:
-        """Whether rows are left. Reads on to the next ones."""
+    @property
+    def block_bytes(self) -> int:
+        """Of the cells of the block in hand."""
+        return 0 if self._block is None else self._block.cell_bytes
+
+    def has_more(self, deadline: float = math.inf) -> bool:
+        """Whether rows are left, or may be when the deadline has passed. Reads on to the next ones."""
         while self._block is None or self._row == len(self._block):
             self._block, self._row = next(self._blocks, None), 0
             if self._block is None:
                 return False
+            if time.monotonic() >= deadline:
+                break
         return True
 
-    def next(self, batch_size_bytes: int = BATCH_BYTES, *, rows_max: int | None = None) -> _Answer:
-        """The next rows: as many as fit, at least one of those left, at most rows_max. Without rows at the end.
 
+class Checksums(BlockCursor):
+    """A scan's rows as the sums that `kudu cluster ksck` compares. places: the columns that count, in this order."""
+
+    def __init__(self, scan: Blocks, places: Sequence[int]) -> None:
+        super().__init__(scan)
+        names = scan.schema.names
+        self._counted = BlockFilter(scan.schema, scan.schema.project([names[place] for place in places]), (), places)
+
+    def next(self, deadline: float) -> tuple[int, int]:
+        """The number of the next rows and the sum of their checksums; a block at least."""
+        count = total = 0
+        while self.has_more(deadline):
+            block, self._block = self._block, None
+            if block:
+                count += len(block)
+                total += checksum(self._counted.apply(block))
+            if time.monotonic() >= deadline:
+                break
+        return count, total % 2**64
+
+
+class _Answers(BlockCursor, Generic[_Answer]):
+    """last_row: of the latest answer, as its block and its place there; None: it had no rows."""
+
+    def __init__(self, scan: Blocks, encoder: _Encoder) -> None:
+        super().__init__(scan)
+        self._encoder = encoder
+        self.last_row: tuple[ColumnBlock, int] | None = None
+
+    def next(self, batch_size_bytes: int = BATCH_BYTES, *, rows_max: int | None = None, rows_min: int = 1,
+             deadline: float = math.inf) -> _Answer:
+        """The next rows: as many as fit and are found in time, at most rows_max. Without rows at the end.
+
+        rows_min: so many go beyond the size, within BATCH_BYTES; one row goes whatever its size.
         Raises InvalidArgument: a size below 0 or above 2**31 - 1; what the scan raises.
         """
-        left = rows_max
-        while (left is None or left > 0) and self.has_more():
-            assert self._block is not None
-            taken = self._encoder.add(self._block, self._row, batch_size_bytes, left)
-            self._row += taken
-            left = None if left is None else left - taken
-            if self._row < len(self._block):
-                break
+        self.last_row = None
+        self._gather(batch_size_bytes, rows_max, deadline)
+        if batch_size_bytes < BATCH_BYTES:
+            self._gather(BATCH_BYTES, rows_min if rows_max is None else min(rows_min, rows_max), deadline)
         return self._taken()
+
+    def _gather(self, bytes_max: int, rows_max: int | None, deadline: float) -> None:
+        encoder = self._encoder
+        while (rows_max is None or encoder.row_count < rows_max) and self.has_more(deadline) and self._block:
+            left = None if rows_max is None else rows_max - encoder.row_count
+            if taken := encoder.add(self._block, self._row, bytes_max, left):
+                self._row += taken
+                self.last_row = self._block, self._row - 1
+            if self._row < len(self._block) or time.monotonic() >= deadline:
+                break
 
     def _taken(self) -> _Answer:
         raise NotImplementedError

@@ -2,14 +2,13 @@
 from __future__ import annotations
 
 import asyncio
-import datetime
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from decimal import Decimal
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import oracle
 import pytest
+from scanned_table import every_type, new_scan, record, write
 
 import kudu_storage.client as client
 from kudu_storage import Tablet
@@ -28,46 +27,6 @@ LATEST, AT_SNAPSHOT = 1, 2
 ORDERED = 2
 IS_DELETED = 18
 LAYOUTS = pytest.mark.parametrize("flags", [0, PADDED, COLUMNAR], ids=["rows", "padded rows", "columns"])
-TYPES = ["int8", "int16", "int32", "int64", "bool", "float", "double", "string", "binary", "date", "unixtime_micros"]
-
-
-def every_type() -> client.Schema:
-    """Each type as one column that may be NULL and one that may not."""
-    builder = client.schema_builder()
-    builder.add_column("k1", client.string, nullable=False)
-    builder.add_column("k2", client.int32, nullable=False)
-    for prefix, nullable in (("n", True), ("c", False)):
-        for name in TYPES:
-            builder.add_column(f"{prefix}_{name}", name, nullable=nullable)
-        builder.add_column(f"{prefix}_varchar", client.varchar, length=9, nullable=nullable)
-        for precision in (9, 18, 38):
-            builder.add_column(f"{prefix}_decimal{precision}", client.decimal, precision=precision, scale=2,
-                               nullable=nullable)
-    return builder.set_primary_keys(["k1", "k2"]).build()
-
-
-def record(row: int, more: int = 0) -> dict[str, Any]:
-    n = row * 7919 + more
-    values: dict[str, Any] = {
-        "int8": n % 256 - 128, "int16": n % 65536 - 32768, "int32": n * 12345 % 2**32 - 2**31, "int64": -n * 2**30,
-        "bool": n % 3 == 0, "float": n / 8, "double": -n / 3, "string": "é" * (n % 5), "binary": bytes(range(n % 11)),
-        "date": datetime.date(1970, 1, 1) + datetime.timedelta(days=n % 30000 - 9000),
-        "unixtime_micros": datetime.datetime(2024, 1, 1, tzinfo=datetime.UTC) + datetime.timedelta(microseconds=n),
-        "varchar": "v" * (n % 10), "decimal9": Decimal(n % 10**9).scaleb(-2),
-        "decimal18": Decimal(-n * 10**6).scaleb(-2),
-        "decimal38": Decimal(n * 10**20).scaleb(-2)}
-    found = {"k1": f"key {row:06d}", "k2": -row}
-    for place, (name, value) in enumerate(values.items()):
-        found[f"c_{name}"] = value
-        found[f"n_{name}"] = None if (row + place) % 4 == 0 else value
-    return found
-
-
-def write(tablet: Tablet, verb: str, rows: Sequence[dict[str, Any]]) -> None:
-    session = tablet.new_session()
-    for row in rows:
-        session.apply(getattr(tablet, f"new_{verb}")(row))
-    session.flush()
 
 
 class Answered(NamedTuple):
@@ -76,20 +35,6 @@ class Answered(NamedTuple):
     row_count: int
     described: bytes
     sidecars: list[bytes]
-
-
-def new_scan(tablet_id: str, schema: client.Schema, flags: int, **more: Any) -> Any:
-    request = message_class("kudu.tserver.ScanRequestPB")()
-    scan = request.new_scan_request
-    scan.tablet_id, scan.row_format_flags = tablet_id.encode(), flags
-    for column in schema:
-        projected = scan.projected_columns.add()
-        column.to_pb(projected)
-        projected.ClearField("id")
-        projected.is_key = False
-    for name, value in more.items():
-        setattr(scan, name, value)
-    return request
 
 
 async def answers(proxy: Proxy, request: Any, bytes_max: int) -> list[Answered]:

@@ -8,6 +8,12 @@ from kudu_storage.common.types import ColumnType
 ENCODINGS: dict[int, str]
 COMPRESSIONS: dict[int, str]
 
+def thread_reads() -> tuple[int, int]:
+    """Bytes of blocks that the calling thread found in a cache so far, and of those that it read from files."""
+
+def set_thread_caching(on: bool) -> None:
+    """Whether blocks that the calling thread reads are put into the cache, as they are at first."""
+
 class CFileReader:
     """One column file, read-only; safe to share between threads (each takes a cursor of its own)."""
 

@@ -153,6 +153,25 @@ cdef BlockPointer read_tree(Field* field, bint* ok) noexcept nogil:
     return pointer
 
 
+cdef extern from * nogil:
+    """
+    static __thread uint64_t thread_hit_bytes, thread_miss_bytes;
+    static __thread int thread_spares_cache;
+    """
+    uint64_t thread_hit_bytes
+    uint64_t thread_miss_bytes
+    bint thread_spares_cache
+
+
+def thread_reads():
+    return thread_hit_bytes, thread_miss_bytes
+
+
+def set_thread_caching(bint on):
+    global thread_spares_cache
+    thread_spares_cache = not on
+
+
 cdef class CFileReader:
     def __cinit__(self, *arguments, **named):
         self.dictionary_block = NULL
@@ -338,6 +357,7 @@ cdef class CFileReader:
         return self.fetch_told(pointer, NULL)
 
     cdef CachedBlock* fetch_told(self, BlockPointer pointer, bint* from_disk) except NULL nogil:
+        global thread_hit_bytes, thread_miss_bytes
         cdef CachedBlock* block
         cdef CachedBlock* body
         cdef size_t overhead = CHECKSUM_BYTES if self.checksums else 0
@@ -352,6 +372,7 @@ cdef class CFileReader:
         if self.cache is not None:
             block = self.cache.find(self.file_id, pointer.offset)
             if block != NULL:
+                thread_hit_bytes += pointer.size
                 return block
         if from_disk != NULL:
             from_disk[0] = True
@@ -403,7 +424,8 @@ cdef class CFileReader:
                 cached_block_release(block)
                 self.fail(FAIL_FORMAT, pointer.offset, b"a block does not decompress to its size")
                 return NULL
-        if self.cache is not None:
+        thread_miss_bytes += pointer.size
+        if self.cache is not None and not thread_spares_cache:
             self.cache.put(block)
         return block
 

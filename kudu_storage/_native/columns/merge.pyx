@@ -149,7 +149,9 @@ cdef class BlockMerge:
         columns: how many of the first columns come out; default all.
         lower_keys: for each source an encoded key that none of its own is below, or None. It is begun when its turn comes.
         deleted_column: the last column that comes in is a diff scan's IS_DELETED.
+        pulses: a source's empty block ends the block being merged, or is handed on: the caller gets to look at its clock.
     """
+    cdef bint pulses
     cdef list iterators
     cdef list blocks                    # that the sources point into
     cdef readonly object schema         # of the blocks that come out
@@ -164,7 +166,7 @@ cdef class BlockMerge:
     cdef int32_t wanted
 
     def __cinit__(self, sources, schema, key_columns, batch_rows, *, columns=None, lower_keys=None,
-                  bint deleted_column=False):
+                  bint deleted_column=False, bint pulses=False):
         cdef int32_t i, count = len(schema)
         cdef list chosen
         if batch_rows < 1 or not key_columns:
@@ -172,6 +174,7 @@ cdef class BlockMerge:
         self.iterators = [iter(source) for source in sources]
         self.blocks = [None] * len(self.iterators)
         self.batch_rows = batch_rows
+        self.pulses = pulses
         self.deleted = count - 1 if deleted_column else -1
         chosen = list(range(count if columns is None else columns))
         if deleted_column and self.deleted not in chosen:
@@ -220,7 +223,7 @@ cdef class BlockMerge:
         return self
 
     cdef int _refill(self) except -1:
-        """The next block of source `wanted`."""
+        """The next block of source `wanted`. 1: a pulse, and the source needs its next block still."""
         cdef MergeSource* source = &self.sources[self.wanted]
         cdef ColumnBlock block
         cdef int status
@@ -236,6 +239,11 @@ cdef class BlockMerge:
                 return 0
             if block.buffers.row_count:
                 break
+            if self.pulses:
+                source.block = NULL
+                source.row_count = 0
+                self.blocks[self.wanted] = block
+                return 1
         self.blocks[self.wanted] = block
         source.block = block.buffers
         source.row_count = block.buffers.row_count
@@ -262,8 +270,11 @@ cdef class BlockMerge:
             while True:
                 with nogil:
                     step = _merge(self, out)
+                if step == STEP_REFILL and self._refill():
+                    if out == NULL or out.row_count == 0:
+                        return self.blocks[self.wanted]
+                    step = STEP_FULL
                 if step == STEP_REFILL:
-                    self._refill()
                     if out == NULL or out.row_count == 0:
                         block = self._hand_on()
                         if block is not None:

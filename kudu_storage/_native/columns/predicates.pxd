@@ -1,4 +1,4 @@
-"""Tests of cells: what a scan's predicates are once columns and values are bytes. See column_tests.pyx."""
+"""Tests of cells: what a scan's predicates are once columns and values are bytes. See predicates.pyx."""
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
 
@@ -17,6 +17,7 @@ cdef enum TestKind:
     TEST_GT
     TEST_GE
     TEST_IN
+    TEST_BLOOM              # its values are filters (block_bloom.pxd); each must know the cell
     TEST_NULL
     TEST_NOT_NULL
 

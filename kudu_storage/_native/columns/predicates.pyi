@@ -8,7 +8,8 @@ class ColumnTests:
     Args:
         schema: whose columns are tested.
         tests: (column, kind, cells): kind is one of "eq", "lt", "le", "gt", "ge" with one cell, "in" with any number,
-            "null", "not_null". A NULL passes "null" alone; a NaN no comparison.
+            "null", "not_null", "bloom" with filters as in block_bloom.pxd. A NULL passes "null" alone; a NaN no
+            comparison.
     """
 
     def __init__(self, schema: Schema, tests: Sequence[tuple[int, str, Sequence[bytes]]]) -> None: ...

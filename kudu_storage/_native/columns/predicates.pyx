@@ -1,16 +1,15 @@
-"""See column_tests.pxd. Pure.
+"""See predicates.pxd. Pure.
 
  T1  Cells of tests have the width of their column; checked when the tests are made.
  T2  A test of a whole column and one of a single cell agree. Whole columns go without branches where cells have a width.
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int8_t, int16_t, uint64_t
-from libc.stdlib cimport calloc, free, malloc
+from libc.stdlib cimport calloc, free, malloc, qsort
 from libc.string cimport memcmp, memcpy
 
 from kudu_storage._native.columns.block cimport KIND_FIXED
-
-import functools
+from kudu_storage._native.columns.block_bloom cimport BLOOM_BUCKET_BYTES, BLOOM_SEED_BYTES, bloom_may_hold
 
 from kudu_storage.errors import InternalError, InvalidArgument
 
@@ -28,7 +27,7 @@ cdef enum:
     WIDE_INTEGER_BYTES = 16
 
 _KINDS = {"eq": TEST_EQ, "lt": TEST_LT, "le": TEST_LE, "gt": TEST_GT, "ge": TEST_GE, "in": TEST_IN, "null": TEST_NULL,
-          "not_null": TEST_NOT_NULL}
+          "not_null": TEST_NOT_NULL, "bloom": TEST_BLOOM}
 
 
 # -- one cell ----------------------------------------------------------------------------------------------------------
@@ -101,6 +100,14 @@ cdef bint _in_list(const Test* test, const uint8_t* cell, size_t size) noexcept 
     return False
 
 
+cdef bint _in_blooms(const Test* test, const uint8_t* cell, size_t size) noexcept nogil:
+    cdef int32_t i
+    for i in range(test.value_count):
+        if not bloom_may_hold(test.values[i].data, test.values[i].size, cell, size):
+            return False
+    return True
+
+
 cdef bint _holds(const Test* test, const uint8_t* cell, size_t size) noexcept nogil:
     """For a cell that is not NULL."""
     cdef Order order
@@ -108,6 +115,8 @@ cdef bint _holds(const Test* test, const uint8_t* cell, size_t size) noexcept no
         return test.kind == TEST_NOT_NULL
     if test.kind == TEST_IN:
         return _in_list(test, cell, size)
+    if test.kind == TEST_BLOOM:
+        return _in_blooms(test, cell, size)
     if test.kind == TEST_EQ and test.cells == CELL_BYTES and size != test.values[0].size:
         return False
     order = order_of(test.cells, test.width, cell, size, test.values[0].data, test.values[0].size)
@@ -166,9 +175,9 @@ cdef void _run_test(const Test* test, const ColumnBuffers* column, int64_t count
             picked[row] = 0
     if test.kind == TEST_NULL or test.kind == TEST_NOT_NULL:
         return
-    if test.kind != TEST_IN and test.cells == CELL_INTEGER and test.width < WIDE_INTEGER_BYTES:
+    if test.kind < TEST_IN and test.cells == CELL_INTEGER and test.width < WIDE_INTEGER_BYTES:
         _in_range(test, column.values, count, picked)
-    elif test.kind != TEST_IN and test.cells == CELL_REAL:
+    elif test.kind < TEST_IN and test.cells == CELL_REAL:
         _compare_reals(test, column.values, count, picked)
     elif column.kind == KIND_FIXED:
         for row in range(count):
@@ -182,14 +191,20 @@ cdef void _run_test(const Test* test, const ColumnBuffers* column, int64_t count
 
 
 # -- the object --------------------------------------------------------------------------------------------------------
-cdef class _Comparison:
-    """Order of two cells of one column."""
-    cdef CellKind kind
-    cdef uint32_t width
+cdef inline int _slice_order(CellKind kind, const Slice* a, const Slice* b) noexcept nogil:
+    return order_of(kind, <uint32_t> a.size, a.data, a.size, b.data, b.size)
 
-    def __call__(self, bytes a, bytes b):
-        return <int> order_of(self.kind, self.width, <const uint8_t*> PyBytes_AS_STRING(a), <size_t> len(a),
-                              <const uint8_t*> PyBytes_AS_STRING(b), <size_t> len(b))
+
+cdef int _by_integer(const void* a, const void* b) noexcept nogil:
+    return _slice_order(CELL_INTEGER, <const Slice*> a, <const Slice*> b)
+
+
+cdef int _by_real(const void* a, const void* b) noexcept nogil:
+    return _slice_order(CELL_REAL, <const Slice*> a, <const Slice*> b)
+
+
+cdef int _by_bytes(const void* a, const void* b) noexcept nogil:
+    return _slice_order(CELL_BYTES, <const Slice*> a, <const Slice*> b)
 
 
 cdef void _set_range(Test* test, int64_t value) noexcept nogil:
@@ -205,11 +220,16 @@ cdef void _set_range(Test* test, int64_t value) noexcept nogil:
         test.low = value + 1
 
 
-cdef list _sorted(const Test* test, list cells):
+cdef void _sort_values(Test* test) noexcept nogil:
     """By the column's order, NaNs left out: nothing equals them."""
-    cdef _Comparison compare = _Comparison.__new__(_Comparison)
-    compare.kind, compare.width = test.cells, test.width
-    return sorted([c for c in cells if compare(c, c) == ORDER_EQUAL], key=functools.cmp_to_key(compare))
+    cdef int32_t i, count = 0
+    for i in range(test.value_count):
+        if _slice_order(test.cells, &test.values[i], &test.values[i]) == ORDER_EQUAL:
+            test.values[count] = test.values[i]
+            count += 1
+    test.value_count = count
+    qsort(test.values, <size_t> count, sizeof(Slice),
+          &_by_bytes if test.cells == CELL_BYTES else &_by_real if test.cells == CELL_REAL else &_by_integer)
 
 
 cdef class ColumnTests:
@@ -225,7 +245,7 @@ cdef class ColumnTests:
 
     cdef int _add(self, int32_t column, str kind, list cells) except -1:
         cdef Test* test = &self.tests[self.test_count]
-        cdef Py_ssize_t i
+        cdef Py_ssize_t i, size
         cdef bytes cell
         described = self.schema.columns[column].type
         test.column = column
@@ -236,20 +256,25 @@ cdef class ColumnTests:
         if test.kind < TEST_IN and len(cells) != 1:
             raise InvalidArgument("a comparison has one value")
         for cell in cells:
-            if test.width and len(cell) != test.width:
+            if test.kind == TEST_BLOOM:
+                size = len(cell) - BLOOM_SEED_BYTES
+                if size < BLOOM_BUCKET_BYTES or size & (size - 1):
+                    raise InvalidArgument(f"a bloom filter of {size} bytes")
+            elif test.width and len(cell) != test.width:
                 raise InternalError(f"a cell of {len(cell)} bytes in a test of {described.name}")
         test.values = <Slice*> malloc((<size_t> len(cells) + 1) * sizeof(Slice))
         self.test_count += 1
         if test.values == NULL:
             raise MemoryError()
-        if test.kind == TEST_IN:
-            cells = _sorted(test, cells)
         self.keeps.append(cells)
         for i in range(len(cells)):
             cell = cells[i]
             test.values[i].data = <const uint8_t*> PyBytes_AS_STRING(cell)
             test.values[i].size = <size_t> PyBytes_GET_SIZE(cell)
         test.value_count = <int32_t> len(cells)
+        if test.kind == TEST_IN:
+            with nogil:
+                _sort_values(test)
         test.less = test.kind == TEST_LT or test.kind == TEST_LE
         test.equal = test.kind == TEST_EQ or test.kind == TEST_LE or test.kind == TEST_GE
         test.greater = test.kind == TEST_GT or test.kind == TEST_GE

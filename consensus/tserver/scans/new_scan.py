@@ -1,0 +1,103 @@
+"""A NewScanRequestPB on its way to a scan: checked, given a timestamp, opened. Reads no file and waits for nothing.
+
+The checks come in the order of Kudu's (tserver/tablet_service.cc), so a request with two mistakes gets the same code.
+"""
+from __future__ import annotations
+
+from typing import Any, Final
+
+from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from consensus.tserver.ports import Readable
+from consensus.tserver.scans.projections import asked_columns
+from consensus.tserver.scans.refusals import bad_spec, invalid
+from consensus.tserver.scans.selections import VALUE_BYTES, selection_of
+from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.tablet.served_scan import Form, ReadPoint, ServedScan
+
+READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = 1, 2, 3       # kudu.ReadMode
+UNORDERED, ORDERED = 1, 2                                       # kudu.OrderMode
+PADDED, COLUMNAR = 1, 2                                         # kudu.tserver.RowFormatFlags
+_ANCIENT: Final = "is earlier than the ancient history mark"    # backup tools look for these words
+
+
+class NewScan:
+    """All its methods raise TabletRefusal."""
+
+    def __init__(self, message: Any, tablet: Readable, is_checksum: bool) -> None:
+        self._message = message
+        self._tablet = tablet
+        self._columns = asked_columns(message.projected_columns)
+        self._ordered = message.order_mode == ORDERED
+        if message.order_mode != UNORDERED and not (self._ordered and message.read_mode == READ_AT_SNAPSHOT):
+            raise bad_spec("a scan is UNORDERED, or ORDERED with READ_AT_SNAPSHOT")
+        self._schema = tablet.rows.schema
+        self._selection = selection_of(message, self._schema, ordered=self._ordered)
+        self._form: Form = "checksum" if is_checksum else _form_of(message.row_format_flags)
+        self._since: int | None = message.snap_start_timestamp if message.HasField("snap_start_timestamp") else None
+
+    @property
+    def values_bytes(self) -> int:
+        """The memory that the values of its predicates take, beyond their size in the request."""
+        return VALUE_BYTES * sum([len(predicate.cells) for predicate in self._selection.predicates])
+
+    def pick_timestamp(self, clock: HybridClock) -> int | None:
+        """The hybrid time to read at, which the tablet may have to wait for. None: whatever is applied."""
+        message, mode, clean_time = self._message, self._message.read_mode, self._tablet.clean_time
+        if not clean_time:
+            raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.UNINITIALIZED,
+                                "this replica has not yet heard from a leader what is committed")
+        if mode not in (READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES):
+            raise TabletRefusal(TabletError.INVALID_SCAN_SPEC, AppStatus.NOT_SUPPORTED, "unknown read mode")
+        if self._since is not None and not self._ordered:
+            raise bad_spec("a scan with a start timestamp is ORDERED, with READ_AT_SNAPSHOT")
+        if mode == READ_LATEST:
+            return None
+        propagated = _believed(clock, message.propagated_timestamp, "the propagated timestamp")
+        clock.observe(propagated)
+        at = clock.timestamp()
+        if mode == READ_YOUR_WRITES:
+            return max(propagated + 1, clean_time, self._tablet.rows.history_mark)
+        if message.HasField("snap_timestamp"):
+            at = _believed(clock, message.snap_timestamp, "the snapshot time")
+            self._check_age(at, "end")
+        if self._since is not None:
+            self._check_age(self._since, "start")
+            if self._since > at:
+                raise invalid(TabletError.INVALID_SNAPSHOT,
+                              f"start timestamp {self._since} must be less than or equal to end timestamp {at}")
+        return at
+
+    def _check_age(self, timestamp: int, which: str) -> None:
+        """Old versions may still be here, but the answer must not depend on when a replica last compacted."""
+        mark = self._tablet.rows.coming_history_mark
+        if timestamp < mark:
+            raise invalid(TabletError.INVALID_SNAPSHOT, f"snapshot scan {which} timestamp {_ANCIENT}: {timestamp} is "
+                                                        f"below {mark}; see --tablet_history_max_age_sec")
+
+    def open(self, at: int | None) -> ServedScan:
+        """When the tablet's clean time has reached `at`. The columns are those of now, whatever the snapshot."""
+        try:
+            point = ReadPoint.of(self._tablet.rows, at, self._since)
+        except InvalidArgument as error:
+            raise invalid(TabletError.INVALID_SNAPSHOT, f"the snapshot {_ANCIENT}: {error.detail}") from None
+        selection = self._selection
+        if point.view.schema is not self._schema:       # it was altered while the scan waited
+            selection = selection_of(self._message, point.view.schema, ordered=self._ordered)
+        projection = self._columns.projection(point.view.layout, ordered=self._ordered, is_diff=self._since is not None)
+        return ServedScan(point, projection, selection, self._form, cache_blocks=self._message.cache_blocks)
+
+
+def _form_of(flags: int) -> Form:
+    if not flags & COLUMNAR:
+        return "padded" if flags & PADDED else "rowwise"
+    if flags != COLUMNAR:
+        raise bad_spec("the columnar layout goes with no other row format flag")
+    return "columnar"
+
+
+def _believed(clock: HybridClock, timestamp: int, what: str) -> int:
+    if not clock.believes(timestamp):
+        raise invalid(TabletError.INVALID_SNAPSHOT, f"{what} {timestamp} is in the future: more than "
+                                                    f"{AHEAD_US_MAX // 1_000_000} s after {clock.reading()}")
+    return timestamp

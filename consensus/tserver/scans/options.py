@@ -1,0 +1,28 @@
+"""What can be set about the scans of a server. Pure."""
+from __future__ import annotations
+
+from dataclasses import dataclass, fields
+
+from kudu_storage.common.arguments import bounded
+from kudu_storage.common.limits import MIB
+
+
+@dataclass(frozen=True, slots=True)
+class ScanOptions:
+    """Named as the flags of `tserver run`. Raises InvalidArgument."""
+
+    scanner_default_batch_size_bytes: int = MIB
+    scanner_max_batch_size_bytes: int = 8 * MIB
+    scanner_batch_size_rows: int = 128              # so many rows are sent even where fewer bytes are asked for
+    scanner_max_wait_ms: int = 1000                 # for a snapshot to be complete
+    scanner_ttl_ms: int = 60_000
+    scanner_gc_check_interval_us: int = 5_000_000
+    # Kudu has no flags for those below.
+    scanner_time_budget_ms: int = 500               # after so long a call is answered with the rows that were found
+    scanner_max_count: int = 10_000
+    scanner_memory_limit_mb: int = 2048
+    scanner_max_threads: int = 20
+
+    def __post_init__(self) -> None:
+        for field in fields(self):
+            bounded(getattr(self, field.name), f"--{field.name}", 0 if field.name.endswith("_ms") else 1, 2**31 - 1)

@@ -1,0 +1,43 @@
+"""The ways in which a scan is refused, by the codes that Kudu's clients act on. Pure."""
+from __future__ import annotations
+
+import errno
+from typing import Any, Final
+
+from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from kudu_storage.errors import CorruptionError, DiskError, NoSuchBlock
+from kudu_storage.rpc import CallRefused, RpcCode
+
+# What reading a tablet's files can raise.
+READ_ERRORS: Final = (CorruptionError, DiskError, NoSuchBlock, MemoryError)
+_SHORTAGES: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
+
+
+def invalid(code: TabletError, text: str) -> TabletRefusal:
+    """The request is wrong; clients do not try again."""
+    return TabletRefusal(code, AppStatus.INVALID_ARGUMENT, text)
+
+
+def bad_spec(text: str) -> TabletRefusal:
+    return invalid(TabletError.INVALID_SCAN_SPEC, text)
+
+
+def busy(text: str) -> CallRefused:
+    """Clients send the same request again a little later."""
+    return CallRefused(f"Service unavailable: {text}", code=RpcCode.ERROR_SERVER_TOO_BUSY)
+
+
+def is_shortage(error: Exception) -> bool:
+    """The process lacks memory or descriptors, which says nothing about the tablet's files."""
+    return isinstance(error, MemoryError) or getattr(error, "errno", None) in _SHORTAGES
+
+
+def refusing(response_type: Any, refusal: TabletRefusal) -> bytes:
+    """The serialized response with this error. Raises CallRefused where Kudu fails the call itself."""
+    if refusal.status is AppStatus.SERVICE_UNAVAILABLE \
+            and refusal.code in (TabletError.THROTTLED, TabletError.UNKNOWN_ERROR):
+        raise busy(refusal.text)
+    response = response_type()
+    refusal.fill(response.error)
+    serialized: bytes = response.SerializeToString()
+    return serialized

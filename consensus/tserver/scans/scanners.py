@@ -1,0 +1,166 @@
+"""The scanners of a server: whose they are, how long they live, how many and how large they may be. The loop's own.
+
+ S1  A scanner is registered before its first wait, and starts no work after it has ended. So when the scanners of a
+     tablet have ended and the workers are done with it, nothing reads that tablet any more.
+ S2  Limits refuse new scanners only: those that are open can always finish, which makes room.
+ S3  A scan that is given up is let go by a worker, since the last reader of a store frees its memory and its blocks.
+"""
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from consensus.tserver.ports import Readable
+from consensus.tserver.scans.options import ScanOptions
+from consensus.tserver.scans.refusals import READ_ERRORS, busy, is_shortage
+from consensus.tserver.scans.workers import Workers
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import CorruptionError
+from kudu_storage.rpc import CallRefused, RpcCode
+from kudu_storage.tablet.served_scan import Batch, ServedScan
+
+_Result = TypeVar("_Result")
+
+
+@dataclass(slots=True, eq=False)
+class Scanner:
+    """One scan of one tablet for one user."""
+
+    id: bytes
+    user: str
+    tablet: Readable
+    request_bytes: int
+    is_checksum: bool = False
+    scan: ServedScan | None = None
+    ahead: asyncio.Future[Batch] | None = None      # the next batch, begun before the client asked for it
+    call_seq_id: int = 0                            # of the next call
+    idle_since: float | None = None                 # by the loop's clock; None: a call is being served
+    charged_bytes: int = 0
+    ended: bool = False
+    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    def require_alive(self) -> None:
+        """Raises TabletRefusal: its tablet was dropped while a call waited."""
+        if self.ended:
+            raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.ILLEGAL_STATE,
+                                f"the replica of tablet {self.tablet.tablet_id} has stopped")
+
+    async def result_of(self, work: asyncio.Future[_Result]) -> _Result:
+        """Raises TabletRefusal and fails the tablet where its files could not be read; CallRefused for a shortage."""
+        try:
+            return await work
+        except READ_ERRORS as error:
+            self.require_alive()
+            if is_shortage(error):
+                raise busy(f"the server is short of memory or file descriptors: {error}") from None
+            self.tablet.fail(error)
+            status = AppStatus.CORRUPTION if isinstance(error, CorruptionError) else AppStatus.IO_ERROR
+            raise TabletRefusal(TabletError.TABLET_FAILED, status, str(error)) from None
+
+
+def expired(scanner_id: bytes) -> TabletRefusal:
+    return TabletRefusal(TabletError.SCANNER_EXPIRED, AppStatus.NOT_FOUND,
+                         f"Scanner {scanner_id[:64].decode(errors='replace')} not found (it may have expired)")
+
+
+class Scanners:
+    """All that are open."""
+
+    def __init__(self, options: ScanOptions) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._options = options
+        self._workers = Workers(options.scanner_max_threads)
+        self._open: dict[bytes, Scanner] = {}
+        # An id names no scanner of another server or start. It need not be a secret: only its user can use it.
+        self._last_id = secrets.randbits(127)
+        self._sweep: asyncio.TimerHandle | None = None
+        self._closed = False
+        self.charged_bytes = 0
+
+    def __len__(self) -> int:
+        return len(self._open)
+
+    @property
+    def has_memory(self) -> bool:
+        return self.charged_bytes < self._options.scanner_memory_limit_mb * MIB
+
+    def add(self, tablet: Readable, user: str, request_bytes: int) -> Scanner:
+        """Raises CallRefused at a limit (S2)."""
+        if self._closed:
+            raise busy("the server is stopping")
+        if len(self._open) >= self._options.scanner_max_count:
+            raise busy(f"{len(self._open)} scanners are open, as many as --scanner_max_count allows")
+        if not self.has_memory:
+            raise busy(f"open scanners hold {self.charged_bytes // MIB} MiB, --scanner_memory_limit_mb is "
+                       f"{self._options.scanner_memory_limit_mb}")
+        self._last_id += 1
+        scanner = Scanner(b"%032x" % self._last_id, user, tablet, request_bytes)
+        self._open[scanner.id] = scanner
+        return scanner
+
+    def find(self, scanner_id: bytes, user: str) -> Scanner | None:
+        """Raises CallRefused for a scanner of another user."""
+        scanner = self._open.get(scanner_id)
+        if scanner is not None and scanner.user != user:
+            raise CallRefused(f"Not authorized: scanner {scanner_id.decode()} is not of user {user}",
+                              code=RpcCode.FATAL_UNAUTHORIZED)
+        return scanner
+
+    def charge(self, scanner: Scanner, held_bytes: int) -> None:
+        """So much it holds now, beside its request."""
+        if not scanner.ended:
+            self.charged_bytes += scanner.request_bytes + held_bytes - scanner.charged_bytes
+            scanner.charged_bytes = scanner.request_bytes + held_bytes
+
+    def start(self, scanner: Scanner, work: Callable[[], _Result]) -> asyncio.Future[_Result]:
+        """Give a worker something to do for it. Raises TabletRefusal (S1)."""
+        scanner.require_alive()
+        return self._workers.run(scanner.tablet.tablet_id, work)
+
+    def rest(self, scanner: Scanner) -> None:
+        """Its time to live begins anew."""
+        scanner.idle_since = self._loop.time()
+        if self._sweep is None:
+            self._sweep_later()
+
+    def end(self, scanner: Scanner) -> None:
+        """Once is enough."""
+        if scanner.ended:
+            return
+        scanner.ended = True
+        del self._open[scanner.id]
+        self.charged_bytes -= scanner.charged_bytes
+        if scanner.ahead is not None:
+            scanner.ahead.cancel()
+        if scanner.scan is not None:        # S3
+            last_reference, scanner.scan = [scanner.scan], None
+            self._workers.run(scanner.tablet.tablet_id, last_reference.clear)
+
+    def _sweep_later(self) -> None:
+        self._sweep = self._loop.call_later(self._options.scanner_gc_check_interval_us / 1e6, self._end_expired)
+
+    def _end_expired(self) -> None:
+        before = self._loop.time() - self._options.scanner_ttl_ms / 1000
+        self._end_those(lambda scanner: scanner.idle_since is not None and scanner.idle_since <= before)
+        self._sweep = None
+        if self._open:
+            self._sweep_later()
+
+    def _end_those(self, is_meant: Callable[[Scanner], bool]) -> None:
+        for scanner in list(filter(is_meant, self._open.values())):
+            self.end(scanner)
+
+    async def drop_tablet(self, tablet_id: str) -> None:
+        self._end_those(lambda scanner: scanner.tablet.tablet_id == tablet_id)
+        await self._workers.until_done_with(tablet_id)
+
+    async def close(self) -> None:
+        self._closed = True
+        self._end_those(lambda _: True)
+        if self._sweep is not None:
+            self._sweep.cancel()
+        await self._workers.close()

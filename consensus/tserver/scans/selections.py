@@ -1,0 +1,147 @@
+"""The rows that a NewScanRequestPB asks for: its predicates, key bounds and limit, checked. Pure.
+
+Source of the rules: tserver/tablet_service.cc (SetupScanSpec), common/wire_protocol.cc, util/block_bloom_filter.cc.
+"""
+from __future__ import annotations
+
+from typing import Any, Final
+
+from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from consensus.tserver.scans.projections import check_defaults, matching_column
+from consensus.tserver.scans.refusals import bad_spec, invalid
+from kudu_storage.common.keys import decode_key_cell
+from kudu_storage.common.limits import MIB
+from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.errors import BadFormat
+from kudu_storage.table.predicates import Predicate
+from kudu_storage.tablet.served_scan import Selection
+
+# Clients merge the predicates of a column, so they send a few hundred at most. Each bloom filter counts as one.
+PREDICATE_COUNT_MAX: Final = 2_000
+# Of all in-lists of a scan. A value takes VALUE_BYTES of memory beside its own.
+VALUE_COUNT_MAX: Final = 2_000_000
+VALUE_BYTES: Final = 80
+# Kudu's keys have 16 KiB at most, but a client makes bounds of whatever a key column is compared with.
+BOUND_BYTES_MAX: Final = MIB
+_FAST_HASH: Final = 3
+_BLOOM_FIELDS: Final = ("log_space_bytes", "bloom_data", "hash_algorithm", "always_false")
+_BLOOM_LOG_BYTES_MIN: Final = 6
+
+
+def selection_of(scan: Any, schema: Schema, *, ordered: bool) -> Selection:
+    """Raises TabletRefusal."""
+    predicates: list[Predicate] = []
+    if scan.column_predicates or scan.DEPRECATED_range_predicates:
+        _check_counts(scan)
+        for message in scan.column_predicates:
+            predicates += _predicates(message, schema)
+        for message in scan.DEPRECATED_range_predicates:
+            predicates += _inclusive_range(message, schema)
+    lower = key_bound(scan, "start_primary_key", schema)
+    upper = key_bound(scan, "stop_primary_key", schema)
+    if ordered and (last := key_bound(scan, "last_primary_key", schema)) is not None:
+        if lower is not None:
+            raise bad_spec("a scan has a start_primary_key or a last_primary_key, not both")
+        lower = _behind(last, schema)
+    limit = None
+    if scan.HasField("limit"):
+        limit = scan.limit if scan.limit < 2**63 else 0         # Kudu reads it as a signed number
+    return Selection(predicates, lower, upper, limit)
+
+
+def key_bound(message: Any, field: str, schema: Schema, code: TabletError = TabletError.INVALID_SCAN_SPEC
+              ) -> bytes | None:
+    """The encoded key in a field, without bytes behind its last column. Raises TabletRefusal with this code."""
+    if not message.HasField(field):
+        return None
+    key: bytes = getattr(message, field)
+    if len(key) > BOUND_BYTES_MAX:
+        raise invalid(code, f"{field} has {len(key)} bytes, the limit is {BOUND_BYTES_MAX}")
+    rest, columns = key, schema.key_columns
+    try:
+        for column in columns:
+            _, rest = decode_key_cell(column, rest, is_last=column is columns[-1])
+    except BadFormat as error:
+        raise invalid(code, f"{field}: {error.detail}") from None
+    return key[:len(key) - len(rest)]
+
+
+def _behind(key: bytes, schema: Schema) -> bytes:
+    if not key.strip(b"\xff") and not any(column.type.is_binary for column in schema.key_columns):
+        raise TabletRefusal(TabletError.INVALID_SCAN_SPEC, AppStatus.ILLEGAL_STATE,
+                            "no key is greater than last_primary_key")
+    return key + b"\0"
+
+
+def _check_counts(scan: Any) -> None:
+    count = len(scan.column_predicates) + len(scan.DEPRECATED_range_predicates)
+    values = 0
+    for message in scan.column_predicates[:PREDICATE_COUNT_MAX]:
+        count += len(message.in_bloom_filter.bloom_filters)
+        values += len(message.in_list.values)
+    if count > PREDICATE_COUNT_MAX:
+        raise bad_spec(f"{count} predicates and bloom filters, the limit is {PREDICATE_COUNT_MAX}")
+    if values > VALUE_COUNT_MAX:
+        raise bad_spec(f"{values} values in lists, the limit is {VALUE_COUNT_MAX}")
+
+
+def _predicates(message: Any, schema: Schema) -> list[Predicate]:
+    """What a kudu.ColumnPredicatePB says."""
+    place = schema.find(message.column)
+    if place is None:
+        raise bad_spec(f"unknown column in predicate: {message.column!r:.300}")
+    column = schema.columns[place]
+    match message.WhichOneof("predicate"):
+        case "range":
+            return _required(column, _comparisons(column, message.range, lower="ge", upper="lt"))
+        case "equality":
+            return _required(column, _comparisons(column, message.equality, value="eq"))
+        case "in_list":
+            return [_with_cells(column, "in", tuple(message.in_list.values))]
+        case "is_null":
+            return [Predicate(column.name, "null")]
+        case "is_not_null":
+            return [Predicate(column.name, "not_null")] if column.nullable else []
+        case "in_bloom_filter":
+            blooms = _required(column, [_bloom(column, one) for one in message.in_bloom_filter.bloom_filters])
+            return _comparisons(column, message.in_bloom_filter, lower="ge", upper="lt") + blooms
+    raise bad_spec(f"a predicate of column {column.name!r} is of no known kind")
+
+
+def _inclusive_range(message: Any, schema: Schema) -> list[Predicate]:
+    """What a kudu.tserver.ColumnRangePredicatePB says, as the first clients sent it."""
+    check_defaults(message.column, TabletError.INVALID_SCAN_SPEC)
+    column = matching_column(schema, message.column)
+    return _required(column, _comparisons(column, message, lower_bound="ge", inclusive_upper_bound="le"))
+
+
+def _required(column: ColumnSchema, predicates: list[Predicate]) -> list[Predicate]:
+    if not predicates:
+        raise bad_spec(f"a predicate of column {column.name!r} has nothing to compare with")
+    return predicates
+
+
+def _comparisons(column: ColumnSchema, message: Any, **kinds: str) -> list[Predicate]:
+    """One for each of these fields that is set."""
+    return [_with_cells(column, kind, (getattr(message, field),))
+            for field, kind in kinds.items() if message.HasField(field)]
+
+
+def _with_cells(column: ColumnSchema, kind: str, cells: tuple[bytes, ...]) -> Predicate:
+    width = column.type.width_bytes
+    if width and (others := set(map(len, cells)) - {width}):
+        raise bad_spec(f"a predicate of column {column.name!r} has a value of {min(others)} bytes, "
+                       f"a cell of {column.type.name} has {width}")
+    return Predicate(column.name, kind, cells)
+
+
+def _bloom(column: ColumnSchema, message: Any) -> Predicate:
+    """What a kudu.BlockBloomFilterPB says."""
+    if not all(map(message.HasField, _BLOOM_FIELDS)) or message.hash_algorithm != _FAST_HASH:
+        raise bad_spec(f"a bloom filter of column {column.name!r} needs {', '.join(_BLOOM_FIELDS)}, and FAST_HASH")
+    data, log_bytes = message.bloom_data, max(message.log_space_bytes, _BLOOM_LOG_BYTES_MIN)
+    if len(data).bit_count() != 1 or len(data).bit_length() - 1 != log_bytes:
+        raise bad_spec(f"a bloom filter of column {column.name!r} has {len(data)} bytes, not 2**{log_bytes}")
+    if message.always_false:
+        return Predicate(column.name, "in")
+    return Predicate(column.name, "bloom", (message.hash_seed.to_bytes(4, "little") + data,))

@@ -1,0 +1,267 @@
+"""The four calls of kudu.tserver.TabletServerService that read. The loop checks and answers; workers read.
+
+ C1  Calls of one scanner take turns. A call that fails, is cancelled or is out of sequence ends the scanner, so no
+     client goes on behind rows that it never got.
+ C2  The loop itself reads one key of a MemRowSet, and nothing else: a change of threads would take longer than that.
+ C3  While an answer is on its way a worker makes the next one, of the same size.
+"""
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final
+
+from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from consensus.tserver.ports import Readable
+from consensus.tserver.scans.new_scan import NewScan
+from consensus.tserver.scans.options import ScanOptions
+from consensus.tserver.scans.refusals import busy, invalid, refusing
+from consensus.tserver.scans.scanners import Scanner, Scanners, expired
+from consensus.tserver.scans.splitting import split_key_range
+from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage.common.limits import KIB, MIB
+from kudu_storage.protos import message_class
+from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Response, parse_message
+from kudu_storage.tablet.served_scan import Batch
+from kudu_storage.tablet.wire_blocks import ColumnarAnswer
+
+# A larger request is checked by a worker: its lists may have a million values.
+_SMALL_REQUEST_BYTES: Final = 8 * KIB
+# A client that asks for smaller batches is in no hurry, and may ask for another size next time.
+_AHEAD_BYTES_MIN: Final = 64 * KIB
+# A connection that has not taken so much of its answers gets no more rows.
+UNSENT_BYTES_MAX: Final = 256 * MIB
+# A wait ends so long before the call's deadline, so that the client hears why.
+_ANSWER_S: Final = 0.01
+_DEFAULTS: Final = ScanOptions()
+
+
+class ScanService:
+    """Made in the loop, and used from it.
+
+    Args:
+        running: the tablet of an id; raises TabletRefusal where none runs.
+    Attributes:
+        quiescing: new scans are sent to other servers; those that are open go on.
+    """
+
+    def __init__(self, running: Callable[[str], Readable], clock: HybridClock, options: ScanOptions = _DEFAULTS
+                 ) -> None:
+        self.quiescing = False
+        self._running = running
+        self._clock = clock
+        self._options = options
+        self._scanners = Scanners(options)
+
+    def handlers(self) -> dict[str, Handler]:
+        methods = {"Scan": self._scan, "ScannerKeepAlive": self._keep_alive, "Checksum": self._checksum,
+                   "SplitKeyRange": self._split}
+        return {name: _handler(name, serve) for name, serve in methods.items()}
+
+    @property
+    def active_count(self) -> int:
+        """Of open scanners."""
+        return len(self._scanners)
+
+    @property
+    def memory_bytes(self) -> int:
+        """What open scanners hold, by estimate."""
+        return self._scanners.charged_bytes
+
+    async def drop_tablet(self, tablet_id: str) -> None:
+        """End its scanners, and wait until no thread reads it. `running` must refuse it already."""
+        await self._scanners.drop_tablet(tablet_id)
+
+    async def close(self) -> None:
+        await self._scanners.close()
+
+    # -- the calls: each fills its response, and gives the sidecars ----------------------------------------------------
+    async def _scan(self, call: Request, request: Any, response: Any) -> list[memoryview]:
+        received_ns = time.monotonic_ns()
+        if call.peer.unsent_bytes > UNSENT_BYTES_MAX:
+            raise busy(f"this connection has not taken more than {UNSENT_BYTES_MAX // MIB} MiB of its answers")
+        if _is_first_of(request, "new_scan_request", "scanner_id"):
+            batch = await self._begin(call, request, request.new_scan_request, response, is_checksum=False)
+        else:
+            batch = await self._continue(call, request, request.scanner_id, is_checksum=False)
+        _describe(batch, received_ns, response)
+        response.propagated_timestamp = self._clock.timestamp()
+        if batch.last_key:
+            response.last_primary_key = batch.last_key
+        if batch.rows is None:
+            return []
+        batch.rows.describe(response.columnar_data if isinstance(batch.rows, ColumnarAnswer) else response.data)
+        return batch.rows.sidecars
+
+    async def _checksum(self, call: Request, request: Any, response: Any) -> list[memoryview]:
+        received_ns = time.monotonic_ns()
+        if _is_first_of(request, "new_request", "continue_request"):
+            batch = await self._begin(call, request, request.new_request, response, is_checksum=True)
+        else:
+            batch = await self._continue(call, request, request.continue_request.scanner_id, is_checksum=True)
+        _describe(batch, received_ns, response)
+        response.checksum = (request.continue_request.previous_checksum + batch.checksum) % 2**64
+        response.rows_checksummed = batch.row_count
+        return []
+
+    async def _keep_alive(self, call: Request, request: Any, response: Any) -> list[memoryview]:
+        scanner = self._scanners.find(request.scanner_id, call.peer.user)
+        if scanner is None:
+            raise expired(request.scanner_id)
+        if scanner.idle_since is not None:
+            self._scanners.rest(scanner)
+        return []
+
+    async def _split(self, call: Request, request: Any, response: Any) -> list[memoryview]:
+        scanner = self._new_scanner(call, request.tablet_id)
+        try:
+            work = partial(split_key_range, request, scanner.tablet.rows, response)
+            await scanner.result_of(self._scanners.start(scanner, work))
+        finally:
+            self._scanners.end(scanner)
+        return []
+
+    # -- the first call of a scan --------------------------------------------------------------------------------------
+    def _new_scanner(self, call: Request, tablet_id: bytes) -> Scanner:
+        tablet = self._running(tablet_id[:KIB].decode(errors="replace"))
+        return self._scanners.add(tablet, call.peer.user, len(call.message))
+
+    async def _begin(self, call: Request, request: Any, asked: Any, response: Any, *, is_checksum: bool) -> Batch:
+        if self.quiescing:
+            raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.SERVICE_UNAVAILABLE,
+                                "Tablet server is quiescing")
+        scanner, size_bytes = self._new_scanner(call, asked.tablet_id), self._batch_bytes(request)
+        scanner.is_checksum = is_checksum
+        try:
+            self._scanners.charge(scanner, size_bytes)
+            at = await self._open(scanner, asked, call)
+            if size_bytes:
+                batch = await self._next_batch(scanner, request, size_bytes)
+            else:       # the client only opens it; Kudu looks at neither call_seq_id nor close_scanner then
+                batch = await scanner.result_of(self._scanners.start(scanner, self._reading(scanner, 0, rows_min=0)))
+                self._end_call(scanner, batch, 0)
+        except BaseException:
+            self._scanners.end(scanner)
+            raise
+        if batch.has_more or is_checksum:
+            response.scanner_id = scanner.id
+        if at is not None:
+            response.snap_timestamp = at
+        return batch
+
+    async def _open(self, scanner: Scanner, asked: Any, call: Request) -> int | None:
+        """Gives the scanner its scan. Returns the timestamp of the snapshot, if it has one."""
+        tablet, is_small = scanner.tablet, len(call.message) <= _SMALL_REQUEST_BYTES
+        check = partial(NewScan, asked, tablet, scanner.is_checksum)
+        new = check() if is_small else await self._scanners.start(scanner, check)
+        scanner.request_bytes += new.values_bytes
+        at = new.pick_timestamp(self._clock)
+        if at is not None and at > tablet.clean_time:
+            await self._until_clean(tablet, at, call.deadline)
+        scanner.require_alive()
+        scanner.scan = new.open(at) if is_small else await self._scanners.start(scanner, partial(new.open, at))
+        return at
+
+    async def _until_clean(self, tablet: Readable, at: int, deadline: float | None) -> None:
+        """A client with time left is told to try again, perhaps at another replica; any other, that its time is up."""
+        wait_s = self._options.scanner_max_wait_ms / 1000
+        left_s = wait_s if deadline is None else deadline - _ANSWER_S - asyncio.get_running_loop().time()
+        try:
+            await tablet.until_clean(at, max(0.0, min(wait_s, left_s)))
+        except TabletRefusal as refusal:
+            if refusal.code is TabletError.THROTTLED and left_s < wait_s:
+                raise TabletRefusal(TabletError.UNKNOWN_ERROR, AppStatus.TIMED_OUT, refusal.text) from None
+            raise
+
+    # -- batches -------------------------------------------------------------------------------------------------------
+    async def _continue(self, call: Request, request: Any, scanner_id: bytes, *, is_checksum: bool) -> Batch:
+        size_bytes = self._batch_bytes(request)
+        only_closes = request.close_scanner and not size_bytes
+        scanner = self._scanners.find(scanner_id, call.peer.user)
+        if scanner is not None and scanner.call_seq_id:     # before its first answer no client knows of it
+            async with scanner.turn:
+                try:
+                    if only_closes:
+                        self._scanners.end(scanner)
+                    elif not scanner.ended and scanner.is_checksum == is_checksum:
+                        return await self._next_batch(scanner, request, size_bytes)
+                except BaseException:
+                    self._scanners.end(scanner)
+                    raise
+        if only_closes:
+            return Batch()
+        raise expired(scanner_id)
+
+    async def _next_batch(self, scanner: Scanner, request: Any, size_bytes: int) -> Batch:
+        if request.call_seq_id != scanner.call_seq_id:
+            raise invalid(TabletError.INVALID_SCAN_CALL_SEQ_ID,
+                          f"Invalid call sequence ID {request.call_seq_id}: the next one was {scanner.call_seq_id}")
+        ahead, scanner.ahead, scanner.idle_since = scanner.ahead, None, None
+        if ahead is not None:
+            batch = await scanner.result_of(ahead)
+        elif scanner.scan is not None and scanner.scan.is_lookup_in_memory:     # C2
+            batch = self._reading(scanner, size_bytes)()
+        else:
+            batch = await scanner.result_of(self._scanners.start(scanner, self._reading(scanner, size_bytes)))
+        if batch.has_more and request.close_scanner:
+            self._scanners.end(scanner)
+            batch.has_more = False
+        self._end_call(scanner, batch, size_bytes)
+        return batch
+
+    def _end_call(self, scanner: Scanner, batch: Batch, size_bytes: int) -> None:
+        if scanner.scan is None or not batch.has_more:
+            scanner.scan = None         # after its last batch it holds no stores
+            self._scanners.end(scanner)
+            return
+        scanner.call_seq_id += 1
+        self._scanners.charge(scanner, scanner.scan.held_bytes + size_bytes)
+        self._scanners.rest(scanner)
+        if size_bytes >= _AHEAD_BYTES_MIN and self._scanners.has_memory:        # C3
+            scanner.ahead = self._scanners.start(scanner, self._reading(scanner, size_bytes))
+
+    def _reading(self, scanner: Scanner, size_bytes: int, rows_min: int | None = None) -> Callable[[], Batch]:
+        scanner.require_alive()
+        assert scanner.scan is not None
+        rows_min = self._options.scanner_batch_size_rows if rows_min is None else rows_min
+        return partial(scanner.scan.next, size_bytes, rows_min, self._options.scanner_time_budget_ms / 1000)
+
+    def _batch_bytes(self, request: Any) -> int:
+        if not request.HasField("batch_size_bytes"):
+            return self._options.scanner_default_batch_size_bytes
+        return min(int(request.batch_size_bytes), self._options.scanner_max_batch_size_bytes)
+
+
+def _handler(name: str, serve: Callable[[Request, Any, Any], Awaitable[list[memoryview]]]) -> Handler:
+    request_type, response_type = (message_class(f"kudu.tserver.{name}{kind}PB") for kind in ("Request", "Response"))
+
+    async def handle(call: Request) -> Answer:
+        response = response_type()
+        try:
+            sidecars = await serve(call, parse_message(request_type, call), response)
+        except TabletRefusal as refusal:
+            return refusing(response_type, refusal)
+        return Response(response.SerializeToString(), sidecars)
+
+    return handle
+
+
+def _is_first_of(request: Any, first: str, second: str) -> bool:
+    """Which of two fields the request has. Raises CallRefused for both or neither."""
+    has_first: bool = request.HasField(first)
+    if has_first == request.HasField(second):
+        raise CallRefused(f"Invalid argument: a request has either {first} or {second}")
+    return has_first
+
+
+def _describe(batch: Batch, received_ns: int, response: Any) -> None:
+    """What the responses of Scan and Checksum have in common."""
+    response.has_more_results = batch.has_more
+    metrics = response.resource_metrics
+    metrics.cfile_cache_hit_bytes, metrics.cfile_cache_miss_bytes = batch.cache_hit_bytes, batch.cache_miss_bytes
+    metrics.bytes_read = batch.cache_hit_bytes + batch.cache_miss_bytes
+    metrics.cpu_user_nanos, metrics.cpu_system_nanos = batch.cpu_user_ns, batch.cpu_system_ns
+    metrics.queue_duration_nanos = max(0, batch.began_ns - received_ns)
+    metrics.total_duration_nanos = time.monotonic_ns() - received_ns

@@ -1,0 +1,81 @@
+"""The threads that read for scans. Started as they are needed; all methods are for the loop's thread.
+
+An executor of the standard library costs twice as much for each call, and cannot tell when the threads are done with
+one tablet: a future that was cancelled says nothing about its thread.
+"""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import threading
+from collections.abc import Callable
+from queue import SimpleQueue
+from typing import Any, TypeVar
+
+_Result = TypeVar("_Result")
+
+
+class Workers:
+    """The queue holds one job for each scanner at most, and one more for each that has ended."""
+
+    def __init__(self, thread_count_max: int) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._thread_count_max = thread_count_max
+        self._threads: list[threading.Thread] = []
+        self._jobs: SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]] | None] = SimpleQueue()
+        self._unfinished: dict[asyncio.Future[Any], str] = {}       # the tablet of each job
+        self._one_finished = asyncio.Event()
+
+    def run(self, tablet_id: str, work: Callable[[], _Result]) -> asyncio.Future[_Result]:
+        """Work that has not begun when its future is cancelled is left undone."""
+        if len(self._threads) < min(len(self._unfinished) + 1, self._thread_count_max):
+            thread = threading.Thread(target=self._serve, name="kudu-storage scan", daemon=True)
+            thread.start()
+            self._threads.append(thread)
+        future: asyncio.Future[_Result] = self._loop.create_future()
+        self._unfinished[future] = tablet_id
+        self._jobs.put((work, future))
+        return future
+
+    async def until_done_with(self, tablet_id: str) -> None:
+        while tablet_id in self._unfinished.values():
+            self._one_finished.clear()
+            await self._one_finished.wait()
+
+    async def close(self) -> None:
+        """Waits for the work that was given, and ends the threads."""
+        while self._unfinished:
+            await self.until_done_with(next(iter(self._unfinished.values())))
+        for _ in self._threads:
+            self._jobs.put(None)
+        while self._threads:
+            self._threads.pop().join()
+
+    def _serve(self) -> None:
+        while self._serve_one():
+            pass
+
+    def _serve_one(self) -> bool:
+        job = self._jobs.get()
+        if job is None:
+            return False
+        work, future = job
+        result, error = None, None
+        try:
+            result = None if future.cancelled() else work()
+        except Exception as raised:
+            error = raised
+        del job, work       # what they hold of a tablet is let go before the loop hears that the work is done
+        with contextlib.suppress(RuntimeError):     # the loop was closed meanwhile
+            self._loop.call_soon_threadsafe(self._finish, future, result, error)
+        return True
+
+    def _finish(self, future: asyncio.Future[Any], result: object, error: Exception | None) -> None:
+        del self._unfinished[future]
+        self._one_finished.set()
+        if future.cancelled():
+            return
+        if error is None:
+            future.set_result(result)
+        else:
+            future.set_exception(error)

@@ -1,0 +1,156 @@
+"""A scan that a tablet server runs for a client: one batch for each call, with what that batch cost.
+
+ V1  Making one reads no file and takes no lock. next() blocks on the disk, unless `is_lookup_in_memory`.
+ V2  It holds the stores of one view until its last batch is made, whatever is flushed, compacted or altered meanwhile.
+One thread at a time. May not touch: sockets, the log.
+"""
+from __future__ import annotations
+
+import resource
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final, Literal, NamedTuple
+
+from kudu_storage._native.cfile.reader import set_thread_caching, thread_reads
+from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage.common.keys import encode_key_cell
+from kudu_storage.common.limits import KIB
+from kudu_storage.common.schema import Schema
+from kudu_storage.table.predicates import Predicate
+from kudu_storage.tablet.rows import TabletRows
+from kudu_storage.tablet.scanning import TabletScan
+from kudu_storage.tablet.view import View
+from kudu_storage.tablet.wire_blocks import Checksums, ColumnarAnswer, ColumnarAnswers, RowwiseAnswer, RowwiseAnswers
+
+Form = Literal["rowwise", "padded", "columnar", "checksum"]
+# No column of a table has this name: masters refuse names with a zero byte.
+DELETED: Final = "\0deleted"
+# What a scan holds of each column of a rowset between two batches: one decoded block of Kudu's default size.
+_CURSOR_BYTES: Final = 256 * KIB
+
+
+@dataclass(frozen=True, slots=True)
+class Projection:
+    """The columns of a scan.
+
+    Attributes:
+        schema: the tablet's, and columns behind these that no store has and so show their read default.
+        names: of the columns that are read. In a diff scan DELETED comes behind them.
+        places: of those that the client gets, among the columns that are read.
+        key_places: of the columns of the key, in an ordered scan; else empty.
+    """
+
+    schema: Schema
+    names: Sequence[str]
+    places: Sequence[int]
+    key_places: Sequence[int]
+
+
+class Selection(NamedTuple):
+    """The rows of a scan: the first `limit` that pass the predicates and have encoded keys in [lower, upper)."""
+
+    predicates: Sequence[Predicate]
+    lower: bytes | None
+    upper: bytes | None
+    limit: int | None
+
+
+@dataclass(slots=True)
+class Batch:
+    """What one call gives: `rows` and, if they are ordered, `last_key`; or `row_count` and `checksum`."""
+
+    has_more: bool = False
+    rows: RowwiseAnswer | ColumnarAnswer | None = None
+    last_key: bytes | None = None
+    row_count: int = 0
+    checksum: int = 0
+    began_ns: int = 0           # by time.monotonic_ns()
+    cache_hit_bytes: int = 0
+    cache_miss_bytes: int = 0
+    cpu_user_ns: int = 0
+    cpu_system_ns: int = 0
+
+
+class ReadPoint(NamedTuple):
+    """What a scan sees. since: where the changes of a diff scan begin."""
+
+    view: View
+    snapshot: Snapshot
+    since: Snapshot | None
+
+    @classmethod
+    def of(cls, rows: TabletRows, at: int | None, since: int | None) -> ReadPoint:
+        """at: a hybrid time; None: all that is applied. Raises InvalidArgument below the history mark."""
+        if at is None:
+            snapshot, view = rows.read_point(rows.latest)
+            return cls(view, snapshot, None)
+        oldest, view = rows.read_point(lambda: Snapshot(at if since is None else since))
+        return cls(view, oldest, None) if since is None else cls(view, Snapshot(at), oldest)
+
+
+class ServedScan:
+    """Args:
+        cache_blocks: blocks that it reads from files go into the cache.
+    """
+
+    def __init__(self, point: ReadPoint, projection: Projection, selection: Selection, form: Form, *,
+                 cache_blocks: bool = True) -> None:
+        rowsets = point.view.rowsets
+        scan = TabletScan(rowsets, point.view.memrowsets, projection.schema, point.snapshot, columns=projection.names,
+                          predicates=selection.predicates, ordered=bool(projection.key_places), limit=selection.limit,
+                          lower=selection.lower, upper=selection.upper, since=point.since,
+                          deleted_column=None if point.since is None else DELETED, pulses=True)
+        self.is_lookup_in_memory = scan.is_lookup_in_memory
+        self._projection = projection
+        self._cache_blocks = cache_blocks
+        self._stores_at_once = scan.stores_at_once
+        self._cursor_bytes = len(projection.names) * _CURSOR_BYTES if rowsets else 0
+        self._answers: RowwiseAnswers | ColumnarAnswers | Checksums
+        if form == "checksum":
+            self._answers = Checksums(scan, projection.places)
+        elif form == "columnar":
+            self._answers = ColumnarAnswers(scan, places=projection.places)
+        else:
+            self._answers = RowwiseAnswers(scan, places=projection.places, pad_unixtime=form == "padded")
+
+    @property
+    def held_bytes(self) -> int:
+        """An estimate of the memory that it holds between two batches, without the stores themselves."""
+        return self._stores_at_once * (self._cursor_bytes + self._answers.block_bytes)
+
+    def next(self, size_bytes: int, rows_min: int, budget_s: float) -> Batch:
+        """The next rows. With neither a size nor `rows_min` it only finds out whether there are any.
+
+        Raises CorruptionError's kinds, DiskError, NoSuchBlock, MemoryError.
+        """
+        batch = Batch(began_ns=time.monotonic_ns())
+        reads, usage = thread_reads(), resource.getrusage(resource.RUSAGE_THREAD)
+        set_thread_caching(self._cache_blocks)
+        try:
+            self._fill(batch, size_bytes, rows_min, batch.began_ns / 1e9 + budget_s)
+        finally:
+            set_thread_caching(True)
+        reads_now, usage_now = thread_reads(), resource.getrusage(resource.RUSAGE_THREAD)
+        batch.cache_hit_bytes, batch.cache_miss_bytes = reads_now[0] - reads[0], reads_now[1] - reads[1]
+        batch.cpu_user_ns = int((usage_now.ru_utime - usage.ru_utime) * 1e9)
+        batch.cpu_system_ns = int((usage_now.ru_stime - usage.ru_stime) * 1e9)
+        return batch
+
+    def _fill(self, batch: Batch, size_bytes: int, rows_min: int, deadline: float) -> None:
+        answers, wants_rows = self._answers, bool(size_bytes or rows_min)
+        if not isinstance(answers, Checksums):
+            batch.rows = answers.next(size_bytes, rows_max=None if wants_rows else 0, rows_min=rows_min,
+                                      deadline=deadline)
+            if answers.last_row is not None and self._projection.key_places:
+                block, row = answers.last_row
+                batch.last_key = self._key_of(block.cells(row))
+        elif wants_rows:
+            # A sum takes eight bytes of an answer: as in Kudu, a caller that allows no more gets one step at a time.
+            batch.row_count, batch.checksum = answers.next(deadline if size_bytes > 8 else 0)
+        batch.has_more = answers.has_more(deadline)
+
+    def _key_of(self, cells: Sequence[bytes | None]) -> bytes:
+        places = self._projection.key_places
+        return b"".join(encode_key_cell(column, cells[place] or b"", is_last=place == places[-1])
+                        for column, place in zip(self._projection.schema, places, strict=False))
