@@ -283,9 +283,9 @@ cdef int _apply_open_row(Applier self, const WriteOperation* write, int64_t numb
     cdef int32_t i
     if write.cell_bytes_max:
         for i in range(self.info.column_count):
-            # A server drops what an update says of an immutable column before it looks at the size.
-            if row.states[i] == CELL_SET and row.sizes[i] > write.cell_bytes_max \
-                    and not (self.info.columns[i].immutable and is_update(row.op)):
+            # A server does not look at the size of what an update or delete cannot store: keys and immutable cells.
+            if row.states[i] == CELL_SET and row.sizes[i] > write.cell_bytes_max and (
+                    is_insert(row.op) or is_upsert(row.op) or not (i < self.info.key_count or self.info.columns[i].immutable)):
                 return _refuse(self, row, number, VERDICT_CELL_TOO_LARGE)
         # As on a server, a key that is too long for new rows can still be updated and deleted.
         if row.key_size > write.key_bytes_max and (is_insert(row.op) or is_upsert(row.op)):

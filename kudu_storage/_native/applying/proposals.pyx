@@ -15,14 +15,14 @@ from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
-from kudu_storage._native.applying.judge cimport is_insert, is_update, is_upsert
+from kudu_storage._native.applying.judge cimport VERDICT_UPDATE, is_insert, is_update, is_upsert, judge_open
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free
 from kudu_storage._native.columns.block cimport ColumnBlock
 from kudu_storage._native.encoding.cursor cimport Cursor, Slice, cursor_of
 from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_fixed64, put_varint, varint_size
 from kudu_storage._native.rows.decoded_row cimport (
     CELL_NULL, CELL_SET, DECODE_BAD_INDIRECT, DECODE_BAD_TYPE, DECODE_END, DECODE_NO_MEMORY, DECODE_OK, ROW_UPSERT_IGNORE,
-    ROW_VALID, DecodedRow, DecodeStatus, RowScratch, decode_row,
+    ROW_VALID, DecodedRow, DecodeStatus, RowScratch, decode_row, sets_changeable,
 )
 from kudu_storage._native.rows.layout cimport LayoutInfo, Projection, ProjectionInfo, RowLayout
 from kudu_storage._native.rows.partition_key cimport append_key_cell, compare_key, murmur2_64
@@ -198,7 +198,7 @@ cdef class WriteCheck:
                 fault = _fails_all(info, row, counter[0] != before)
                 if fault != FAULT_NONE:
                     return fault
-            elif stranger < 0 and not self._has(row):
+            elif stranger < 0 and not self._has(row) and not _fails_alone(info, row):
                 stranger = self.row
             self.row += 1
 
@@ -228,10 +228,15 @@ cdef class WriteCheck:
 
 cdef Fault _not_decoded(DecodeStatus status, const DecodedRow* row) noexcept nogil:
     if status == DECODE_BAD_TYPE:
-        return FAULT_NO_WRITE if 0 < row.op <= ROW_UPSERT_IGNORE else FAULT_UNKNOWN_TYPE
+        return FAULT_NO_WRITE if row.op <= ROW_UPSERT_IGNORE else FAULT_UNKNOWN_TYPE
     if status == DECODE_NO_MEMORY:
         return FAULT_MEMORY
     return FAULT_BAD_INDIRECT if status == DECODE_BAD_INDIRECT else FAULT_CUT_OFF
+
+
+cdef bint _fails_alone(const LayoutInfo* info, const DecodedRow* row) noexcept nogil:
+    """An update that every replica refuses, whether or not it has the row. Sizes do not count: limits may differ."""
+    return is_update(row.op) and judge_open(row.op, True, sets_changeable(info, row), row.immutable_set) != VERDICT_UPDATE
 
 
 cdef Fault _fails_all(const LayoutInfo* info, const DecodedRow* row, bint was_counted) noexcept nogil:
