@@ -57,6 +57,9 @@ def _check_leader(s: State) -> None:
     members = {p.peer_id for p in s.configs.active.peers}
     assert set(lead.progress) | {s.me} == members, "R9: peers are not the configuration's"
     beyond = [c for c in s.configs.pending if not c.unsafe]
+    if beyond and beyond[-1].opid_index < lead.first_index:
+        # All are of earlier leaders, each of which had committed the one before. This replica had not learnt that yet.
+        del beyond[:-1]
     # One that made a voter of a replica without files may be taken back before it is committed.
     assert len(beyond) <= 1 or (len(beyond) == 2 and set(beyond[1].voters) == set(s.configs.committed.voters)), (
         f"R9: {len(beyond)} pending configurations")
