@@ -31,7 +31,10 @@ def split_address(address: str) -> tuple[str, int]:
     return host, int(port)
 
 
-def join_address(host: str, port: int) -> str:
+def join_address(host: str | bytes, port: int) -> str:
+    """Protobuf gives a host that is no UTF-8 as bytes: split_address() refuses what is made of that."""
+    if isinstance(host, bytes):
+        host = host.decode("ascii", "backslashreplace")
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 

@@ -135,7 +135,7 @@ async def get_last_op_id(request: Any, response: Any, admin: ReplicaAdmin, route
 
 async def start_tablet_copy(request: Any, response: Any, copier: TabletCopier) -> None:
     source = request.copy_peer_addr
-    if not source.host or not 0 < source.port < 1 << 16:
+    if not source.host or not isinstance(source.host, str) or not 0 < source.port < 1 << 16:
         raise InvalidArgument("copy_peer_addr is no address")
     denial = await copier.start_tablet_copy(CopyRequest(
         request.tablet_id.decode("ascii", "replace"), request.copy_peer_uuid.decode("ascii", "replace"),

@@ -113,6 +113,12 @@ def caller_of(wire: bytes, names: Names) -> str:
     return name
 
 
+def _tablet_id(message: Any) -> str:
+    if not isinstance(message.tablet_id, str):
+        raise BadFrame("a tablet's id that is no UTF-8")
+    return message.tablet_id
+
+
 def _time_floor_of(data: Buffer) -> int:
     time_floor = fixed64_field(data, TIME_FLOOR_FIELD)
     if time_floor > _TIMESTAMP_MAX:
@@ -167,7 +173,7 @@ def _parsed_head(data: bytes) -> _Head:
     """update_head() of whatever protobuf takes. Raises BadFrame."""
     message = parse(_update_request_pb, data)
     preceding = message.preceding_id
-    return (message.tablet_id, message.dest_uuid, message.caller_uuid, message.caller_term,
+    return (_tablet_id(message), message.dest_uuid, message.caller_uuid, message.caller_term,
             (preceding.term, preceding.index) if message.HasField("preceding_id") else None, message.committed_index,
             message.all_replicated_index, message.safe_timestamp, message.last_idx_appended_to_leader,
             fixed64_field(data, TIME_FLOOR_FIELD))
@@ -269,7 +275,7 @@ def decode_vote_request(data: Buffer, names: Names, call: object = None) -> Addr
     request = VoteRequest(caller_of(message.candidate_uuid, names), message.candidate_term,
                           OpId(last.term, last.index), message.is_pre_election, message.ignore_live_leader, call,
                           *decode_extras(data, names))
-    return Addressed(message.tablet_id, message.dest_uuid, request)
+    return Addressed(_tablet_id(message), message.dest_uuid, request)
 
 
 def encode_vote_response(response: VoteResponse, names: Names) -> bytes:

@@ -162,6 +162,13 @@ def test_an_answer_says_that_its_server_quiesces(error: UpdateError | None) -> N
     assert wire.decode_update_response(data, B, 7) == answer
 
 
+def test_a_host_that_is_no_text_is_no_address() -> None:
+    kind: Any = message_class("kudu.consensus.RaftPeerPB")
+    data = kind(last_known_addr={"host": "h", "port": 1}).SerializeToString().replace(b"h", b"\xff")
+    with pytest.raises(BadFrame):
+        configs.address_from(wire.parse(kind, data))
+
+
 def test_errors_of_kudu_servers_are_failures_of_the_call() -> None:
     for code in codes.TabletError:
         message: Any = message_class("kudu.consensus.ConsensusResponsePB")()
