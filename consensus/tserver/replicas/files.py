@@ -201,7 +201,7 @@ class ReplicaFiles:
         try:
             self._blocks.delete_blocks(block.id for block in superblock.orphaned_blocks)
         except KuduStorageError as error:
-            _log.warning("T %s: some of its blocks stay: %s", tablet_id, error)
+            _log.warning("tablet %s: some of its blocks stay: %s", tablet_id, error)
             return False
         return bool(superblock.orphaned_blocks)
 

@@ -83,7 +83,7 @@ class Replica:
 
     def __str__(self) -> str:
         superblock = self.superblock
-        return f"T {self.tablet_id}" + ("" if superblock is None else f" of {printable(superblock.table_name)!r}")
+        return f"tablet {self.tablet_id}" + ("" if superblock is None else f" of {printable(superblock.table_name)!r}")
 
     # -- what it is ----------------------------------------------------------------------------------------------------
     @property

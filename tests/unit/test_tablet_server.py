@@ -1,0 +1,341 @@
+"""Tablet servers in this process, without a master: the life of replicas, and what is refused."""
+from __future__ import annotations
+
+import asyncio
+import errno
+import functools
+import logging
+import random
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import copies
+import pytest
+from copies import SOURCE
+from tablet_calls import COLUMNS, SERVICES, WAIT_S, Caller, code, tablet_id, until
+
+from consensus.tserver.flags import FLAGS
+from consensus.tserver.server import TabletServer
+from kudu_storage._native.base.disk import RecordingDisk
+from kudu_storage.errors import ConnectionLost, DirectoryLocked, InvalidArgument, NotFound, RemoteError, RequestRefused
+from kudu_storage.fs.consensus_metadata import read_consensus_metadata
+from kudu_storage.fs.file_system import check_file_system
+from kudu_storage.fs.roots import server_roots
+from kudu_storage.protos import message_class
+from kudu_storage.rpc import ConnectionOptions, Method, Request
+
+ALONE = ("--tserver_master_addrs=", "--rpc_bind_addresses=127.0.0.1:0")
+ONE = tablet_id(1).decode()
+
+
+def in_loop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
+    """An exception that reaches the loop fails the test."""
+    @functools.wraps(test)
+    def run(**fixtures: Any) -> None:
+        strays: list[dict[str, Any]] = []
+        with asyncio.Runner() as runner:
+            runner.get_loop().set_exception_handler(lambda _, context: strays.append(context))
+            try:
+                runner.run(test(**fixtures))
+            finally:
+                if strays:
+                    raise AssertionError(strays) from strays[0].get("exception")
+
+    return run
+
+
+class Served(Caller):
+    def __init__(self, server: TabletServer) -> None:
+        super().__init__(server.address, server.uuid)
+        self.server = server
+
+    async def fill(self, *numbers: int) -> None:
+        for number in numbers:
+            assert await self.create(number) is None
+            await self.write(number, range(100))
+
+    async def flush(self) -> None:
+        await self.call("SetFlag", flag="flush_threshold_secs", value="0")
+        await until(self.states, lambda _: all(tablet.superblock.rowsets for tablet in self.server.manager.tablets()))
+
+
+@asynccontextmanager
+async def serving(folder: Path, **flags: Any) -> AsyncIterator[Served]:
+    async with TabletServer(*ALONE, fs_wal_dir=folder, **flags) as server:
+        await server.ready()
+        caller = Served(server)
+        try:
+            yield caller
+        finally:
+            await caller.channel.close()
+
+
+# -- life of replicas --------------------------------------------------------------------------------------------------
+@in_loop
+async def test_tablets_are_opened_again_the_quickest_first(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async with serving(tmp_path) as server:
+        await server.fill(1, 2, 3)
+        await server.write(1, range(9000))
+        await server.write(3, range(3000))
+        assert await server.create(1) == "TABLET_ALREADY_EXISTS"
+    caplog.set_level(logging.INFO)
+    async with serving(tmp_path, num_tablets_to_open_simultaneously=1) as server:
+        await server.has_rows(1, 9000)
+    assert re.findall(r"\[\d/3\] tablet 0+(\d) of 'numbers': running", caplog.text) == ["2", "3", "1"]
+
+
+@in_loop
+async def test_the_server_answers_while_a_tablet_is_opened(tmp_path: Path) -> None:
+    async with serving(tmp_path) as server:
+        await server.fill(1)
+    disk = RecordingDisk()
+    async with TabletServer(*ALONE, fs_wal_dir=tmp_path, disk=disk) as started:
+        disk.hold("sync")
+        server = Served(started)
+        try:
+            assert await server.states() == {1: "BOOTSTRAPPING"}
+            assert code(await server.try_count(1)) == "TABLET_NOT_RUNNING"
+            assert await server.delete(1) == "ALREADY_INPROGRESS"
+        finally:
+            disk.release()
+        await server.has_rows(1, 100)
+        await server.channel.close()
+
+
+@in_loop
+async def test_a_tombstone_votes_by_its_last_operation_until_the_tablet_is_deleted(tmp_path: Path) -> None:
+    async with serving(tmp_path) as server:
+        await server.fill(1)
+        await server.flush()
+        assert await server.delete(1, at_most=-2) == "CAS_FAILED"
+        await server.has_rows(1, 100)
+        assert [await server.delete(1, at_most=-1), await server.delete(1, at_most=-2)] == [None, None]
+        assert code(await server.try_count(1)) == "TABLET_NOT_FOUND"
+        assert [await server.votes(1, "b", 5, (1, 1)), await server.votes(1, "c", 5)] == [False, True]
+    assert not check_file_system(server_roots(tmp_path)).orphaned and not list(tmp_path.glob("wals/*"))
+    async with serving(tmp_path) as server:
+        assert [await server.votes(1, "d", 5), await server.votes(1, "d", 6)] == [False, True]
+        assert [await server.delete(1, "DELETED"), await server.delete(1, "DELETED")] == [None, "TABLET_NOT_FOUND"]
+        assert await server.create(1) == "TABLET_ALREADY_EXISTS" and await server.states() == {}
+    assert not list(tmp_path.rglob(f"{ONE}*"))
+
+
+@in_loop
+async def test_a_copy_replaces_a_tombstone_or_a_replica_of_no_later_term(tmp_path: Path) -> None:
+    async with serving(tmp_path / "a") as source, serving(tmp_path / "b") as target:
+        await source.fill(1)
+        await source.flush()
+        assert await target.copy(2, source) is not None and await target.states() == {}
+        for rows, is_tombstone in ((200, False), (300, True), (400, False)):
+            await source.write(1, range(rows))
+            await source.write(1, range(1))     # the copy hears of no commit but by the log
+            assert await target.copy(1, source) is None
+            await target.server.ready()
+            assert target.server.manager.replicas[ONE].sizes[1] == rows
+            assert not is_tombstone or await target.delete(1) is None
+            assert await target.copy(1, source, term=0) == "INVALID_CONFIG"
+        assert await target.states() == {1: "RUNNING"}
+    assert not check_file_system(server_roots(tmp_path / "b")).orphaned
+
+
+@in_loop
+async def test_a_replica_votes_while_it_is_copied_and_runs_before_the_session_ends(tmp_path: Path) -> None:
+    held: list[Request] = []
+    ran_at_the_end = []
+
+    def spoil(method: str, request: Request) -> bool:
+        if method == "EndTabletCopySession":
+            ran_at_the_end.append(target.server.manager.find(ONE) is not None)
+        if method == "FetchData" and not held:
+            held.append(request)
+        return request in held
+
+    async with serving(tmp_path / "a") as first, \
+            serving(tmp_path / "b", num_tablets_to_copy_simultaneously=1) as target:
+        await first.fill(1)
+        async with copies.serving(*first.server.manager.tablets()) as slow:
+            slow.spoil, source = spoil, Caller(slow.address, SOURCE)
+            assert [await target.copy(number, source) for number in (1, 1, 2)] == [
+                None, "ALREADY_INPROGRESS", "THROTTLED"]
+            await until(target.states, lambda _: held)
+            assert await target.votes(1, "c", 7)
+            held[0].fail("busy", 4)
+            await target.server.ready()
+        assert ran_at_the_end == [True] and not await target.votes(1, "d", 7)
+    kept = read_consensus_metadata(tmp_path / "b" / "consensus-meta" / ONE)
+    assert (kept.current_term, kept.voted_for) == (7, "c" * 32)
+
+
+@in_loop
+async def test_a_stop_does_not_wait_for_a_copy_and_the_next_start_leaves_a_tombstone(tmp_path: Path) -> None:
+    async with serving(tmp_path / "a") as first:
+        await first.fill(1)
+        async with copies.serving(*first.server.manager.tablets()) as slow, serving(tmp_path / "b") as target:
+            slow.spoil = lambda method, _: method == "FetchData"
+            assert await target.copy(1, Caller(slow.address, SOURCE)) is None
+        async with serving(tmp_path / "b") as target:
+            assert (await target.statuses())[1].last_status == "Tombstoned" and await target.votes(1, "c", 7)
+
+
+# -- damage ------------------------------------------------------------------------------------------------------------
+def flip(path: Path, at: int = -9) -> None:
+    data = bytearray(path.read_bytes())
+    data[at] ^= 1
+    path.write_bytes(data)
+
+
+@in_loop
+async def test_a_replica_that_lacks_a_part_fails_alone_gives_no_vote_and_can_be_replaced(tmp_path: Path) -> None:
+    harms: dict[int, tuple[str, Callable[[Path], None]]] = {
+        1: ("tablet-meta", flip), 2: ("tablet-meta", Path.unlink), 3: ("consensus-meta", flip),
+        4: ("consensus-meta", Path.unlink), 5: ("wals", shutil.rmtree),
+        6: ("wals", lambda log: flip(log / "wal-000000001", 2))}
+    async with serving(tmp_path / "b") as server:
+        await server.fill(*harms, 9)
+    for number, (folder, harm) in harms.items():
+        harm(tmp_path / "b" / folder / tablet_id(number).decode())
+    async with serving(tmp_path / "a") as source, serving(tmp_path / "b") as server:
+        await source.fill(*harms)
+        assert await server.states() == {**dict.fromkeys(harms, "FAILED"), 9: "RUNNING"}
+        await server.has_rows(9, 100)
+        async with copies.serving(*source.server.manager.tablets()) as broken:
+            broken.spoil = lambda method, request: method == "FetchData" and not request.fail("no piece")
+            for number, (folder, _) in harms.items():
+                refused = await server.try_count(number)
+                assert code(refused) == "TABLET_FAILED" and folder in refused.error.status.message
+                assert await server.delete(number, at_most=5) is None and not await server.votes(number, "c", 7)
+                assert await server.create(number) == "TABLET_ALREADY_EXISTS"
+                assert await server.copy(number, Caller(broken.address, SOURCE)) is None
+                await server.server.ready()
+                assert not await server.votes(number, "c", 8), "half a copy knows no more than the tombstone did"
+                assert await server.copy(number, source) is None
+        await server.server.ready()
+        assert await server.states() == dict.fromkeys((*harms, 9), "RUNNING")
+
+
+@in_loop
+async def test_what_a_full_disk_refused_succeeds_later(tmp_path: Path) -> None:
+    disk = RecordingDisk()
+    async with serving(tmp_path / "a") as source, serving(tmp_path / "b", disk=disk) as server:
+        await source.fill(3)
+        await server.fill(1)
+        disk.fail("write", 1, errno.ENOSPC, onwards=True)
+        refused = await server.call("CreateTablet", **server.creation(2))
+        assert "No space" in refused.error.status.message
+        assert None not in (await server.delete(1), await server.copy(3, source))
+        assert await server.states() == {1: "FAILED"}
+        disk.fail("write", 0, 0)
+        assert [await server.delete(1), await server.create(2), await server.copy(3, source)] == [None] * 3
+        await server.server.ready()
+        assert await server.states() == {1: "STOPPED", 2: "RUNNING", 3: "RUNNING"}
+
+
+# -- calls -------------------------------------------------------------------------------------------------------------
+@in_loop
+async def test_a_tablet_that_cannot_be_is_refused_and_leaves_nothing(tmp_path: Path) -> None:
+    key = {**COLUMNS[0], "id": 0}
+    async with serving(tmp_path) as server:
+        for fields, expected in [
+                ({"dest_uuid": b"b" * 32}, "WRONG_SERVER_UUID"), ({"tablet_id": b"../x\xff"}, "UNKNOWN_ERROR"),
+                ({"tablet_id": tablet_id(0)}, "UNKNOWN_ERROR"),
+                ({"table_type": "TXN_STATUS_TABLE"}, "UNKNOWN_ERROR"), ({"schema": {"columns": []}}, "INVALID_SCHEMA"),
+                ({"schema": {"columns": COLUMNS}}, "INVALID_SCHEMA"),
+                ({"schema": {"columns": [key, key]}}, "INVALID_SCHEMA"),
+                ({"partition_schema": {"range_schema": {"columns": [{"id": 7}]}}}, "INVALID_SCHEMA"),
+                ({"config": {"peers": [{"permanent_uuid": b"b" * 32, "member_type": "VOTER"}]}}, "INVALID_CONFIG")]:
+            assert await server.create(1, **fields) == expected, fields
+        assert await server.delete(1, "READY") == "UNKNOWN_ERROR"
+    assert not list(tmp_path.glob("*-meta/*"))
+
+
+@in_loop
+async def test_damaged_requests_are_answered(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    luck, parsed = random.Random(1), 0
+    async with serving(tmp_path) as server:
+        for number in range(1, 300):
+            method, fields = luck.choice([
+                ("CreateTablet", server.creation(number)), ("GetFlags", {"flags": ["v"], "tags": ["runtime"]}),
+                ("DeleteTablet", {"tablet_id": tablet_id(number - 1), "reason": "gone", "delete_type": 2}),
+                ("SetFlag", {"flag": "v", "value": "1000"})])
+            data = bytearray(server.request(method, dest_uuid=None, **fields).SerializeToString()
+                             if "Tablet" in method else server.request(method, **fields).SerializeToString())
+            data[luck.randrange(len(data))] = luck.randrange(256)
+            try:
+                await server.channel.call(Method(SERVICES[method], method), bytes(data), timeout_s=WAIT_S)
+                parsed += 1
+            except RequestRefused:
+                continue
+        assert parsed > 100 and set((await server.states()).values()) == {"RUNNING"}
+    assert "Traceback" not in caplog.text
+
+
+@in_loop
+async def test_users_read_servers_replicate_and_superusers_do_all(tmp_path: Path) -> None:
+    methods = ("Ping", "ListTablets", "GetStatus", "Quiesce", "GetNodeInstance", "CheckSessionActive", "GetFlags")
+    async with serving(tmp_path, superuser_acl="boss", user_acl="ann,bob") as server:
+        for user, expected in {"boss": "yyyyyyy", "bob": "yyy----", ConnectionOptions().user: "y--yyy-",
+                               "eve": "-------"}.items():
+            caller, allowed = Caller(server.server.address, server.server.uuid, ConnectionOptions(user=user)), ""
+            for method in methods:
+                try:
+                    await caller.call(method, **{"session_id": b"x"} if "Session" in method else {})
+                    allowed += "y"
+                except RemoteError as error:
+                    allowed += "-" if f"Not authorized: unauthorized access to method: {method}" in str(error) else "?"
+            await caller.channel.close()
+            assert allowed == expected, user
+
+
+@in_loop
+async def test_a_flag_changes_only_if_the_change_takes_effect(tmp_path: Path) -> None:
+    async with serving(tmp_path, block_cache_capacity_mb=1) as server:
+        for flag, value, expected in [("nothing", "1", "NO_SUCH_FLAG"), ("fs_wal_dir", "x", "NOT_SAFE"),
+                                      ("v", "x", "BAD_VALUE"), ("memory_limit_hard_bytes", str(9 << 20), "SUCCESS")]:
+            response = await server.call("SetFlag", flag=flag, value=value, force=True)
+            assert response.Code.Name(response.result) == expected
+        assert (await server.call("DumpMemTrackers")).root_tracker.limit == 8 << 20
+        assert [(flag.name, flag.value) for flag in (await server.call("GetFlags", tags=["runtime"])).flags] == [
+            ("memory_limit_hard_bytes", str(9 << 20))]
+
+
+# -- starting ----------------------------------------------------------------------------------------------------------
+@in_loop
+async def test_a_start_that_fails_says_why_and_holds_nothing(tmp_path: Path) -> None:
+    first, second = tmp_path / "a", tmp_path / "b"
+    async with serving(first) as server:
+        for flags, error, said in [
+                ({"fs_wal_dir": first}, DirectoryLocked, "another server"),
+                ({"fs_wal_dir": tmp_path}, InvalidArgument, "no server's folder"),
+                ({"fs_wal_dir": second, "rpc_bind_addresses": server.server.address}, ConnectionLost, "in use"),
+                ({"fs_wal_dir": tmp_path / "c", "fs_data_dirs": [second]}, NotFound, "--fs_wal_dir that it ran")]:
+            with pytest.raises(error, match=said):
+                await TabletServer(*ALONE, **flags).start()
+    async with serving(second) as server:
+        assert await server.states() == {}
+
+
+def test_the_command_tells_where_it_listens_and_stops_at_ctrl_c(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "kudu_storage", "tserver", "run", *ALONE, "-fs_wal_dir", str(tmp_path / "t"),
+               f"--server_dump_info_path={tmp_path / 'info'}", "--server_dump_info_format=pb", "--never_fsync"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stderr is not None and "--never_fsync is not a flag" in process.stderr.readline()
+            listening = next(line for line in process.stderr if "listens on" in line)
+            process.send_signal(signal.SIGINT)
+            assert process.wait(WAIT_S) == 0 and process.stderr.read().endswith("stopped\n")
+        finally:
+            process.kill()
+    status: Any = message_class("kudu.server.ServerStatusPB").FromString((tmp_path / "info").read_bytes())
+    assert f"listens on 127.0.0.1:{status.bound_rpc_addresses[0].port}," in listening
+
+
+def test_the_guide_names_every_flag_that_does_something_or_is_refused() -> None:
+    guide = (Path(__file__).resolve().parents[2] / "docs" / "tserver.md").read_text()
+    assert {flag.name for flag in FLAGS if flag.help or flag.lacking} <= set(re.findall(r"--(\w+)", guide))
