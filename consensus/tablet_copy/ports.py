@@ -25,7 +25,10 @@ class Held(Protocol):
 
     superblock: Any                 # a TabletSuperBlockPB
     consensus: Any                  # a ConsensusMetadataPB
-    sequences: Sequence[int]        # of the log segments
+
+    @property
+    def sequences(self) -> Sequence[int]:
+        """Of the log segments."""
 
     def open(self, file: FileId) -> Readable:
         """Raises NotFound: it is not held, or not any more."""
@@ -38,7 +41,7 @@ class Held(Protocol):
 
 
 class Source(Protocol):
-    """A tablet that can be copied: kudu_storage.Tablet, and bootstrap.held_files.StoppedReplica."""
+    """A tablet that can be copied: kudu_storage.Tablet, a ReplicatedTablet, copies.held_files.StoppedReplica."""
 
     def hold_files(self, owner: str) -> Held:
         """Raises an error of this package."""

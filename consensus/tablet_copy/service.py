@@ -128,7 +128,7 @@ class TabletCopyService:
             raise refusal(CopyCode.UNKNOWN_ERROR, Status.ILLEGAL_STATE,
                           f"Error beginning tablet copy session: {error}") from error
         self._use(session)
-        _log.info("%s copies a tablet: session %s", request.peer.peer_text, session.id)
+        _log.info("%s copies a tablet: session %r", request.peer.peer_text, session.id.decode("latin-1"))
         return await _aside(self._begun, session.id, held, message.auto_download_superblock_in_batch)
 
     def _session_of(self, message: Any) -> _Session:

@@ -133,17 +133,15 @@ class Reports:
                 replica = self._replicas.get(tablet.tablet_id)
                 if replica is None or replica.tablet is not tablet:
                     continue
-                if sizes == replica.sizes:      # else it is measured once more: rows may have been on their way
-                    self._measured_at[tablet.tablet_id] = marks[tablet]
-                elif tablet.is_leader:
+                self._measured_at[tablet.tablet_id] = marks[tablet]
+                if sizes != replica.sizes and tablet.is_leader:
                     self._host.on_change(tablet.tablet_id)
                 replica.sizes = sizes
 
 
 def _mark(tablet: ReplicatedTablet) -> object:
     """Equal as long as the tablet's rows and files stay as they are."""
-    status = tablet.status()
-    return status and status.commit_index, tablet.superblock
+    return tablet.rows.applied_index, tablet.superblock
 
 
 def _sizes_of(tablets: list[ReplicatedTablet]) -> dict[ReplicatedTablet, tuple[int, int]]:

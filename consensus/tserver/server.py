@@ -29,7 +29,7 @@ from consensus.transport.ports import CopyRequest
 from consensus.tserver.flags import FLAGS, MASTER_PORT, PORT, scan_options, tablet_options
 from consensus.tserver.heartbeats import Heartbeater
 from consensus.tserver.replicas.files import MASTERS_TABLET, ReplicaFiles
-from consensus.tserver.replicas.manager import TabletManager
+from consensus.tserver.replicas.manager import CREATIONS_MAX, TabletManager
 from consensus.tserver.replicas.replica import Host
 from consensus.tserver.reports import Reports
 from consensus.tserver.scans import ScanService
@@ -39,7 +39,6 @@ from kudu_storage.fs import Disk
 
 # Kudu has no limit, and its servers give a copy up that is refused for long. Ten for each of 1,000 servers.
 _SESSIONS_MAX: Final = 10_000
-_SPARE_THREADS: Final = 4       # create and delete while all others replay
 _log = logging.getLogger(__name__)
 
 
@@ -147,7 +146,7 @@ class TabletServer:
                         options=self._tablet_options, disk=base.disk)
         self._parts.callback(shared.close)
         opens_max = flags["num_tablets_to_open_simultaneously"] or min(8, max(2, len(os.sched_getaffinity(0))))
-        executor = ThreadPoolExecutor(opens_max + _SPARE_THREADS, "replicas")
+        executor = ThreadPoolExecutor(opens_max + CREATIONS_MAX, "replicas")
         self._parts.callback(executor.shutdown, wait=False)
         return TabletManager(
             Host(shared, files, executor, self, self._changed, self._release), found, opens_max=opens_max,

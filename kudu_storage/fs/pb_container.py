@@ -55,6 +55,9 @@ HEADER_BYTES: Final = 16
 _TEMPORARY_INFIX: Final = ".kudutmp."
 _OTHER_COPY: Final = "another replica's copy of the tablet, or a backup of this file"
 _U32: Final = struct.Struct("<I")
+_DESCRIPTIONS_MAX: Final = 32
+_DESCRIPTION_BYTES_MAX: Final = 128 << 10
+_descriptions: Final[dict[bytes, Any]] = {}     # it only grows, so threads need no lock
 _MessageT = TypeVar("_MessageT", bound="Message")
 
 
@@ -66,7 +69,7 @@ class PbContainer:
     version: int
     size_bytes: int
     type_name: str                   # such as "kudu.consensus.ConsensusMetadataPB"
-    descriptor_set: Any              # google.protobuf.FileDescriptorSet: the schema the writer had
+    descriptor_set: Any              # google.protobuf.FileDescriptorSet: the schema the writer had; do not change it
     records: list[bytes]             # serialized messages of that type, in file order
     offsets: list[int]               # where each record starts, then where the last one ends
     error: CorruptionError | None = None
@@ -117,7 +120,7 @@ def parse_container(data: bytes, path: str, *, tolerant: bool = False) -> PbCont
     """`read_container` for bytes already in memory; `path` is only for the texts of errors."""
     reader = _Reader(data, path)
     start = reader.offset
-    header: Any = _parse(message_class("kudu.ContainerSupHeaderPB"), reader.record(), path, start)
+    header = _description(reader.record(), path, start)
     records: list[bytes] = []
     offsets = [reader.offset]
     error: CorruptionError | None = None
@@ -131,6 +134,16 @@ def parse_container(data: bytes, path: str, *, tolerant: bool = False) -> PbCont
             raise
         error = trouble
     return PbContainer(path, reader.version, len(data), as_text(header.pb_type), header.protos, records, offsets, error)
+
+
+def _description(record: bytes, path: str, offset: int) -> Any:
+    """A ContainerSupHeaderPB. Thousands of files have the same one, and parsing it takes longer than all the rest."""
+    header = _descriptions.get(record)
+    if header is None:
+        header = _parse(message_class("kudu.ContainerSupHeaderPB"), record, path, offset)
+        if len(_descriptions) < _DESCRIPTIONS_MAX and len(record) <= _DESCRIPTION_BYTES_MAX:
+            _descriptions[record] = header
+    return header
 
 
 def as_text(value: str | bytes) -> str:

@@ -175,7 +175,8 @@ def _garbage(roots: ServerRoots, blocks: BlockManager) -> tuple[int, ...]:
     blocks.notify_block_id(max(named.named, default=0))
     try:
         blocks.keep_blocks(block_id for needed in needed_elsewhere(roots).values() for block_id in needed)
-        is_known = not named.troubles and all(files.superblock_path is not None for files in roots.tablets())
+        is_known = bool(noted) and not named.troubles and all(files.superblock_path is not None
+                                                              for files in roots.tablets())
     except KuduStorageError:
         is_known = False
     blocks.note_named(block_id for block_id in noted if block_id in named.needed)

@@ -4,13 +4,16 @@ from __future__ import annotations
 import asyncio
 import errno
 import functools
+import gc
 import logging
 import random
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
+import weakref
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -29,7 +32,7 @@ from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.file_system import check_file_system
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.protos import message_class
-from kudu_storage.rpc import ConnectionOptions, Method, Request
+from kudu_storage.rpc import ConnectionOptions, Method, Request, Server, Service, ServiceRegistry
 
 ALONE = ("--tserver_master_addrs=", "--rpc_bind_addresses=127.0.0.1:0")
 ONE = tablet_id(1).decode()
@@ -125,6 +128,17 @@ async def test_a_tombstone_votes_by_its_last_operation_until_the_tablet_is_delet
         assert [await server.delete(1, "DELETED"), await server.delete(1, "DELETED")] == [None, "TABLET_NOT_FOUND"]
         assert await server.create(1) == "TABLET_ALREADY_EXISTS" and await server.states() == {}
     assert not list(tmp_path.rglob(f"{ONE}*"))
+
+
+@in_loop
+async def test_nothing_holds_a_tombstoned_tablet(tmp_path: Path) -> None:
+    async with serving(tmp_path) as server:
+        await server.fill(1)
+        await server.has_rows(1, 100)
+        await server.states()
+        tablet = weakref.ref(server.server.manager.running(ONE))
+        assert await server.delete(1) is None
+        await until(server.states, lambda _: gc.collect() >= 0 and tablet() is None)
 
 
 @in_loop
@@ -303,6 +317,45 @@ async def test_a_flag_changes_only_if_the_change_takes_effect(tmp_path: Path) ->
         assert (await server.call("DumpMemTrackers")).root_tracker.limit == 8 << 20
         assert [(flag.name, flag.value) for flag in (await server.call("GetFlags", tags=["runtime"])).flags] == [
             ("memory_limit_hard_bytes", str(9 << 20))]
+
+
+@in_loop
+async def test_a_master_hears_of_changes_at_once_and_of_all_when_it_must(tmp_path: Path) -> None:
+    calls: asyncio.Queue[tuple[Any, asyncio.Future[bytes]]] = asyncio.Queue()
+
+    def take(request: Request) -> asyncio.Future[bytes]:
+        answer: asyncio.Future[bytes] = asyncio.Future()
+        calls.put_nowait((message_class("kudu.master.TSHeartbeatRequestPB").FromString(request.message), answer))
+        return answer
+
+    async def heard(**fields: Any) -> str:
+        beat, answer = await asyncio.wait_for(calls.get(), WAIT_S)
+        answer.set_result(message_class("kudu.master.TSHeartbeatResponsePB")(**fields).SerializeToString())
+        report = beat.tablet_report
+        return " ".join(["new" if beat.HasField("registration") else "part" if report.is_incremental else "full",
+                         *(f"+{int(tablet.tablet_id, 16)}" for tablet in report.updated_tablets),
+                         *(f"-{int(gone, 16)}" for gone in report.removed_tablet_ids), f"of {beat.num_live_tablets}"])
+
+    master = Server(ServiceRegistry([
+        Service("kudu.master.MasterService", {"Ping": lambda _: b"", "TSHeartbeat": take}, [4])]))
+    with socket.create_server(("127.0.0.1", 0)) as hanging:
+        masters = [f"127.0.0.1:{port}" for _, port in (hanging.getsockname(), await master.start())]
+        async with TabletServer(*ALONE, fs_wal_dir=tmp_path, tserver_master_addrs=masters, heartbeat_interval_ms=10**8,
+                                heartbeat_rpc_timeout_ms=10**8, update_tablet_stats_interval_ms=10**8) as own:
+            server = Served(own)
+            await until(server.states, lambda _: calls.qsize())
+            await server.fill(1, 2)
+            await server.delete(2, "DELETED")
+            assert await heard() == "new of 0"
+            assert await heard(leader_master=True) == "part +1 -2 of 1"
+            assert await heard(leader_master=True, needs_full_tablet_report=True) == "full +1 of 1"
+            assert await heard(error={"code": 6, "status": {"code": 13}}) == "full +1 of 1"
+            assert await heard(leader_master=True) == "new +1 of 1"
+            await own.ready()
+            await server.create(3)
+            assert (await heard(leader_master=True)).startswith("part +3")
+            await server.channel.close()
+    await master.stop(0)
 
 
 # -- starting ----------------------------------------------------------------------------------------------------------

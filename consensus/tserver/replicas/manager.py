@@ -15,7 +15,7 @@ import logging
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine, Mapping
-from typing import Any
+from typing import Any, Final
 
 from consensus.raft.inputs import Quiesce
 from consensus.tablet.replicated import ReplicatedTablet
@@ -29,6 +29,8 @@ from kudu_storage.copies.rules import DELETED, TOMBSTONED
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, ReplicaNewer, ReplicaPresent, TabletFailed
 from kudu_storage.fs.superblock import READY
 
+# Of a burst of creations so many go on at a time, so that the first tablets run while the last ones wait.
+CREATIONS_MAX: Final = 4
 _log = logging.getLogger(__name__)
 
 
@@ -51,6 +53,7 @@ class TabletManager:
         self._copies: dict[str, IncomingCopy] = {}
         self._deleted: set[str] = set()
         self._tasks: set[asyncio.Task[Any]] = set()
+        self._creating = asyncio.Semaphore(CREATIONS_MAX)
         self._is_closing = False
 
     # -- finding -------------------------------------------------------------------------------------------------------
@@ -180,13 +183,15 @@ class TabletManager:
         await _outcome(self._begin(replica, "creating tablet", self._create(replica, superblock, config)))
 
     async def _create(self, replica: Replica, superblock: Any, config: Any) -> None:
-        try:
-            replica.stored = await self.host.aside(self.host.files.create, replica.tablet_id, superblock, config)
-        except BaseException:
-            await replica.look()
-            raise
-        _log.info("%s was created", replica)
-        await replica.open()
+        async with self._creating:
+            try:
+                self._check_running()
+                replica.stored = await self.host.aside(self.host.files.create, replica.tablet_id, superblock, config)
+            except BaseException:
+                await replica.look()
+                raise
+            _log.info("%s was created", replica)
+            await replica.open()
 
     # -- deleting ------------------------------------------------------------------------------------------------------
     async def delete(self, tablet_id: str, state: str, config_index_max: int | None = None, reason: str = "") -> None:
