@@ -30,11 +30,12 @@ CIMPORT = re.compile(r"^\s*from\s+(kudu_storage[\w.]*)\s+cimport\s+(\w*)", re.MU
 
 
 def extensions() -> list[Extension]:
-    compile_args = ["-O1", "-g1", "-UNDEBUG"] if DEBUG else ["-O3", "-g0"]
+    compile_args = ["-Og", "-g1", "-UNDEBUG"] if DEBUG else ["-O3", "-g0"]
     compile_args += ["-fvisibility=hidden", "-Wno-unreachable-code"]
     link_args: list[str] = []
     if SANITIZE:
-        compile_args += ["-g1", "-O1", "-fno-omit-frame-pointer", f"-fsanitize={SANITIZE}"]
+        # Instrumented code takes more than twice as long to compile with -O1.
+        compile_args += ["-g1", "-Og", "-fno-omit-frame-pointer", f"-fsanitize={SANITIZE}"]
         if "undefined" in SANITIZE:
             compile_args += ["-fno-sanitize-recover=undefined"]
         link_args += [f"-fsanitize={SANITIZE}"]

@@ -9,6 +9,8 @@ import hypothesis
 
 import kudu_storage
 
+pytest_plugins = ["crash_counts", "parallel"]
+
 os.environ["PYTHONPATH"] = str(Path(kudu_storage.__file__).parents[1])
 os.environ["PYTHONSAFEPATH"] = "1"
 

@@ -15,7 +15,7 @@ from kudu_storage._native.base.disk import RecordingDisk
 from kudu_storage.fs.blocks import open_block_manager
 
 if TYPE_CHECKING:
-    from conftest import Counts
+    from crash_counts import Counts
 
 
 def creating_run(script: BlockScript) -> None:

@@ -15,7 +15,7 @@ from kudu_storage.fs.blocks.file_manager import FileBlockManager
 from kudu_storage.fs.blocks.log_manager import LogBlockManager
 
 if TYPE_CHECKING:
-    from conftest import Counts
+    from crash_counts import Counts
 
 KINDS = ("open", "write", "sync", "allocate", "truncate", "rename", "unlink", "sync_dir", "punch_hole", "make_dir")
 

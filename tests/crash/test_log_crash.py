@@ -18,7 +18,7 @@ from kudu_storage._native.base.disk import RecordingDisk
 from kudu_storage.errors import CorruptionError
 
 if TYPE_CHECKING:
-    from conftest import Counts
+    from crash_counts import Counts
 
 
 def busy_run(script: LogScript) -> None:

@@ -15,7 +15,7 @@ from kudu_storage.protos import message_class
 from kudu_storage.wal.verify import verify
 
 if TYPE_CHECKING:
-    from conftest import Counts
+    from crash_counts import Counts
 
 KINDS = ("open", "write", "sync", "allocate", "truncate", "rename", "unlink", "sync_dir")
 OPTIONS: dict[str, Any] = {"segment_size": "16KiB", "compression": "none"}

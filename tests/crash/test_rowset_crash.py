@@ -29,7 +29,7 @@ from kudu_storage.tablet.compaction import RowSetFiles
 from kudu_storage.tablet.metadata import SuperblockChange, TabletMetadata
 
 if TYPE_CHECKING:
-    from conftest import Counts
+    from crash_counts import Counts
 
 SCHEMA = delta_rows.SCHEMA
 # What a step does once its writes are done; each is a superblock replace or more.

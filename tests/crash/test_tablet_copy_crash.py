@@ -26,7 +26,7 @@ from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import read_superblock
 
 if TYPE_CHECKING:
-    from conftest import Counts
+    from crash_counts import Counts
 
 SOURCE = "f" * 32
 

@@ -16,7 +16,7 @@ from kudu_storage._native.base.disk import RecordingDisk
 from kudu_storage.errors import KuduStorageError, LogPoisoned, NoSpace
 
 if TYPE_CHECKING:
-    from conftest import Counts
+    from crash_counts import Counts
 
 OPTIONS: dict[str, Any] = {"segment_size": "16KiB", "compression": "none", "maintenance": "manual"}
 

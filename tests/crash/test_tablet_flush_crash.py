@@ -24,7 +24,7 @@ from kudu_storage.fs.file_system import check_file_system
 from kudu_storage.fs.roots import server_roots
 
 if TYPE_CHECKING:
-    from conftest import Counts
+    from crash_counts import Counts
 
 OPTIONS: dict[str, Any] = {"segment_size": "16KiB", "compression": "none", "rowset_size": 1500, "maintenance": "manual"}
 Rows = list[tuple[Any, ...]]

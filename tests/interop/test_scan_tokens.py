@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from oracle import KuduBinaries, MiniCluster
+from oracle import JAVA, KuduBinaries, MiniCluster
 
 import kudu_storage.client as kudu
 
@@ -20,7 +20,7 @@ def run_java(binaries: KuduBinaries, *arguments: str) -> list[str]:
     if shutil.which("java") is None or not binaries.java_dir.is_dir():
         pytest.skip("needs java and Kudu's Java client")
     jars = os.pathsep.join(map(str, binaries.java_dir.glob("*.jar")))
-    done = subprocess.run(["java", "-cp", jars, str(PROGRAM), *arguments], capture_output=True, text=True, timeout=120,
+    done = subprocess.run([*JAVA, "-cp", jars, str(PROGRAM), *arguments], capture_output=True, text=True, timeout=120,
                           check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout.splitlines()

@@ -2,22 +2,17 @@
 from __future__ import annotations
 
 import json
-import socket
 from collections.abc import Iterator
-from contextlib import ExitStack
 
 import pytest
 from commands import Ended, run_ours
 from oracle import KuduBinaries, Server, wait_for
+from ports import reserve_address
 
 
 @pytest.fixture(scope="module")
 def masters(kudu: KuduBinaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Server]]:
-    with ExitStack() as taken:
-        sockets = [taken.enter_context(socket.socket()) for _ in range(3)]
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        addresses = [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
+    addresses = [reserve_address() for _ in range(3)]
     folder = tmp_path_factory.mktemp("masters")
     servers = [Server(kudu, "kudu-master", folder / str(number), [f"--master_addresses={','.join(addresses)}"])
                for number in range(3)]

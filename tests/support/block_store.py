@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import errno
+import functools
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -27,6 +28,7 @@ def data_roots(folder: Path, kind: str = "log", count: int = 1) -> list[Path]:
     return roots
 
 
+@functools.lru_cache(maxsize=256)
 def content(block_id: int, size: int) -> bytes:
     """Bytes that no other block has, nor another part of this one, nor a hole."""
     parts, at = [], 0

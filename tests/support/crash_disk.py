@@ -10,6 +10,7 @@ May not touch: the log. It knows file calls only.
 """
 from __future__ import annotations
 
+import functools
 import hashlib
 import os
 import random
@@ -23,6 +24,8 @@ from typing import Literal, NamedTuple
 Data = Literal["lost", "kept", "torn", "scrambled"]
 Names = Literal["old", "new", "prefix", "any"]
 Sizes = Literal["old", "new"]
+
+_relative = functools.lru_cache(maxsize=1024)(os.path.relpath)     # each replay asks for the same few absolute paths
 
 
 class Call(NamedTuple):
@@ -131,7 +134,7 @@ class CrashedFolder:
         getattr(self, f"_do_{call.kind}")(call)
 
     def _local(self, path: bytes) -> str | None:
-        name = os.path.relpath(os.fsdecode(path), self._root)
+        name = _relative(os.fsdecode(path), self._root)
         return None if name.startswith("..") else name
 
     # -- one method a kind of call -------------------------------------------------------------------------------------
@@ -202,7 +205,7 @@ class CrashedFolder:
             fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
             try:
                 _write_file(fd, file, fate, rng)
-                if not name.startswith("index."):
+                if not os.path.basename(name).startswith("index."):
                     size = os.fstat(fd).st_size
                     digest.update(f"{name} {size}\n".encode() + os.pread(fd, size, 0))
             finally:

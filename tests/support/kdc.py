@@ -12,6 +12,7 @@ import subprocess
 from pathlib import Path
 
 import oracle
+from ports import reserve_port
 
 REALM = "TEST.LOCALHOST"
 PROGRAMS = ("krb5kdc", "kdb5_util", "kadmin.local", "kinit")
@@ -64,8 +65,7 @@ class Kdc:
             pytest.skip(f"needs MIT Kerberos, and found no {', '.join(sorted(missing))}; run .ci/fetch-kerberos, or "
                         "install krb5-kdc, krb5-admin-server and krb5-user")
         folder.mkdir(parents=True)
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
+        port = reserve_port()
         for name, text in (("krb5.conf", KRB5_CONF), ("kdc.conf", KDC_CONF)):
             (folder / name).write_text(text.format(realm=REALM, port=port, folder=folder))
         self.environment = {"KRB5_CONFIG": str(folder / "krb5.conf"), "KRB5_KDC_PROFILE": str(folder / "kdc.conf"),

@@ -26,6 +26,8 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
+from ports import reserve_address
+
 VERSION = "1.18.1"
 PROGRAMS = ("kudu", "kudu-master", "kudu-tserver")
 REPLICA_PARTS = ("wals", "consensus-meta", "tablet-meta")
@@ -44,9 +46,12 @@ SERVER_FLAGS = (
     "--logtostderr",
     "--enable_minidumps=false",
 )
+JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")  # for short programs: less work for the compiler
 READY_SECONDS = 60.0  # a loaded two-core machine starts a server in two to five
 STOP_SECONDS = 20.0
 POLL_SECONDS = 0.02
+POLL_SECONDS_MAX = 0.5
+ELECTIONS_MAX = 3  # that may disturb one checksum scan: on a loaded machine a healthy tablet changes its leader, too
 HOW_TO_GET = "run .ci/fetch-kudu, or set KUDU_BIN_DIR to a folder that holds an executable bin/kudu"
 
 _Value = TypeVar("_Value")
@@ -133,12 +138,14 @@ def wait_for(what: str, condition: Callable[[], _Value | None], deadline_s: floa
     """Poll until the condition gives something other than None or False."""
     end = time.monotonic() + deadline_s
     while True:
+        began = time.monotonic()
         value = condition()
         if value is not None and value is not False:
             return value
         if time.monotonic() >= end:
             raise OracleError(f"waited {deadline_s:g} s for {what}")
-        time.sleep(POLL_SECONDS)
+        # A condition that starts a program would otherwise take a processor from the servers that it waits for.
+        time.sleep(min(max(POLL_SECONDS, 2 * (time.monotonic() - began)), POLL_SECONDS_MAX))
 
 
 class Server:
@@ -165,8 +172,8 @@ class Server:
         self.log_paths.append(log_path)
         command = [*self._program(), *SERVER_FLAGS, f"--fs_wal_dir={self.root}",
                    f"--fs_data_dirs={self.root}", f"--server_dump_info_path={self._info_path}", *self.flags]
-        if self.address:
-            command.append(f"--rpc_bind_addresses={self.address}")
+        if self.address or not any(flag.startswith("--rpc_bind_addresses") for flag in self.flags):
+            command.append(f"--rpc_bind_addresses={self.address or reserve_address()}")
         with log_path.open("wb") as log:
             self.process = subprocess.Popen([*command, *extra_flags], env=self._environment(),
                                             stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT)
@@ -264,6 +271,7 @@ class MiniCluster:
         self.binaries, self.folder = binaries, folder
         self.master = Server(binaries, "kudu-master", folder / "master", master_flags)
         self._tserver_flags = list(tserver_flags)
+        self._found_healthy: list[subprocess.Popen[bytes] | None] = []
         self.tservers = [self._new_tserver(number) for number in range(1, tservers + 1)]
         self.tservers += [OurTabletServer(binaries, folder / f"t{tservers + number}", tserver_flags)
                           for number in range(1, ours + 1)]
@@ -357,11 +365,20 @@ class MiniCluster:
 
         at: hybrid time of the snapshot; None: now.
         """
-        self.wait_healthy()
         snapshot = [] if at is None else [f"--checksum_snapshot_timestamp={at}"]
-        done = self.binaries.run("cluster", "ksck", self.master_address, "--checksum_scan", "-ksck_format=json_compact",
-                                 f"--checksum_timeout_sec={int(timeout_s)}", *snapshot, timeout_s=timeout_s + 60,
-                                 check=True)
+        command = ["cluster", "ksck", self.master_address, "--checksum_scan", "-ksck_format=json_compact",
+                   f"--checksum_timeout_sec={int(timeout_s)}", *snapshot]
+        if (processes := [server.process for server in self.servers]) != self._found_healthy:
+            self.wait_healthy()
+            self._found_healthy = processes
+        done = self.binaries.run(*command, timeout_s=timeout_s + 60)
+        for _ in range(ELECTIONS_MAX):
+            if done.returncode == 0 or '"mismatch":true' in done.stdout or "table consistency check" not in done.stdout:
+                break
+            self.wait_healthy()
+            done = self.binaries.run(*command, timeout_s=timeout_s + 60)
+        if done.returncode != 0:
+            raise OracleError(f"kudu {' '.join(command)} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
         return parse_checksums(done.stdout)
 
 

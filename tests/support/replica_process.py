@@ -10,11 +10,12 @@ import contextlib
 import json
 import os
 import signal
-import socket
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
+
+from ports import reserve_address
 
 
 # -- the program -------------------------------------------------------------------------------------------------------
@@ -142,12 +143,8 @@ class ReplicaProcess:
 
 
 def free_addresses(names: str) -> dict[str, str]:
-    """Addresses on the loopback whose ports were free just now."""
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in names]
-    addresses = {name: f"127.0.0.1:{s.getsockname()[1]}" for name, s in zip(names, sockets, strict=True)}
-    for each in sockets:
-        each.close()
-    return addresses
+    """Addresses on the loopback that no other test gets."""
+    return {name: reserve_address() for name in names}
 
 
 if __name__ == "__main__":

@@ -24,13 +24,13 @@ class Structure(ctypes.Structure):
 
 
 @pytest.mark.parametrize("payload", [b"ab", bytearray(b"ab"), memoryview(b"xabx")[1:3], array.array("B", b"ab"),
-                                     Structure(97, 98), memoryview(b"a_b_")[::2]], ids=repr)
+                                     Structure(97, 98), memoryview(b"a_b_")[::2]])
 def test_any_buffer_is_a_payload(payload: Any) -> None:
     assert payload_of(payload) == b"ab" and type(payload_of(payload)) is bytes
 
 
 @pytest.mark.parametrize("payload", [5, 0, True, 1.5, None, "ab", [97, 98], (b"a",), {}, ctypes.c_int(5),
-                                     object()], ids=repr)
+                                     object()])
 def test_what_is_no_buffer_is_no_payload(payload: Any) -> None:
     with pytest.raises(WrongType):
         payload_of(payload)
@@ -46,7 +46,7 @@ def test_numbers_of_numpy_are_no_payloads() -> None:
     assert payload_of(numpy.array([97, 98], "u1")) == b"ab"
 
 
-@pytest.mark.parametrize("payloads", [b"abc", b"", bytearray(b"abc"), memoryview(b"abc"), "abc", 5, None], ids=repr)
+@pytest.mark.parametrize("payloads", [b"abc", b"", bytearray(b"abc"), memoryview(b"abc"), "abc", 5, None])
 def test_one_payload_is_no_list_of_payloads(payloads: Any) -> None:
     with pytest.raises(WrongType):
         payloads_of(payloads)

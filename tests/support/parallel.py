@@ -1,0 +1,58 @@
+"""A plugin of pytest: folders of tests run in several processes (pytest-xdist), each file whole in one of them.
+
+Named files and small folders run without workers, and so does a run with `-n 0`, `-s` or `--pdb`.
+"""
+from __future__ import annotations
+
+import gc
+import os
+import random
+from collections.abc import Generator
+from pathlib import Path
+
+import pytest
+
+WORKERS_PER_CORE = 2        # tests with servers mostly wait
+WORKERS_MAX = 12            # each one collects all tests
+FILES_MIN = 8
+# These begin first, so that no long file is left for the end. Files that wait alternate with files that compute.
+LONGEST = (
+)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_cmdline_main(config: pytest.Config) -> Generator[None, object, object]:
+    option = config.option
+    if config.pluginmanager.hasplugin("xdist") and not hasattr(config, "workerinput"):
+        if option.numprocesses is None and _is_worth_workers(config):
+            option.numprocesses = min(WORKERS_PER_CORE * len(os.sched_getaffinity(0)), WORKERS_MAX)
+        if option.numprocesses and option.dist == "no":
+            option.dist, option.loadscopereorder = "loadfile", False
+            # All workers must collect the same tests in the same order, also where parameters come from a set.
+            os.environ.setdefault("PYTHONHASHSEED", str(random.randrange(1, 1 << 32)))
+    return (yield)
+
+
+def _is_worth_workers(config: pytest.Config) -> bool:
+    if config.option.usepdb or config.option.capture == "no":
+        return False
+    return sum(1 for place in config.args if os.path.isdir(place) for _ in Path(place).rglob("test_*.py")) >= FILES_MIN
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Collected tests live to the end, so the garbage collector need not walk through them again and again."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+        gc.collect()
+        gc.freeze()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if hasattr(config, "workerinput"):
+        places = {f"tests/{name}.py": place for place, name in enumerate(LONGEST)}
+        items.sort(key=lambda item: places.get(item.nodeid.partition("::")[0], len(places)))

@@ -1,0 +1,29 @@
+"""Ports for servers whose address must be known before they start, or must stay theirs while they are down.
+
+A port that was free a moment ago may be given to a test in another process. A socket that is bound with SO_REUSEADDR
+and does not listen prevents that: the kernel chooses other ports, a server with SO_REUSEADDR can listen on this one,
+and connections are refused while none does.
+"""
+from __future__ import annotations
+
+import socket
+from collections import deque
+
+HELD_MAX = 128      # far more than the tests of one file use at a time
+
+_held: deque[socket.socket] = deque()
+
+
+def reserve_port() -> int:
+    """A port of 127.0.0.1 that stays reserved until this process has reserved HELD_MAX further ones."""
+    holder = socket.socket()
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    holder.bind(("127.0.0.1", 0))
+    _held.append(holder)
+    if len(_held) > HELD_MAX:
+        _held.popleft().close()
+    return int(holder.getsockname()[1])
+
+
+def reserve_address() -> str:
+    return f"127.0.0.1:{reserve_port()}"
