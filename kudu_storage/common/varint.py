@@ -4,6 +4,8 @@ from __future__ import annotations
 
 def encode_varint(value: int) -> bytes:
     """`value`, 0 or above, seven bits a byte, least significant first."""
+    if value <= 0x7F:
+        return bytes((value,))
     out = bytearray()
     while value > 0x7F:
         out.append(value & 0x7F | 0x80)

@@ -96,13 +96,14 @@ class LogPort:
         self.log.set_schema(schema, version)
 
     def _append(self, message: bytes) -> Token | None:
-        with contextlib.suppress(NoSpace, LogPoisoned):
+        try:
             try:
                 return self.log.append_commit(message)
             except LogBackpressure:
                 self.log.flush()
                 return self.log.append_commit(message)
-        return None
+        except (NoSpace, LogPoisoned):
+            return None
 
     def _forget_written(self) -> None:
         """Those that need not be remembered any more; one that is lost goes to the end, once a call."""
@@ -175,11 +176,10 @@ def _is_lost(token: Token | None) -> bool:
     """It found no space and will not be written any more."""
     if token is None:
         return True
-    with contextlib.suppress(LogPoisoned):
-        try:
-            _ = token.done
-        except NoSpace:
-            return True
+    try:
+        _ = token.done
+    except (NoSpace, LogPoisoned) as error:
+        return isinstance(error, NoSpace)
     return False
 
 

@@ -43,10 +43,13 @@ class WriteOperation:
     def __init__(self, kind: RowOp, schema: Schema, record: Record = None) -> None:
         self.kind = int(kind)
         self._schema = schema
+        if type(record) is tuple and len(record) == len(schema.columns):       # the usual case needs no further check
+            self.values: list[Any] = list(record)
+            return
         if type(record) is not dict:
             record = _of_pandas(record, schema)
         if record is None or isinstance(record, Mapping):
-            self.values: list[Any] = [UNSET] * len(schema)
+            self.values = [UNSET] * len(schema)
             for name, value in (record or {}).items():
                 self[name] = value
             return

@@ -405,8 +405,9 @@ class Session:
                 raise
             self._sent.popleft()
             self._held_bytes -= sent.batch.size_bytes
-            self._note_errors(row_errors(self._leader.rows.schema, operation.failures[:self._error_limit], sent.kinds),
-                              operation.failed_count)
+            if operation.failed_count:
+                failures = operation.failures[:self._error_limit]
+                self._note_errors(row_errors(self._leader.rows.schema, failures, sent.kinds), operation.failed_count)
 
     def _take_back_lost(self) -> None:
         """Under the lock: a batch that found no space, and those behind it (K1 of ports.py), are to be sent again."""

@@ -138,6 +138,7 @@ class SoleLeader:
         self._quiet: StepEvent | None = None            # set once `quiesced` ends; under _order
         self._quieting = 0                              # the thread in `quiesced`: its signal handlers may not wait
         # Replaced as a whole: columns of earlier schemas, which sessions may still hold operations for.
+        self._empty_batch: RowBatch | None = None       # new batches for the present columns are copies of it
         self._former: deque[tuple[Schema, Schema]] = deque(maxlen=FORMER_SCHEMAS_MAX)     # with ids, and without
         self._mapped: Columns | None = None             # the last one that was not rows.columns; under _order
         # A tablet that was not closed lets go of its folder all the same; what is in flight is in the log.
@@ -176,7 +177,10 @@ class SoleLeader:
         self.require_writable()
         columns, cell_bytes_max = self.rows.columns, self.rows.limits.cell_bytes
         if schema is None or schema is columns.schema:
-            return RowBatch(columns.client, cell_bytes_max=cell_bytes_max)
+            empty = self._empty_batch
+            if empty is None or empty.client_schema is not columns.client:
+                empty = self._empty_batch = RowBatch(columns.client, cell_bytes_max=cell_bytes_max)
+            return empty.empty_copy()
         for known, client in tuple(self._former):
             if known is schema:
                 return RowBatch(client, cell_bytes_max=cell_bytes_max)

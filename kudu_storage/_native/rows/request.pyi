@@ -12,6 +12,8 @@ class RowBatch:
     """
 
     def __init__(self, schema: Schema, *, cell_bytes_max: int = ...) -> None: ...
+    def empty_copy(self) -> RowBatch:
+        """A new batch for the same columns, without the cost of describing them again."""
     @property
     def client_schema(self) -> Schema: ...
     @property

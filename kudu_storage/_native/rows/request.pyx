@@ -2,7 +2,7 @@
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.list cimport PyList_GET_ITEM
 from cpython.long cimport PyLong_CheckExact
-from libc.string cimport memset
+from libc.string cimport memcpy, memset
 from libc.stdlib cimport calloc, free
 from libc.stdint cimport uint64_t
 
@@ -67,12 +67,17 @@ cdef object _measured_wrong():
 cdef object _UNSET = UNSET
 
 
+cdef object _COPIED = object()      # in place of a schema: empty_copy() describes the columns
+
+
 cdef class RowBatch:
 
     def __cinit__(self, schema, *, uint32_t cell_bytes_max=CELL_BYTES_DEFAULT_MAX):
         cdef int32_t i
         cdef BatchColumn* column
         cdef str kind
+        if schema is _COPIED:
+            return
         self.schema = schema
         self.described = list(schema)
         self.python_types = [PYTHON_TYPES[c.type.name] for c in schema]
@@ -95,6 +100,19 @@ cdef class RowBatch:
             column.is_bool = kind == "BOOL"
             column.is_real = kind == "FLOAT" or kind == "DOUBLE"
             column.is_plain_integer = kind in ("INT8", "INT16", "INT32", "INT64")
+
+    def empty_copy(self):
+        """A new batch for the same columns, without the cost of describing them again."""
+        cdef RowBatch copy = RowBatch.__new__(RowBatch, _COPIED)
+        copy.columns = <BatchColumn*> calloc(<size_t> self.column_count + 1, sizeof(BatchColumn))
+        if copy.columns == NULL:
+            raise MemoryError()
+        memcpy(copy.columns, self.columns, <size_t> self.column_count * sizeof(BatchColumn))
+        copy.schema, copy.described = self.schema, self.described
+        copy.python_types, copy.positions = self.python_types, self.positions
+        copy.column_count, copy.key_count = self.column_count, self.key_count
+        copy.bitmap_bytes, copy.has_nullable = self.bitmap_bytes, self.has_nullable
+        return copy
 
     def __dealloc__(self):
         free(self.columns)
