@@ -300,12 +300,12 @@ class Log(ReadableLog, LogAppender):
         Raises as iterating over read() does.
         """
         self._require_open()
-        return read_batches(self._reading.source(self._view), first, last, max_bytes)
+        return read_batches(self._reading.batch_source(self._view), first, last, max_bytes)
 
     def prepare_batches(self, first: int, last: int, max_bytes: int, maker: Maker) -> list[tuple[bytes, list[Any]]]:
         """read_batches() in the form that `maker` gives them, with what is in each (log_batches.prepare)."""
         self._require_open()
-        return prepare(self._reading.source(self._view), first, last, max_bytes, maker)
+        return prepare(self._reading.batch_source(self._view), first, last, max_bytes, maker)
 
     def get(self, index: int) -> Entry:
         """The entry with this index. As read() for one, and much faster when it is on disk.

@@ -7,10 +7,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from kudu_storage._native.wal.entries import CachedBatch, Entry
+from kudu_storage._native.wal.entries import CachedBatch
 from kudu_storage._native.wal.operations import look
 from kudu_storage.common.varint import encode_varint
-from kudu_storage.protos import message_class
 from kudu_storage.wal.log_reading import CHUNK_BYTES, Source
 
 # A batch of the cache, or the bytes of a LogEntryBatchPB.
@@ -18,7 +17,6 @@ Part = CachedBatch | bytes
 # Of a part, first and last index and most bytes: the bytes made of these operations, (term, first, last, kind, bytes in
 # the log, ...) of each row of them, and whether nothing was left out for its size. As consensus_ops.prepare_ops.
 Maker = Callable[[Any, int, int, int], tuple[bytes, list[Any], bool]]
-_CHANGE_CONFIG = 5
 
 
 def read_batches(source: Source, first: int, last: int, max_bytes: int) -> list[Part]:
@@ -72,15 +70,13 @@ def _whole(part: Any, index: int, last: int) -> tuple[Any, int, int]:
     if isinstance(part, tuple):
         chunk, below = part
         return chunk, index, _still(last, below)
-    return (b"".join(map(encode_entry, part)) if isinstance(part, list) else part), index, last
+    return part, index, last
 
 
 def _bodies(part: Any, last: int) -> list[tuple[Part, int]]:
     """Each batch of a part, and the last index that counts in it."""
-    if isinstance(part, CachedBatch):
+    if isinstance(part, CachedBatch | bytes):
         return [(part, last)]
-    if isinstance(part, list):
-        return [(b"".join(map(encode_entry, part)), last)]
     chunk, below = part
     return [(body, _still(last, below)) for body in chunk]
 
@@ -88,19 +84,6 @@ def _bodies(part: Any, last: int) -> list[tuple[Part, int]]:
 def _still(last: int, below: int) -> int:
     """The last of these operations that was not replaced further on: a chunk counts for what is below `below`."""
     return min(last, below - 1)
-
-
-def encode_entry(entry: Entry) -> bytes:
-    """An entry of an opaque log or a configuration as it was appended: LogEntryBatchPB.entry."""
-    message: Any = message_class("kudu.consensus.ReplicateMsg")(timestamp=entry.timestamp, op_type=entry.op_type)
-    message.id.term, message.id.index = entry.term, entry.index
-    if entry.is_user:
-        message.noop_request.payload_for_tests = bytes(entry)
-    elif entry.op_type == _CHANGE_CONFIG:
-        message.change_config_record.ParseFromString(bytes(entry))
-    else:
-        message.noop_request.ParseFromString(bytes(entry))
-    return entry_bytes(1, message.SerializeToString())
 
 
 def entry_bytes(kind: int, message: bytes) -> bytes:

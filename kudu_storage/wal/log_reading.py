@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Any, Final
 
-from kudu_storage._native.wal.entries import CachedBatch, Entry, EntryIterator, chunk_entries
+from kudu_storage._native.wal.entries import CachedBatch, Entry, EntryIterator, chunk_batch, chunk_entries
 from kudu_storage._native.wal.index import SLOT_BYTES, SlotCollector
 from kudu_storage._native.wal.lookup import Places, SegmentPlaces
 from kudu_storage._native.wal.replaced import Cuts
@@ -117,6 +117,10 @@ class LogReading:
     def source(self, view: View, void_count: int | None = None) -> Source:
         """void_count: of a follower, who must not go on in another history wherever he begins."""
         return Source(self, view, void_count)
+
+    def batch_source(self, view: View) -> Source:
+        """For log_batches, which passes operations on as they were logged: an Entry has only a part of that."""
+        return Source(self, view, sift=chunk_batch)
 
     def get(self, index: int, view: View) -> Entry:
         """An acknowledged operation. Raises Collected, CorruptionError, DiskError."""
@@ -250,9 +254,14 @@ def _intact(index: int) -> dict[str, str]:
 
 class Source:
     """Parts of a log in order, for an EntryIterator. One thread at a time. Lets go of its segment at the latest when it
-    goes itself."""
+    goes itself.
 
-    def __init__(self, reading: LogReading, view: View, void_count: int | None = None) -> None:
+    sift: takes what still counts out of a chunk of a segment that replaces some of its own operations.
+    """
+
+    def __init__(self, reading: LogReading, view: View, void_count: int | None = None,
+                 sift: Callable[[BatchChunk, int, int, Cuts], Any] = chunk_entries) -> None:
+        self._sift = sift
         self._reading = reading
         self.voids = reading.voids
         self._view = view               # refers to the log, which stays while it is read
@@ -314,7 +323,7 @@ class Source:
         chunk = scanner.next_chunk(self._chunk_bytes)
         self._chunk_bytes = CHUNK_BYTES
         if chunk is not None:
-            return (chunk, place.below) if place.cuts is None else chunk_entries(chunk, index, place.below, place.cuts)
+            return (chunk, place.below) if place.cuts is None else self._sift(chunk, index, place.below, place.cuts)
         error = place.segment.error_of(scanner)
         self.close()
         self._read = place

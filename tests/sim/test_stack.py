@@ -85,13 +85,8 @@ def test_a_log_port_that_reports_too_early_is_noticed(monkeypatch: pytest.Monkey
 def test_reading_what_was_replaced_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """As it was once: a batch read from disk, with what another leader replaced in it."""
     def careless(part: Any, last: int) -> Any:
-        from kudu_storage._native.wal.entries import CachedBatch
-        from kudu_storage.wal.log_batches import encode_entry
-
-        if isinstance(part, CachedBatch):
+        if not isinstance(part, tuple):
             return [(part, last)]
-        if isinstance(part, list):
-            return [(b"".join(map(encode_entry, part)), last)]
         return [(body, last) for body in part[0]]
 
     fails(monkeypatch, "kudu_storage.wal.log_batches._bodies", careless, 400)

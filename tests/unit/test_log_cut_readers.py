@@ -9,7 +9,9 @@ import pytest
 
 from kudu_storage import Log
 from kudu_storage._native.base.disk import RecordingDisk
+from kudu_storage._native.messages.consensus_ops import prepare_ops
 from kudu_storage.errors import NotYetWritten
+from kudu_storage.protos import message_class
 
 READERS: dict[str, Callable[[Log], Iterator[Any]]] = {
     "read": lambda log: log.read(), "payloads": lambda log: log.payloads(),
@@ -76,15 +78,13 @@ def test_one_removed_entry_is_not_there(log: Log) -> None:
 
 
 def test_operations_that_were_replaced_are_not_given_from_what_was_read_ahead(tmp_path: Path) -> None:
-    from kudu_storage.wal.log_batches import encode_entry
-
     with Log.open(tmp_path, create=True, durability="os", disk=RecordingDisk()) as log:
         log.append_many([b"%d" % i for i in range(1, 11)]).wait()
-        seventh = log.get(7)
+        [seventh] = log.read_batches(7, 7, 1000)
         entries, before = log.payloads(), log.payloads()
         assert [next(entries) for _ in range(8)][-1] == b"8"
         assert next(before) == b"1"
-        log.append_entries(encode_entry(seventh), replace=True).wait()
+        log.append_entries(bytes(seventh), replace=True).wait()
         with pytest.raises(NotYetWritten):
             next(entries)
         assert [next(before) for _ in range(6)][-1] == b"7"
@@ -104,3 +104,20 @@ def test_an_entry_that_is_written_again_while_a_reader_looks_for_it_was_not_coll
         monkeypatch.setattr(log._reading, "locate", locate)
         with pytest.raises(NotYetWritten, match="written again"):
             log._reading.source(log._view)(2)
+
+
+def test_writes_beside_replaced_ones_are_passed_on_as_they_were_logged(tmp_path: Path) -> None:
+    def write(term: int, index: int) -> Any:
+        return message_class("kudu.consensus.ReplicateMsg")(
+            id={"term": term, "index": index}, timestamp=index, op_type="WRITE_OP", write_request={"tablet_id": b"t"},
+            request_id={"client_id": "c", "seq_no": index, "first_incomplete_seq_no": 0, "attempt_no": term})
+
+    kept = [write(1, 1), write(2, 2), write(2, 3)]
+    with Log.open(tmp_path, create=True, durability="os") as log:
+        log.append_replicate(kept[0], write(1, 2)).wait()
+        log.append_replicate(*kept[1:], replace=True).wait()
+    with Log.open(tmp_path) as log:
+        batch = message_class("kudu.log.LogEntryBatchPB").FromString(b"".join(log.read_batches(1, 3, 1000)))
+        assert [entry.replicate for entry in batch.entry] == kept
+        sent = b"".join(piece for piece, _ in log.prepare_batches(1, 3, 1000, prepare_ops))
+        assert list(message_class("kudu.consensus.ConsensusRequestPB").FromString(sent).ops) == kept

@@ -352,25 +352,39 @@ def chunk_entries(BatchChunk chunk not None, int64_t from_index=1, int64_t below
     cdef list batch
     cdef Py_ssize_t i
     for i in range(chunk.count):
-        batch = _batch_entries(chunk, i, from_index if cuts is None else 0, below)
+        batch = _batch_entries(chunk, i, from_index if cuts is None else 0, below, False)
         if cuts is not None:
             batch = _live(batch, cuts.below(chunk.batches[i].file_offset), from_index)
         found += batch
     return found
 
 
-cdef list _batch_entries(BatchChunk chunk, Py_ssize_t number, int64_t from_index, int64_t below):
+def chunk_batch(BatchChunk chunk not None, int64_t from_index, int64_t below, cuts not None):
+    """The operations that chunk_entries() gives as one LogEntryBatchPB, each with the bytes that the log has."""
+    cdef list found = []
+    cdef Py_ssize_t i
+    for i in range(chunk.count):
+        found += _live(_batch_entries(chunk, i, 0, below, True), cuts.below(chunk.batches[i].file_offset), from_index)
+    return b"".join(found)
+
+
+cdef list _batch_entries(BatchChunk chunk, Py_ssize_t number, int64_t from_index, int64_t below, bint whole):
+    """whole: an entry's payload is all that the batch has of it."""
     cdef Cursor cursor = cursor_of(chunk.data + chunk.batches[number].data_offset, chunk.batches[number].data_bytes)
     cdef Found found
     cdef int status
     cdef list made = []
+    cdef const uint8_t* begin
     while True:
+        begin = cursor.pos
         status = take_entry(&cursor, &found)
         if status == 0:
             return made
         if status < 0:
             raise _malformed()
         if found.type == ENTRY_REPLICATE and from_index <= found.index < below:
+            if whole:
+                found.data, found.size = begin, cursor.pos - begin
             made.append(make_entry(chunk, &found))
 
 
