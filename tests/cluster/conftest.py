@@ -1,0 +1,14 @@
+"""Tests that need Porcupine skip, with the reason, where it cannot be built."""
+from __future__ import annotations
+
+import pytest
+
+from cluster import history
+
+
+@pytest.fixture(scope="session")
+def porcupine() -> None:
+    try:
+        history.checker()
+    except history.NoChecker as error:
+        pytest.skip(str(error))
