@@ -102,7 +102,8 @@ class Raft:
         s.luck = luck
         s.clock = clock
         _HANDLERS[type(event)](s, event)
-        s.announce()
+        if s.told != (s.role, s.term, s.leader_id):
+            s.announce()
         s.schedule()
         effects = s.effects
         s.effects = []

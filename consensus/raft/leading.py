@@ -15,7 +15,16 @@ from consensus.raft.messages import Kind, Run, UpdateResponse
 from consensus.raft.progress import Health, Progress, Sending
 from consensus.raft.quorum import majority_value
 from consensus.raft.refusals import Refusal, UpdateError
-from consensus.raft.replication import append_own, beyond_log, pump, pump_all, rouse, send_empty, tell_commit_late
+from consensus.raft.replication import (
+    append_own,
+    beat_again,
+    beyond_log,
+    pump,
+    pump_all,
+    rouse,
+    send_empty,
+    tell_commit_late,
+)
 from consensus.raft.state import State
 from consensus.raft.taking_back import on_emptied, take_back
 
@@ -51,6 +60,8 @@ def on_propose(s: State, event: Propose) -> None:
         last = first + event.count - 1
         s.times.appended(last, event.first_timestamp, event.last_timestamp)
         s.append((Run(s.term, first, last, Kind.DATA, event.size_bytes),), event.payload, event.token)
+        if s.timing.kudu_rules:
+            lead.tell_commit_us = None      # it travels with these; a request of its own would hold up the next ones
         pump_all(s)
 
 
@@ -59,7 +70,8 @@ def on_sent(s: State, event: Sent) -> None:
     p = _progress(s, event.peer_id)
     if p is not None and p.filling_seq == event.seq and p.next_index <= event.last <= s.terms.last_index:
         p.sent(event.seq, event.last, event.size_bytes)
-        pump(s, p)
+        if event.last < s.terms.last_index:
+            pump(s, p)
 
 
 def on_send_failed(s: State, event: SendFailed) -> None:
@@ -79,6 +91,7 @@ def on_send_failed(s: State, event: SendFailed) -> None:
     elif failure is not SendFailure.COLLECTED and s.timing.kudu_rules:
         p.contact_us = s.now_us
         p.is_lost = failure is SendFailure.TABLET_FAILED
+        beat_again(s)
     if failure is SendFailure.COLLECTED:
         beyond_log(s, p)
     elif failure is SendFailure.NO_SUCH_TABLET:
@@ -137,6 +150,8 @@ def on_update_response(s: State, response: UpdateResponse) -> None:
         if response.seq <= p.emptied_seq:
             return
         p.emptied_seq = p.birth = p.admits = 0
+    if not p.resting and lead.next_heartbeat_us > s.now_us + s.timing.heartbeat_us:
+        beat_again(s)       # it was out of reach
     p.contact_us = s.now_us
     if response.seq > p.heard_seq:
         p.heard_seq = response.seq
@@ -148,7 +163,7 @@ def on_update_response(s: State, response: UpdateResponse) -> None:
     p.quiescing = response.quiescing
     if response.error is None:
         agreed = response.last_received_current_leader
-        if s.terms.holds(response.last_received) and response.last_received.index > agreed.index:
+        if response.last_received.index > agreed.index and s.terms.holds(response.last_received):
             agreed = response.last_received
         p.accepted(response, agreed.index if s.terms.holds(agreed) else 0, s.seq)
         if was_awaited and not p.is_ours:
@@ -161,7 +176,8 @@ def on_update_response(s: State, response: UpdateResponse) -> None:
 
 def _go_on(s: State, lead: Leadership, p: Progress) -> None:
     """All that may follow from an answer without error."""
-    advance_commit(s)
+    if p.match_index > s.commit_index:
+        advance_commit(s)
     promote(s, p)
     if s.quiescing:
         leave_to(s, lead, p)
@@ -238,8 +254,8 @@ def lead_tick(s: State, late: bool) -> None:
     for p in lead.progress.values():
         _beat(s, p, is_idle)
         _tell_health(s, p)
-    if is_idle and all(p.resting for p in lead.progress.values()):
-        lead.next_heartbeat_us = s.now_us + int(s.timing.rest_us * (1 + s.luck) / 2)
+    if is_idle:
+        resting.sleep(s, lead)
 
 
 def _beat(s: State, p: Progress, is_idle: bool) -> None:

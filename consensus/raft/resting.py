@@ -43,7 +43,22 @@ def follow(s: State) -> None:
         s.resting_since_us = s.now_us
         s.withhold_until_us += 2 * s.timing.rest_us
         if s.election_at_us is not None:
-            s.election_at_us += 2 * s.timing.rest_us
+            s.election_at_us = _on_the_beat(s, s.election_at_us + 2 * s.timing.rest_us)
+
+
+def sleep(s: State, lead: Leadership) -> None:
+    """An idle leader puts off its next heartbeat if each peer rests, or has long been out of reach."""
+    timing = s.timing
+    awake = [p for p in lead.progress.values() if not p.resting]
+    if not awake:
+        lead.next_heartbeat_us = _on_the_beat(s, s.now_us + int(timing.rest_us * (1 + s.luck) / 2))
+    elif all(p.contact_us < s.now_us - 2 * timing.election_timeout_us for p in awake):
+        lead.next_heartbeat_us = _on_the_beat(s, s.now_us + timing.election_timeout_us - timing.heartbeat_us)
+
+
+def _on_the_beat(s: State, at_us: int) -> int:
+    """Up to a heartbeat later. Groups whose ticks come together share the waking of their server, and its writes."""
+    return at_us + s.timing.heartbeat_us - at_us % s.timing.heartbeat_us
 
 
 def on_wake(s: State, event: Wake) -> None:

@@ -36,7 +36,8 @@ class Timing:
     rest_us: int = 0
 
 
-TABLET_TIMING: Final = Timing(commit_delay_us=2 * MS, kudu_rules=True, rest_us=10_000 * MS)
+# A small window makes the writes of a busy tablet share requests, and leaves the connection to other tablets.
+TABLET_TIMING: Final = Timing(commit_delay_us=2 * MS, requests_in_flight_max=2, kudu_rules=True, rest_us=10_000 * MS)
 
 
 def election_wait_us(timing: Timing, failures: int, luck: float) -> int:

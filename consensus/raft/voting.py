@@ -196,6 +196,9 @@ def _yield_to(s: State, request: VoteRequest) -> None:
     if mine is not None and mine.mode is Mode.PRE and request.term >= mine.term \
             and (request.last_received, request.candidate_id) > (s.last_received, s.me):
         s.become_follower()
+    elif mine is None and s.election_at_us is not None and s.timing.kudu_rules:
+        # Nor does it ask just after it has said yes: when hundreds of groups elect at once, the other one is slow.
+        s.election_at_us = max(s.election_at_us, s.now_us + s.timing.election_timeout_us // 2)
 
 
 def _answer(s: State, request: VoteRequest, denial: VoteDenial | None) -> None:

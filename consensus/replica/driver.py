@@ -28,7 +28,7 @@ from typing import Any, Final
 from consensus.raft import effects as fx
 from consensus.raft.core import Raft
 from consensus.raft.effects import Effect
-from consensus.raft.inputs import Input, LeaderLost, Propose, SendFailed, SendFailure, Sent, Start, Tick
+from consensus.raft.inputs import Input, LeaderLost, LogDurable, Propose, SendFailed, SendFailure, Sent, Start, Tick
 from consensus.raft.messages import SafeTimeRequest, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import Refusal, UpdateError, VoteDenial
 from consensus.replica.log_port import REQUEST_BYTES_MAX, opaque
@@ -51,6 +51,8 @@ from kudu_storage.errors import Collected, KuduStorageError
 _log = logging.getLogger(__name__)
 # Operations of one batch: few enough that applying them does not hold up a heartbeat for long.
 BATCH_OPS_MAX: Final = 4096
+# The steps of each batch, for which the clock's last reading will do: it is at most a heartbeat old on a leader.
+_TIMELESS: Final = frozenset({UpdateRequest, UpdateResponse, LogDurable, Sent})
 
 
 class Proposals:
@@ -206,7 +208,7 @@ class Driver:
         if self._running or self._blocked is not None:
             return
         self._running = True
-        inputs = self._inputs
+        inputs, raft = self._inputs, self.raft
         try:
             self._now_us = now_us = self._clock.now_us()
             while self._blocked is None and self.failure is None:
@@ -215,15 +217,19 @@ class Driver:
                     if not inputs:
                         break
                 event = inputs.popleft()
-                if type(event) is Proposals:
+                kind = type(event)
+                if kind in _TIMELESS:
+                    clock = raft.state.clock
+                elif type(event) is Proposals:
                     if event is self._proposals:
                         self._proposals = None
                     event = self._as_input(event)
-                clock = event.last_timestamp if type(event) is Propose else \
-                    self._clock.timestamp() if self.raft.state.leadership is not None else self._reading()
-                effects = self.raft.step(event, now_us, self._random.luck(), clock)  # type: ignore[arg-type]
-                self._go_through(effects, 0)
-                if type(event) is Tick:
+                    clock = event.last_timestamp
+                else:
+                    clock = self._clock.timestamp() if raft.state.leadership is not None else self._reading()
+                if effects := raft.step(event, now_us, self._random.luck(), clock):  # type: ignore[arg-type]
+                    self._go_through(effects, 0)
+                if kind is Tick:
                     self._look_for_silence()
         except Exception as error:
             self.fail(error)

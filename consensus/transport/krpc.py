@@ -184,7 +184,7 @@ class KrpcTransport:
         self._own_address = ""                  # as the configuration has it
         self._asked_to_copy: set[str] = set()   # peers that have not answered that yet
         self._encoders: dict[str, wire.UpdateEncoder] = {}
-        # The operations that were encoded last (T4), and which they are: first index, then term and last of each run.
+        # The operations that were encoded last (T4), and which they are: the first index and the last id (R5).
         self._ops_key: tuple[object, ...] | None = None
         self._ops: tuple[bytes, ...] = ()
 
@@ -269,7 +269,7 @@ class KrpcTransport:
             self._loop.call_soon(self._tell, to, SendFailed(to, request.seq))
 
     def _operations(self, runs: Sequence[Run], payload: RequestPayload) -> tuple[bytes, ...]:
-        key = (runs[0].first, *[(run.term, run.last) for run in runs])
+        key = (runs[0].first, runs[-1].term, runs[-1].last)
         if key != self._ops_key:
             self._ops = payload.as_request(runs)
             self._ops_key = key

@@ -162,11 +162,12 @@ def decode_update(data: Buffer, names: Names, call: object = None) -> Addressed:
     if term > _NUMBER_MAX or preceding[1] > _NUMBER_MAX or max(safe_time, timestamp, time_floor) > _TIMESTAMP_MAX:
         raise BadFrame(f"an update of term {term} after {preceding}, with timestamps {safe_time}, {timestamp} and "
                        f"{time_floor}")
-    payload = Operations(body, timestamp, runs[0].first, runs[-1].last) if runs else None
+    payload = _new(Operations, (body, timestamp, runs[0].first, runs[-1].last)) if runs else None
     request = UpdateRequest(
         caller_of(caller_uuid, names), term, _new(OpId, preceding), committed_index, runs, all_replicated_index,
         safe_time, time_floor, last_index, 0, payload, call, admits, not usual and fixed64_field(rest, RESTS_FIELD) > 0)
-    return Addressed(tablet_id, dest_uuid, request)
+    addressed: Addressed = _new(Addressed, (tablet_id, dest_uuid, request))
+    return addressed
 
 
 def _parsed_head(data: bytes) -> _Head:

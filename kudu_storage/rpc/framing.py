@@ -22,6 +22,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from google.protobuf.message import DecodeError
 
 from kudu_storage._native.messages.rpc_frames import (
+    receive_buffer,
     request_header,
     requests_together,
     response_header,
@@ -174,6 +175,8 @@ class FrameReader:
     def next_frame(self) -> Frame | None:
         """The next whole frame; None until it has come. A BadFrame ends the stream: there is no way to go on."""
         start = self._start
+        if start == self._end and len(self._buffer) - start >= _ROOM_BYTES_MIN + self.last_bytes:
+            return None     # as after most reads
         found = whole_frame(self._buffer, start, self._end, self.frame_bytes_max)
         if found is not None:
             end, header, main_at = found
@@ -251,11 +254,10 @@ class FrameReader:
         if not pending and capacity == self._chunk_bytes and self._reclaim():
             return
         grown = min(size, max(RPC_RECEIVE_STEP_BYTES, 4 * pending))
-        buffer = bytearray(max(grown, self._chunk_bytes))
-        buffer[:pending] = self._view[start:end]
-        self._use(buffer)
+        begun = self._view[start:end]
+        self._use(receive_buffer(max(grown, self._chunk_bytes)))
+        self._view[:pending] = begun        # a bytearray would copy it twice
         self._start, self._end = 0, pending
-
 
     def _reclaim(self) -> bool:
         """Start at the front of the same buffer again, if no view of it is left."""

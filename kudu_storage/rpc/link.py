@@ -199,6 +199,9 @@ class SocketLink:
     def send(self, out: Outgoing, *, now: bool) -> None:
         if self._closed or self._closing:
             return
+        if now and not (self.queued_bytes or self._corked or self._blocked or out.dropped) and len(out.buffers) == 1:
+            self._send_alone(out)
+            return
         self._queue.append(out)
         self.queued_bytes += out.size_bytes
         if self._corked or self._blocked or self._scheduled:
@@ -208,6 +211,25 @@ class SocketLink:
         else:
             self._scheduled = True
             self._loop.call_soon(self._flush_scheduled)
+
+    def _send_alone(self, out: Outgoing) -> None:
+        """Past the empty queue, as most small frames go."""
+        buffer, out.buffers, out.started = out.buffers[0], (), True
+        try:
+            sent = self._sock.send(buffer)
+        except (BlockingIOError, InterruptedError):
+            sent = 0
+        except OSError as error:
+            self._broke(error)
+            return
+        if sent < out.size_bytes:
+            self._iov.append(memoryview(buffer).cast("B")[sent:])
+            self.queued_bytes = self._iov_bytes = out.size_bytes - sent
+            self._flush()
+
+    def _broke(self, error: OSError) -> None:
+        self._blocked = True        # nothing more is tried; the loss is told from the loop (L1)
+        self._loop.call_soon(self._lose, error)
 
     def _flush_scheduled(self) -> None:
         self._scheduled = False
@@ -248,8 +270,7 @@ class SocketLink:
                 self._blocked = True
                 self._loop.add_writer(self._sock, self._writable)
         except OSError as error:
-            self._blocked = True        # nothing more is tried; the loss is told from the loop (L1)
-            self._loop.call_soon(self._lose, error)
+            self._broke(error)
             return
         if self.queued_bytes <= self.notify_below:
             self.notify_below = -1

@@ -33,3 +33,6 @@ def small_frame(tag: int, call_id: int, tail: bytes, message: bytes) -> bytes:
 def small_frames(tag: int, call_ids: list[int], tail: bytes, messages: list[Any],
                  message_bytes_max: int) -> bytes | None:
     """A small_frame() for each, one behind the other. None: a message is larger or no `bytes`, or one is missing."""
+
+def receive_buffer(size_bytes: int) -> bytearray:
+    """Memory that is not cleared first: only what was received into it may be read."""

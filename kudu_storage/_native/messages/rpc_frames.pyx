@@ -4,6 +4,7 @@ What is not as most are (parts of frames, sidecars, feature flags, request ids, 
 goes on with it: that is where limits are enforced and errors are named. So nothing here may take what it would refuse.
 """
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
+from cpython.bytearray cimport PyByteArray_FromStringAndSize
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stddef cimport size_t
 from libc.stdint cimport INT32_MAX, UINT32_MAX, int64_t, uint8_t, uint32_t, uint64_t
@@ -282,3 +283,8 @@ def small_frames(int tag, list call_ids not None, bytes tail not None, list mess
         call_id = number
         out = _put_frame(out, tag, <uint64_t> call_id, tail, <bytes> message)
     return made
+
+
+def receive_buffer(Py_ssize_t size_bytes):
+    """See rpc_frames.pyi."""
+    return PyByteArray_FromStringAndSize(NULL, size_bytes)
