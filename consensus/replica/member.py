@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from consensus.raft import effects as fx
 from consensus.raft.configuration import Config
@@ -41,6 +41,16 @@ PAYLOAD_BYTES_MAX: Final = 16 << 20
 UNCOMMITTED_BYTES_MAX: Final = 64 << 20
 
 
+class BatchWatcher(Protocol):
+    """Measures a leader's batches."""
+
+    def proposed(self, batch: int, last: int, calls: list[Call]) -> None:
+        """The batch of this number is given to the log, and ends at the index `last`."""
+
+    def logged(self, batch: int) -> None:
+        """All up to this one are durable here."""
+
+
 class Member:
     """See above. Implements ports.Callers.
 
@@ -62,6 +72,7 @@ class Member:
         self.tablet_id = tablet_id
         self.raft = Raft(name, recovered, timing)
         self.marks = LogMarks()
+        self.watcher: BatchWatcher | None = None
         self._rounds = Rounds()
         self.port = LogPort(log, loop, Events(self._durable, self._cut, owner.failed), self.marks, self._encode_config,
                             self._decode_config)
@@ -184,6 +195,8 @@ class Member:
         run = effect.runs[0]
         if isinstance(effect.token, list):
             self._rounds.appended(run.term, run.first, run.last, effect.token)
+            if self.watcher is not None:
+                self.watcher.proposed(effect.batch, run.last, effect.token)
         elif isinstance(effect.token, asyncio.Future):
             self._rounds.appended(run.term, run.first, run.last, [Call(effect.token, 1, False)])
 
@@ -214,6 +227,8 @@ class Member:
 
     # -- what the log port asks and tells ------------------------------------------------------------------------------
     def _durable(self, batch: int) -> None:
+        if self.watcher is not None:
+            self.watcher.logged(batch)
         self.driver.feed(LogDurable(batch))
 
     def _cut(self, after: int) -> None:

@@ -15,6 +15,7 @@ from typing import Final, Protocol
 from consensus.raft.messages import Payload, Run
 from consensus.tablet.clean_time import CleanTime
 from consensus.tablet.shared import Shared
+from consensus.tablet.stages import Stages
 from kudu_storage.common.opid import OpId
 from kudu_storage.replicated import Applied
 from kudu_storage.replicated.store import ReplicaStore
@@ -41,6 +42,8 @@ class TabletMachine:
     def __init__(self, shared: Shared, store: ReplicaStore, host: Host, weigh: Callable[[], None]) -> None:
         self.applied = self._committed = store.rows.applied_index
         self.clean = CleanTime(store.clean_at_start)
+        self.stages = Stages(store.tablet_id, shared.loop.time)
+        self._due_since = 0.0           # when the operations of the next turn began to wait for it
         self._shared = shared
         self._store = store
         self._applier = store.applier
@@ -59,13 +62,16 @@ class TabletMachine:
 
     def abort(self, first: OpId, last: OpId) -> None:
         """M2. If a full disk took them, it may have taken COMMITs too: that raises, and the replica fails."""
+        self.stages.replaced(first.index)
         self._store.kept.require_space()
 
     def commit(self, index: int) -> None:
         if index > self._committed:
             self._committed = index
+            now = self._shared.loop.time()
+            self.stages.committed(index, now)
             if not self._is_due:
-                self._is_due = True
+                self._is_due, self._due_since = True, now
                 self._shared.loop.call_soon(self._turn)
 
     def safe_time(self, timestamp: int) -> None:
@@ -118,6 +124,9 @@ class TabletMachine:
         if isinstance(outcome, BaseException):
             self._host.fail(outcome)
             return
+        now = self._shared.loop.time()
+        self.stages.apply.add(now - self._due_since)
+        self._due_since = now
         try:
             for applied in outcome:
                 self.applied, self._is_stopped = applied.last, applied.stopped

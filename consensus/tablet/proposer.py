@@ -29,7 +29,7 @@ from kudu_storage.replicated import STALE, Proposal, append_proposals, timestamp
 from kudu_storage.replicated.admission import Admission, why_not_altered
 from kudu_storage.replicated.store import ReplicaStore
 from kudu_storage.rpc.codes import RpcCode
-from kudu_storage.rpc.services import CallRefused, Request
+from kudu_storage.rpc.services import CallRefused, Request, Trace
 from kudu_storage.tablet.metadata import SchemaChange
 
 # An operation travels to the peers in one frame.
@@ -95,7 +95,8 @@ class _Write:
 class Proposer:
     """See above."""
 
-    def __init__(self, shared: Shared, store: ReplicaStore, member: Member) -> None:
+    def __init__(self, shared: Shared, store: ReplicaStore, member: Member, held_trace: Trace) -> None:
+        self._held_trace = held_trace
         self._shared = shared
         self._store = store
         self._member = member
@@ -141,7 +142,9 @@ class Proposer:
     def _is_known(self, key: _RequestKey, request: Request, answer: Callable[[Request, bytes], None]) -> bool:
         """L2."""
         if key in self._under_way:
-            self._under_way[key].requests.append(request)
+            attempts = self._under_way[key].requests
+            request.trace = attempts[0].trace
+            attempts.append(request)
             return True
         response = self._store.results.find(*key)
         if response is STALE:
@@ -170,6 +173,7 @@ class Proposer:
         if self._held_bytes > HELD_BYTES_MAX:
             raise answers.throttled(f"rejecting write request: over {HELD_BYTES_MAX} bytes of writes wait for a schema "
                                     "change, or for a new leader to apply its log")
+        request.trace = self._held_trace
         self._held.append((write, request))
         self._held_bytes += request.size_bytes
 

@@ -79,7 +79,8 @@ class ReplicatedTablet:
             payload_bytes_max=OPERATION_BYTES_MAX)
         self._transport.admin = TabletAdmin(self.member, copier)
         self._transport.on_failure = self.peer_failures.failed
-        self._proposer = Proposer(shared, store, self.member)
+        self.stages = self.member.watcher = self._machine.stages
+        self._proposer = Proposer(shared, store, self.member, self.stages.waiting)
         self.write = self._proposer.write
         self.alter_schema = self._proposer.alter
 

@@ -7,6 +7,7 @@ from typing import Final
 
 from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.rpc.call_log import CallLog
 from kudu_storage.rpc.negotiation.credentials import Credentials
 from kudu_storage.rpc.negotiation.subnets import Subnet
 from kudu_storage.rpc.negotiation.terms import EncryptionPolicy
@@ -82,6 +83,7 @@ class ServerOptions:
         connections_max: connections beyond it are closed at once.
         trust_all: serve unencrypted connections from public addresses too.
         trusted_subnets: serve them from these alone (negotiation.trusted_subnets); None: from all that are not public.
+        call_log: is told of each call that ends. With one, connections also list the calls that run.
     """
 
     frame_bytes_max: int = RPC_FRAME_BYTES_MAX
@@ -93,6 +95,7 @@ class ServerOptions:
     connections_max: int = 10_000
     trust_all: bool = False
     trusted_subnets: tuple[Subnet, ...] | None = None
+    call_log: CallLog | None = None
 
     def __post_init__(self) -> None:
         if min(self.calls_max, self.pending_bytes_max, self.send_bytes_max, self.connections_max) < 1:

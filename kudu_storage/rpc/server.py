@@ -81,6 +81,8 @@ class ServerConnection:
         self.peer_text = "a peer"
         self.error: Exception | None = None     # why it is closed, if anything was wrong
         self.end_callbacks: list[Callable[[Exception | None], None]] = []
+        self.running: dict[int, Request | Requests] = {}    # by call id; only with a call log
+        self._call_log = options.call_log
         self._registry, self._loop, self._server = registry, loop, server
         self._link: Link | None = None
         self._reader = FrameReader(RPC_NEGOTIATION_FRAME_BYTES_MAX)
@@ -113,7 +115,7 @@ class ServerConnection:
     def check(self) -> None:
         """Derive each relation between the parts again (tests call it after each step)."""
         options = self.options
-        assert 0 <= self._pending_count <= options.calls_max
+        assert len(self.running) <= self._pending_count <= options.calls_max
         assert (self._pending_count == 0) <= (self._pending_bytes == 0)
         assert self._pending_bytes <= options.pending_bytes_max + options.frame_bytes_max
         if self._link is not None and self.state is State.OPEN:
@@ -224,7 +226,7 @@ class ServerConnection:
     def _handle(self, parsed: RequestFrame) -> None:
         timeout_ms = parsed.timeout_ms
         deadline = self._last_active + timeout_ms / 1000 if timeout_ms else None
-        request = Request(self, parsed, deadline, self._reader.last_bytes)
+        request = Request(self, parsed, deadline, self._reader.last_bytes, self._last_active)
         if self._pending_count >= self.options.calls_max:
             request.mark_answered()
             self._send(encode_error(request.call_id, RpcCode.ERROR_SERVER_TOO_BUSY,
@@ -243,6 +245,8 @@ class ServerConnection:
             self._pause()
         handler = self._find_handler(request)
         if handler is not None:
+            if self._call_log is not None:
+                self.running[request.call_id] = request
             self._run(handler, request)
 
     def _take_together(self) -> bool:
@@ -251,7 +255,10 @@ class ServerConnection:
         found = self._reader.next_requests(together, self.options.calls_max - self._pending_count)
         if found is None:
             return False
-        requests = Requests(self, found, self._last_active + found.timeout_ms / 1000 if found.timeout_ms else None)
+        requests = Requests(self, found, self._last_active + found.timeout_ms / 1000 if found.timeout_ms else None,
+                            self._last_active)
+        if self._call_log is not None:
+            self.running[found.call_ids[0]] = requests
         self._pending_count += len(found.call_ids)
         self._pending_bytes += found.size_bytes
         if self._pending_bytes > self.options.pending_bytes_max:
@@ -366,6 +373,8 @@ class ServerConnection:
         frames = encode_responses(requests.call_ids, answers)   # type: ignore[arg-type]  # it looks at each
         if frames is not None:
             self._settle(len(answers), requests.size_bytes, [frames], len(frames))
+            if self._call_log is not None and (call := self.running.pop(requests.call_ids[0], None)) is not None:
+                self._call_log.ended(call, self._loop.time())
             return
         for request, answer in zip(requests.one_by_one(), answers, strict=True):
             if isinstance(answer, Exception):
@@ -376,17 +385,19 @@ class ServerConnection:
     def refuse(self, request: Request, code: int, text: str, extensions: Mapping[int, Buffer] | None = None,
                unsupported_flags: Sequence[int] = ()) -> None:
         """Send an ErrorStatusPB in answer to a request (Request.fail)."""
-        self._finish(request, encode_error(request.call_id, code, text, extensions, unsupported_flags))
+        self._finish(request, encode_error(request.call_id, code, text, extensions, unsupported_flags), code)
 
-    def _finish(self, request: Request, buffers: list[Buffer]) -> None:
+    def _finish(self, request: Request, buffers: list[Buffer], refusal: int | None = None) -> None:
         size = len(buffers[0]) if len(buffers) == 1 else size_bytes(buffers)
         if size > self.options.frame_bytes_max:
             buffers = encode_error(request.call_id, RpcCode.ERROR_APPLICATION,
                                    f"Runtime error: the answer to {request.method} takes {size} bytes; "
                                    f"{self.options.frame_bytes_max} is the limit")
-            size = len(buffers[0])
+            size, refusal = len(buffers[0]), RpcCode.ERROR_APPLICATION
         request.mark_answered()
         self._settle(1, request.size_bytes, buffers, size)
+        if self._call_log is not None and (call := self.running.pop(request.call_id, None)) is not None:
+            self._call_log.ended(call, self._loop.time(), refusal)
 
     def _settle(self, count: int, request_bytes: int, buffers: list[Buffer], size: int) -> None:
         """So many requests have their answers."""

@@ -19,6 +19,7 @@ May not touch: sockets.
 """
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
@@ -48,6 +49,9 @@ class Response(NamedTuple):
 Answer: TypeAlias = Payload | Response
 Handler: TypeAlias = "Callable[[Request], Answer | Later | Awaitable[Answer]]"
 TogetherHandler: TypeAlias = "Callable[[Requests], None]"
+# What a handler may tell of a call (call_log.py): its tablet, and what it has reached when, by the loop's clock.
+Steps: TypeAlias = list[tuple[str, float]]
+Trace: TypeAlias = tuple[str, Sequence[tuple[str, float]]]
 
 
 class CallRefused(KuduStorageError):
@@ -102,14 +106,17 @@ class Peer(Protocol):
 class Request:
     """One request. The message and sidecars are views of received memory: copy what is kept beyond the answer."""
 
-    __slots__ = ("answered", "call_id", "deadline", "message", "method", "peer", "request_id", "required_flags",
-                 "service", "sidecars", "size_bytes")
+    __slots__ = ("answered", "call_id", "deadline", "message", "method", "peer", "received", "request_id",
+                 "required_flags", "service", "sidecars", "size_bytes", "trace")
 
-    def __init__(self, peer: Peer, frame: RequestFrame, deadline: float | None, size_bytes: int) -> None:
+    def __init__(self, peer: Peer, frame: RequestFrame, deadline: float | None, size_bytes: int,
+                 received: float = math.inf) -> None:
         (self.call_id, self.service, self.method, _, self.required_flags, self.request_id, self.message,
          self.sidecars) = frame
         self.peer = peer
         self.deadline = deadline        # by the loop's clock; None is none
+        self.received = received        # by the same; never, if it was made in this process
+        self.trace: Trace | None = None
         self.size_bytes = size_bytes
         self.answered = False
 
@@ -151,12 +158,14 @@ class Request:
 class Requests:
     """Requests of one method and one peer that came together. Does as a future whose result is a list."""
 
-    __slots__ = ("answered", "call_ids", "deadline", "messages", "method", "peer", "service", "size_bytes")
+    __slots__ = ("answered", "call_ids", "deadline", "messages", "method", "peer", "received", "service", "size_bytes")
+    trace = None
 
-    def __init__(self, peer: Peer, frame: RequestsFrame, deadline: float | None) -> None:
+    def __init__(self, peer: Peer, frame: RequestsFrame, deadline: float | None, received: float = math.inf) -> None:
         self.service, self.method, _, self.call_ids, self.messages, self.size_bytes = frame
         self.peer = peer
         self.deadline = deadline        # as a Request's, of all of them
+        self.received = received
         self.answered = False
 
     @classmethod

@@ -45,7 +45,9 @@ from kudu_storage._native.wal.segment_files cimport (
     FIRST_ALLOCATION, OUT_OF_MEMORY, PATH_BYTES, header_bytes, is_no_space, is_own_folder, is_unlinked, make_segment,
     of_sync, segment_name, write_all,
 )
-from kudu_storage._native.wal.state cimport AHEAD_NONE, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, core_retain
+from kudu_storage._native.wal.state cimport (
+    AHEAD_NONE, BOUND_COUNT, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, FIRST_BOUND_US, Durations, core_retain,
+)
 
 cdef enum:
     GROUP_BYTES_MAX = 4 << 20
@@ -157,8 +159,19 @@ cdef void _poison(LogCore* core, int error, const char* what) noexcept nogil:
             core.poison_what = b"the log's folder was deleted or replaced while the log was open"
 
 
+cdef void _note_duration(Durations* durations, int64_t began_us) noexcept nogil:
+    cdef int64_t took_us = monotonic_us() - began_us
+    cdef int bucket = 0
+    while bucket < BOUND_COUNT and took_us > (<int64_t> FIRST_BOUND_US << bucket):
+        bucket += 1
+    kudu_store(&durations.counts[bucket], durations.counts[bucket] + 1)
+    kudu_store(&durations.total_us, durations.total_us + took_us)
+
+
 cdef int _sync(LogCore* core) noexcept nogil:
+    cdef int64_t began_us = monotonic_us()
     cdef int status = of_sync(core.ops.sync(core.disk, core.fd))
+    _note_duration(&core.sync_durations, began_us)
     kudu_add(&core.syncs, 1)
     if status == 0 and core.lock_inode and is_unlinked(core):
         status = -ESTALE            # K8
@@ -592,14 +605,16 @@ cdef void _pump(LogCore* core, int64_t last_serial) noexcept nogil:
     Up to the group that has the batch `last_serial`: no thread writes for others for ever. What came meanwhile is the pool's.
     """
     cdef Group group
-    cdef int64_t status
+    cdef int64_t status, began_us
     cdef int synced
     cdef bint wrote, refused = False
     core.pumping = True
     while core.queue_first != NULL and core.queue_first.serial <= last_serial and core.poison_errno == 0:
         _take_group(core, &group)
         pthread_mutex_unlock(&core.mutex)
+        began_us = monotonic_us()
         status = _write_group(core, &group)
+        _note_duration(&core.append_durations, began_us)
         wrote = status == 0
         if core.scratch_bytes > SCRATCH_BYTES_MAX:
             free(core.scratch)          # one huge batch is no reason to keep as much for ever

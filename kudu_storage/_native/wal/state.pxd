@@ -48,6 +48,15 @@ cdef struct Listener:
     int64_t index
     int fd
 
+# How long something took, in the buckets of common/durations.py. The pumper's: kudu_store, kudu_load.
+cdef enum:
+    FIRST_BOUND_US = 16
+    BOUND_COUNT = 21
+
+cdef struct Durations:
+    int64_t counts[BOUND_COUNT + 1]
+    int64_t total_us
+
 cdef struct LogCore:
     int64_t references
     pthread_mutex_t mutex
@@ -143,6 +152,8 @@ cdef struct LogCore:
     Job idle_job                    # see whether the log is idle
     Listener* listeners             # under the mutex
     int event_fd                    # told once a group while async_waiters > 0; -1: none
+    Durations append_durations      # of compressing and writing a group
+    Durations sync_durations
 
 
 cdef inline void core_retain(LogCore* core) noexcept nogil:

@@ -29,7 +29,9 @@ from kudu_storage._native.wal.core cimport (
     TOKEN_POISONED, AppendStatus, TokenState, core_append, core_close, core_forget, core_listen, core_new, core_poison,
     core_pump, core_release, core_schedule, core_token_state, core_wait,
 )
-from kudu_storage._native.wal.state cimport AHEAD_BUSY, AHEAD_READY, DURABILITY_OS, Durability, Listener, LogCore
+from kudu_storage._native.wal.state cimport (
+    AHEAD_BUSY, AHEAD_READY, BOUND_COUNT, DURABILITY_OS, Durability, Durations, Listener, LogCore,
+)
 from kudu_storage._native.wal.cuts cimport Voids, voids_retain
 from kudu_storage._native.base.payload cimport payload_bytes, payload_list
 from kudu_storage._native.base.posix cimport (
@@ -886,6 +888,12 @@ cdef class LogWriter:
             # Segments that were made before they were needed, and whether there is one.
             "segments_made_ahead": rolls_ahead, "segment_ahead": is_ahead,
         }
+
+    def durations(self, *, bint of_syncs):
+        """How long the writes of groups took, or the syncs: the arguments of a common.durations.Durations."""
+        cdef Durations* kept = &self.core.sync_durations if of_syncs else &self.core.append_durations
+        cdef int bucket
+        return [kudu_load(&kept.counts[bucket]) for bucket in range(BOUND_COUNT + 1)], kudu_load(&kept.total_us) / 1e6
 
     @property
     def next_index(self):
