@@ -20,6 +20,8 @@ from consensus.server.common_flags import addresses_of
 from consensus.server.flags import Flags
 from consensus.server.folders import open_folders
 from consensus.server.generic import GenericService
+from consensus.server.traces import Traces
+from consensus.server.web import WebPort
 from consensus.transport.addresses import check_callable, is_wildcard, join_address
 from consensus.transport.krpc import Endpoint, TransportOptions
 from consensus.transport.peers import default_options
@@ -44,12 +46,13 @@ VERSION: Final = f"kudu-storage {__version__}"
 _CALLS_MAX: Final = 50_000
 _UPDATE_TIMEOUT_S: Final = 30.0     # Kudu's --consensus_rpc_timeout_ms
 _GRACE_S: Final = 1.0               # for answers that are on their way when the server stops
+_WEB_PORT_ABOVE: Final = 1000       # Kudu's pages are at 8050 and 8051, its RPC at 7050 and 7051
 _NO_LIMIT: Final = 1 << 62
 _log = logging.getLogger(__name__)
 
 
 class ServerBase:
-    """`uuid`, `tenant` and `endpoint` are there from open() on, `advertised` from listen() on."""
+    """`loop`, `uuid`, `tenant` and `endpoint` are there from open() on, `advertised` from listen() on."""
 
     def __init__(self, flags: Flags, default_port: int, disk: Disk | None = None) -> None:
         """Raises InvalidArgument for flags that make no server."""
@@ -71,6 +74,9 @@ class ServerBase:
         self.scheduler = Scheduler(thread_count=flags["maintenance_manager_num_threads"],
                                    interval_s=flags["maintenance_manager_polling_interval_ms"] / 1000)
         flags.watch(self._tune_scheduler)
+        self.web = WebPort(flags, default_port + _WEB_PORT_ABOVE if self._bind[0][1] == default_port else 0)
+        self.traces = Traces(flags)
+        self.is_closed = False
         self._opened = AsyncExitStack()
 
     def _tune_scheduler(self) -> None:
@@ -86,11 +92,12 @@ class ServerBase:
         flags = self.flags
         for warning in flags.warnings:
             _log.warning("%s", warning)
-        if flags["webserver_port"]:
-            _log.warning("--webserver_port=%d opens no port: this server has no web pages", flags["webserver_port"])
+        self.loop = asyncio.get_running_loop()
         self.uuid, self.tenant = await asyncio.to_thread(open_folders, self.roots, flags["block_manager"], self.disk)
         self._opened.push_async_callback(asyncio.to_thread, self.tenant.close)
         self._opened.push_async_callback(asyncio.to_thread, self.scheduler.stop)
+        self.traces.uuid = self.uuid
+        self._opened.callback(self.traces.close)
         frame_bytes = flags["rpc_max_message_size"]
         self.endpoint = Endpoint(
             self.uuid, join_address(*self._bind[0]), copier=copier,
@@ -98,7 +105,7 @@ class ServerBase:
             connection_options=replace(default_options(), frame_bytes_max=frame_bytes, calls_max=_CALLS_MAX),
             server_options=ServerOptions(
                 frame_bytes_max=frame_bytes, calls_max=_CALLS_MAX, trusted_subnets=self._subnets,
-                negotiation_s=flags["rpc_negotiation_timeout_ms"] / 1000,
+                negotiation_s=flags["rpc_negotiation_timeout_ms"] / 1000, call_log=self.traces.calls,
                 idle_s=max(0, flags["rpc_default_keepalive_time_ms"]) / 1000))
         registry = self.endpoint.registry
         for service in filter(None, map(registry.find, registry.names())):      # the endpoint's own: consensus
@@ -127,11 +134,18 @@ class ServerBase:
                                                 "free port; port 0 takes any") from error
         self.bound = server.addresses
         self.advertised = self.advertised or await asyncio.to_thread(_callable, self.bound)
+        self._opened.push_async_callback(self.web.close)
+        await asyncio.to_thread(self._open_web)
         if self.flags["server_dump_info_path"]:
             await asyncio.to_thread(replace_file, self.flags["server_dump_info_path"], self._info(), durable=False)
 
+    def _open_web(self) -> None:
+        self.web.open()
+        self.web.advertised = self.web.advertised or _callable(self.web.bound)
+
     async def close(self) -> None:
         """Undo as much as was done."""
+        self.is_closed = True
         await self._opened.aclose()
 
     # -- who it is -----------------------------------------------------------------------------------------------------
@@ -143,10 +157,12 @@ class ServerBase:
         """A ServerRegistrationPB."""
         return message_class("kudu.ServerRegistrationPB")(
             rpc_addresses=_host_ports(self.advertised), software_version=VERSION,
+            http_addresses=_host_ports(self.web.advertised), https_enabled=self.web.is_https,
             start_time=self.endpoint.instance_seqno // 1_000_000)
 
     def _status(self, uuid: str | bytes) -> dict[str, Any]:
         return {"node_instance": {"permanent_uuid": uuid, "instance_seqno": self.endpoint.instance_seqno},
+                "bound_http_addresses": _host_ports(self.web.bound),
                 "bound_rpc_addresses": _host_ports(self.bound), "version_info": {"version_string": VERSION}}
 
     def _info(self) -> bytes:

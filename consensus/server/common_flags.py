@@ -10,6 +10,27 @@ from kudu_storage.errors import InvalidArgument
 
 _NOT_REQUIRED: Final = ("optional", "disabled")
 
+_PAGE_FLAGS: Final = (
+    Flag("webserver_enabled", True, "Serve pages and metrics, if the extra `pages` is installed."),
+    Flag("webserver_interface", "", "Address of the pages; all who reach it can read them. Default: 127.0.0.1."),
+    Flag("webserver_port", -1, "0: any free one. -1: Kudu's (8050, a master's 8051) if the RPC port is Kudu's, else "
+         "any.", least=-1, most=65535),
+    Flag("webserver_advertised_addresses", "", "Where browsers reach the pages. Default: where they are served."),
+    Flag("webserver_certificate_file", "", "PEM file: serve the pages by HTTPS."),
+    Flag("webserver_private_key_file", "", "PEM file with that certificate's key.", sensitive=True),
+    Flag("webserver_tls_min_protocol", "tlsv1.2", "TLSv1.2 or TLSv1.3.", choices=("tlsv1.2", "tlsv1.3")),
+    Flag("webserver_tls_ciphers", "", "For TLSv1.2, as OpenSSL lists them. Default: Python's."),
+    Flag("redact", "all", "Hide row data and sensitive flags. all: also in pages; log: not there; none.",
+         choices=("all", "log", "none", "")),
+    Flag("rpc_duration_too_long_ms", 1000, "Calls that take so long are kept with their traces.", runtime=True),
+    Flag("webserver_require_spnego", False, lacking="Kerberos for pages"),
+    Flag("webserver_password_file", "", lacking="passwords for pages", sensitive=True),
+    Flag("webserver_authentication_domain", "", lacking="passwords for pages"),
+    Flag("webserver_private_key_password_cmd", "", lacking="encrypted keys for pages", sensitive=True),
+    Flag("webserver_tls_ciphersuites", "", lacking="a choice among the ciphers of TLSv1.3"),
+    Flag("webserver_hsts_max_age_seconds", -1, least=-1, lacking="HSTS"),
+)
+
 COMMON_FLAGS: Final = (
     Flag("fs_wal_dir", "", "Folder of the logs. Required. Laid out if it is empty or missing."),
     Flag("fs_data_dirs", "", "Folders of the data, with commas. Default: that of the logs."),
@@ -22,9 +43,8 @@ COMMON_FLAGS: Final = (
     Flag("rpc_negotiation_timeout_ms", 3000, "Time for a caller to introduce itself.", least=1),
     Flag("rpc_default_keepalive_time_ms", 65_000, "Idle connections end after this time; -1: never.", least=-1),
     Flag("trusted_subnets", "", "Whose calls are served, with commas. Default: private and local subnets."),
-    Flag("superuser_acl", "", "Users who may administer, with commas. Default: the server's own."),
-    Flag("user_acl", "*", "Users who may read and write, with commas."),
-    Flag("webserver_port", 0, "Opens no port: this server has no web pages.", most=65535),
+    Flag("superuser_acl", "", "Users who may administer, with commas. Default: the server's own.", sensitive=True),
+    Flag("user_acl", "*", "Users who may read and write, with commas.", sensitive=True),
     Flag("server_dump_info_path", "", "File that gets uuid and addresses once the server listens."),
     Flag("server_dump_info_format", "json", "Of that file: json or pb.", choices=("json", "pb")),
     Flag("memory_limit_hard_bytes", 0, "For rows in memory and the block cache. 0: half of the machine's memory for "
@@ -39,6 +59,7 @@ COMMON_FLAGS: Final = (
     Flag("logtostderr", False, "Log to standard error in spite of --log_dir."),
     Flag("minloglevel", 0, "0: all; 1: warnings and errors; 2: errors.", most=3, runtime=True),
     Flag("v", 0, "Above 0: log details too.", runtime=True),
+    *_PAGE_FLAGS,
 
     # Refused.
     Flag("rpc_authentication", "optional", choices=_NOT_REQUIRED, lacking="authentication"),
@@ -64,8 +85,6 @@ COMMON_FLAGS: Final = (
     Flag("rpc_server_allow_ephemeral_ports", False),
     Flag("wall_clock_jump_detection", "auto"),
     Flag("enable_minidumps", True),
-    Flag("webserver_enabled", True),
-    Flag("webserver_interface", ""),
     Flag("builtin_ntp_servers", ",".join(f"{number}.pool.ntp.org" for number in range(4))),
 )
 

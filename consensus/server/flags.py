@@ -21,6 +21,7 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.errors import InvalidArgument, Unsupported
 
 Value: TypeAlias = bool | int | float | str
+REDACTED: Final = "<redacted>"
 FILE_BYTES_MAX: Final = 1 * MIB
 FILES_MAX: Final = 100      # of one command line; files that name each other end here
 _TRUTH: Final = {**dict.fromkeys(("true", "t", "yes", "y", "1"), True),
@@ -36,7 +37,7 @@ class Flag:
 
     help: empty for a flag that is taken and changes nothing here.
     least, most: of a number. choices: of text, in lower case; empty: any.
-    runtime: SetFlag may change it.
+    runtime: SetFlag may change it. sensitive: --redact hides its value.
     lacking: what this server would need for a value other than the default or the choices (F2).
     """
 
@@ -48,6 +49,7 @@ class Flag:
     choices: tuple[str, ...] = ()
     runtime: bool = False
     lacking: str = ""
+    sensitive: bool = False
 
     def parse(self, text: str) -> Value:
         """Raises InvalidArgument."""
@@ -81,7 +83,8 @@ class Flag:
         """Raises Unsupported (F2)."""
         if self.lacking and value != self.default and value not in self.choices:
             other = f"{' or '.join(self.choices)}" if self.choices else "without the flag"
-            raise Unsupported(f"--{self.name}={text_of(value)} needs {self.lacking}, which this server does not have",
+            shown = REDACTED if self.sensitive else text_of(value)
+            raise Unsupported(f"--{self.name}={shown} needs {self.lacking}, which this server does not have",
                               advice=f"{other}, if the cluster can do without; else a server of Apache Kudu")
 
 
@@ -113,6 +116,10 @@ class Flags:
 
     def __getitem__(self, name: str) -> Any:
         return self.given.get(name, self.known[name].default)
+
+    def shown(self, name: str, redacts: bool) -> str:
+        """A value for others to see."""
+        return REDACTED if redacts and self.known[name].sensitive else text_of(self[name])
 
     def items_of(self, name: str) -> list[str]:
         """The parts of a value with commas."""

@@ -35,12 +35,12 @@ class GenericService:
         response.timestamp = self._clock.timestamp()
 
     def _get_flags(self, message: Any, response: Any) -> None:
-        flags = self._flags
+        flags, redacts = self._flags, self._flags["redact"] in ("all", "log")
         wanted = set(message.flags) or (flags.known if message.all_flags else flags.given)
         for name, flag in sorted(flags.known.items()):
-            tags = ["runtime"] if flag.runtime else []
+            tags = [tag for tag in ("runtime", "sensitive") if getattr(flag, tag)]
             if name in wanted and (not message.tags or set(tags) & set(message.tags)):
-                response.flags.add(name=name, value=printable(text_of(flags[name])), tags=tags,
+                response.flags.add(name=name, value=printable(flags.shown(name, redacts)), tags=tags,
                                    is_default_value=flags[name] == flag.default)
 
     def _set_flag(self, message: Any, response: Any) -> None:

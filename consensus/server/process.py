@@ -67,6 +67,7 @@ def _logging(flags: Flags, name: str) -> Iterator[None]:
     handler, listener = logging.handlers.QueueHandler(records), logging.handlers.QueueListener(records, writer)
     root = logging.getLogger()
     flags.watch(lambda: root.setLevel(logging.DEBUG if flags["v"] else _LEVELS[flags["minloglevel"]]))
+    logging.getLogger("uvicorn").setLevel(logging.WARNING)      # not a line for each scrape
     root.addHandler(handler)
     listener.start()
     try:

@@ -37,6 +37,7 @@ class Heartbeater:
         self._changed: set[str] = set()
         self._due = asyncio.Event()
         self._sequence = 0
+        self._trouble: str | None = None
         self._is_registered = self._leads = False
         self._full_at = 0.0         # when the next full report is due
         self._task = asyncio.create_task(self._run())
@@ -44,6 +45,11 @@ class Heartbeater:
     def changed(self, tablet_id: str) -> None:
         self._changed.add(tablet_id)
         self._due.set()
+
+    def standing(self) -> dict[str, Any]:
+        """For a page."""
+        return {"address": self._address, "registered": self._is_registered,
+                "leads": self._is_registered and self._leads, "error": self._trouble}
 
     async def close(self) -> None:
         self._task.cancel()
@@ -66,7 +72,7 @@ class Heartbeater:
                 self._is_registered, self._full_at = False, 0.0
                 if trouble != said:
                     _log.warning("master %s takes no heartbeat: %s%s", self._address, trouble, _hint(trouble))
-            said = trouble
+            said = self._trouble = trouble
             timer = self._loop.call_later(interval_s, self._due.set)
             try:
                 await asyncio.sleep(pause_s)

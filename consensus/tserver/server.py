@@ -14,7 +14,7 @@ import logging
 import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
-from typing import Final, Self
+from typing import Any, Final, Self
 
 from consensus.server.access import Callers
 from consensus.server.base import VERSION, ServerBase
@@ -73,6 +73,18 @@ class TabletServer:
     def address(self) -> str:
         """host:port where others reach it; from start() on."""
         return join_address(*self._base.advertised[0])
+
+    @property
+    def pages_url(self) -> str | None:
+        """From start() on; None if it serves no pages."""
+        return self._base.web.url
+
+    def pages(self) -> Any:
+        """Its pages and metrics as an ASGI app for a host to mount; after start(). Raises MissingExtra."""
+        self._base.web.require_app_possible()
+        from consensus.tserver.pages import TabletServerPages
+
+        return TabletServerPages(self._base, self.manager, self._scans, self._heartbeaters).app()
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -133,6 +145,7 @@ class TabletServer:
         self._heartbeaters = [Heartbeater(master, base, self._reports, self._joined) for master in self._masters]
         for heartbeater in self._heartbeaters:
             parts.push_async_callback(heartbeater.close)
+        base.web.serve(self.pages)
 
     async def _find_replicas(self) -> TabletManager:
         base, flags = self._base, self.flags

@@ -161,7 +161,8 @@ def test_consensus_takes_from_native_modules_only_what_is_listed() -> None:
 
 CONSENSUS_ROOMS = {"raft": set(), "transport": {"raft"}, "replica": {"raft", "transport"}, "tablet_copy": {"transport"},
                    "tablet": {"raft", "transport", "replica"}, "server": {"raft", "transport", "replica"},
-                   "tserver": {"raft", "transport", "replica", "tablet_copy", "tablet", "server"}}
+                   "pages": {"raft", "transport", "replica", "tablet", "server"},
+                   "tserver": {"raft", "transport", "replica", "tablet_copy", "tablet", "server", "pages"}}
 
 
 @pytest.mark.parametrize("path", sorted(ROOT.glob("consensus/*/**/*.py")), ids=lambda p: str(p.relative_to(ROOT)))

@@ -84,6 +84,9 @@ class Scanners:
     def __len__(self) -> int:
         return len(self._open)
 
+    def all(self) -> list[Scanner]:
+        return list(self._open.values())
+
     @property
     def has_memory(self) -> bool:
         return self.charged_bytes < self._options.scanner_memory_limit_mb * MIB

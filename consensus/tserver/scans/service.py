@@ -70,6 +70,9 @@ class ScanService:
         """What open scanners hold, by estimate."""
         return self._scanners.charged_bytes
 
+    def open_scanners(self) -> list[Scanner]:
+        return self._scanners.all()
+
     async def drop_tablet(self, tablet_id: str) -> None:
         """End its scanners, and wait until no thread reads it. `running` must refuse it already."""
         await self._scanners.drop_tablet(tablet_id)
@@ -126,6 +129,7 @@ class ScanService:
     # -- the first call of a scan --------------------------------------------------------------------------------------
     def _new_scanner(self, call: Request, tablet_id: bytes) -> Scanner:
         tablet = self._running(tablet_id[:KIB].decode(errors="replace"))
+        call.trace = (tablet.tablet_id, ())
         return self._scanners.add(tablet, call.peer.user, len(call.message))
 
     async def _begin(self, call: Request, request: Any, asked: Any, response: Any, *, is_checksum: bool) -> Batch:
@@ -159,7 +163,11 @@ class ScanService:
         scanner.request_bytes += new.values_bytes
         at = new.pick_timestamp(self._clock)
         if at is not None and at > tablet.clean_time:
+            now = asyncio.get_running_loop().time
+            steps = [("waiting", now())]
+            call.trace = (tablet.tablet_id, steps)
             await self._until_clean(tablet, at, call.deadline)
+            steps.append(("safe", now()))
         scanner.require_alive()
         scanner.scan = new.open(at) if is_small else await self._scanners.start(scanner, partial(new.open, at))
         return at
@@ -181,6 +189,7 @@ class ScanService:
         only_closes = request.close_scanner and not size_bytes
         scanner = self._scanners.find(scanner_id, call.peer.user)
         if scanner is not None and scanner.call_seq_id:     # before its first answer no client knows of it
+            call.trace = (scanner.tablet.tablet_id, ())
             async with scanner.turn:
                 try:
                     if only_closes:

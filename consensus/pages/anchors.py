@@ -1,0 +1,80 @@
+"""Why a replica's log is as large as it is: who holds it, what would release that, and what keeps each segment.
+
+May wait for the log's locks and files. Raises LogClosed for a replica that has stopped meanwhile.
+"""
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from consensus.pages.sighting import Sighting
+from consensus.pages.site import Row, paced
+from kudu_storage.fs.layout import segment_name
+from kudu_storage.replicated.kept_log import PEERS_OWNER, SCHEMA_OWNER
+from kudu_storage.replicated.store import ReplicaStore
+from kudu_storage.tablet.rows import IN_FLIGHT_OWNER
+from kudu_storage.wal.anchors import AnchorInfo
+from kudu_storage.wal.log import Log
+from kudu_storage.wal.retention import SegmentFacts
+
+REASONS_MAX: Final = 20     # of a segment; each delta store may be one
+_STORE: Final = re.compile(r"(?:memrowset |store (\d+)/)(\d+)")
+_RELEASES: Final = {IN_FLIGHT_OWNER: "the next operation that is applied",
+                    SCHEMA_OWNER: "a flush of all that was written before a segment began with the new schema"}
+
+
+def held_bytes(segments: Sequence[SegmentFacts], index: int) -> int:
+    """Of the closed segments that an anchor keeps: the first with an operation from `index` on, and all behind it."""
+    first = next((at for at, segment in enumerate(segments) if (segment.last_index or -1) >= index), len(segments))
+    return sum(segment.bytes for segment in segments[first:] if not segment.is_open)
+
+
+def anchor_rows(seen: Sighting, store: ReplicaStore, flush_after_s: float | None) -> list[Row]:
+    """The lowest first. flush_after_s: None for a server without maintenance."""
+    store.kept.move_anchors()       # as a collection would first: they do not follow each write
+    segments, now, rows = store.log.segments(), time.time(), []
+    for anchor in paced(store.log.anchors.holders()):
+        named = _STORE.fullmatch(anchor.owner)
+        rows.append({
+            "owner": anchor.owner, "rowset": int(named[1]) if named and named[1] else None,
+            "store": int(named[2]) if named else None, "index": anchor.index, "since_at": anchor.since,
+            "age_seconds": max(0.0, now - anchor.since), "held_bytes": held_bytes(segments, anchor.index),
+            "released_by": _flush(named[1], flush_after_s) if named else _release(anchor, seen)})
+    return rows
+
+
+def _flush(rowset: str | None, after_s: float | None) -> str:
+    what = "a flush of the MemRowSet" if rowset is None else f"a flush of the deltas of rowset {rowset}"
+    return f"{what}, but maintenance is off" if after_s is None else f"{what}, due by size or after {after_s:g} s"
+
+
+def _release(anchor: AnchorInfo, seen: Sighting) -> str:
+    if anchor.kind == "copy":
+        return "the end of the copy, or --tablet_copy_idle_timeout_sec without a call"
+    if anchor.owner != PEERS_OWNER:
+        return _RELEASES.get(anchor.owner, "its own end")
+    behind = " and ".join(peer["peer"] for peer in seen.peers if peer["lag_ops"])
+    if behind:
+        return f"{behind} catching up or being replaced, or --log_max_segments_to_retain"
+    if seen.tablet is not None and seen.tablet.member.name == seen.leader:
+        return "no peer lags: it moves on with the log"
+    return "the leader's word that all replicas have more, or --log_max_segments_to_retain"
+
+
+def segment_rows(log: Log) -> list[Row]:
+    segments = log.segments()       # before the plan, so that each of them is in that or gone
+    kept = {segment.sequence: segment.reasons for segment in log.gc_plan().keep}
+    rows = []
+    for segment in paced(segments):
+        reasons = kept.get(segment.sequence, ())
+        reasons = tuple(reason for reason in reasons if reason.kind != "order") or reasons
+        texts = [reason.holder if reason.kind == "anchor" else reason.text for reason in reasons[:REASONS_MAX]]
+        if len(reasons) > REASONS_MAX:
+            texts.append(f"and {len(reasons) - REASONS_MAX} more")
+        rows.append({"segment": segment_name(segment.sequence), "first_index": segment.first_index,
+                     "last_index": segment.last_index, "size_bytes": segment.bytes,
+                     "closed_at": segment.closed_at_micros and segment.closed_at_micros / 1e6,
+                     "collectable": not reasons, "kept_by": texts})
+    return rows

@@ -1,0 +1,106 @@
+"""The ASGI app: routes, formats, headers and limits. It runs in any asyncio loop, and changes nothing in the server.
+
+Each page is made for one request at a time. So a page that hangs in a disk takes one thread, and the others go on.
+"""
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from importlib.resources import files
+from typing import Final
+
+from starlette.applications import Starlette
+from starlette.concurrency import run_in_threadpool
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from consensus.pages import metrics
+from consensus.pages.rendering import as_html, as_json, json_rows, prepared
+from consensus.pages.site import Page, Site
+from consensus.transport.addresses import join_address
+from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound
+
+WAITING_MAX: Final = 16         # requests for one page
+QUERY_BYTES_MAX: Final = 4096
+_JSON: Final = "application/json"
+_PROMETHEUS: Final = "text/plain; version=0.0.4"
+_HEADERS: Final = {
+    "Cache-Control": "no-store", "X-Content-Type-Options": "nosniff", "X-Frame-Options": "DENY",
+    "Content-Security-Policy": "default-src 'none'; style-src 'self'; img-src data:; form-action 'self'; "
+                               "base-uri 'none'"}
+
+
+def make_app(site: Site, pages: Sequence[Page], measure: metrics.Measure,
+             texts: Mapping[str, Callable[[], str]] | None = None) -> Starlette:
+    """texts: further paths, answered as plain text."""
+    style = (files("consensus.pages") / "assets/pages.css").read_text(encoding="utf-8")
+    plain = {"healthz": lambda: site.ask(lambda: "OK"), **(texts or {})}
+    answers: dict[str, Callable[[Request], Response]] = {
+        **{page.path: partial(_page, site, pages, page) for page in pages},
+        **{path: partial(_text, text) for path, text in plain.items()},
+        "metrics": partial(_metrics, measure, False), "metrics_prometheus": partial(_metrics, measure, True),
+        "pages.css": lambda _: _response(style, "text/css")}
+    return Starlette(routes=[Route(f"/{path}", _InTurn(answer).serve) for path, answer in answers.items()])
+
+
+class _InTurn:
+    def __init__(self, answer: Callable[[Request], Response]) -> None:
+        self._answer = answer
+        self._turn = asyncio.Lock()
+        self._count = 0
+
+    async def serve(self, request: Request) -> Response:
+        if len(request.scope["query_string"]) > QUERY_BYTES_MAX:
+            return _response(f"a query has at most {QUERY_BYTES_MAX} bytes\n", status=414)
+        if self._count >= WAITING_MAX:
+            return _response(f"{WAITING_MAX} requests wait for this page already\n", status=503)
+        self._count += 1
+        try:
+            async with self._turn:
+                return await run_in_threadpool(self._answer, request)
+        except KuduStorageError as error:
+            return _response(f"{error}\n", status=_status_of(error))
+        finally:
+            self._count -= 1
+
+
+def _response(body: str | bytes, media_type: str = "text/plain", status: int = 200) -> Response:
+    return Response(body, status, _HEADERS, media_type)
+
+
+def _status_of(error: KuduStorageError) -> int:
+    return 404 if isinstance(error, NotFound) else 400 if isinstance(error, InvalidArgument) else 503
+
+
+def _text(text: Callable[[], str], _: Request) -> Response:
+    return _response(text())
+
+
+def _page(site: Site, pages: Sequence[Page], page: Page, request: Request) -> Response:
+    query, status = dict(request.query_params), 200
+    form = query.get("format", "json" if request.headers.get("accept", "").startswith(_JSON) else "html")
+    try:
+        if form not in ("html", "json"):
+            raise InvalidArgument(f"format is html or json, not {form!r:.80}")
+        sections = page.make(query)
+    except KuduStorageError as error:
+        sections, status = {"problem": {"error": error.detail, "try": error.advice}}, _status_of(error)
+    sections = prepared(sections, query.get("q", ""), site.hides_rows)
+    if form == "json":
+        return _response(as_json(sections), _JSON, status)
+    tabs = [other for other in pages if other.is_of_tablet] if page.is_of_tablet and query.get("id") else []
+    return _response(as_html(
+        sections, {other.path for other in pages}, server=f"{site.kind} {join_address(*site.base.advertised[0])}",
+        title=page.title, path=page.path, notes=page.notes, query=query, tabs=tabs,
+        menu=[other for other in pages if other.is_listed]), "text/html", status)
+
+
+def _metrics(measure: metrics.Measure, for_prometheus: bool, request: Request) -> Response:
+    """Kudu has JSON at /metrics, which is also where Prometheus looks unless it is told otherwise."""
+    query, accept = request.query_params, request.headers.get("accept", "")
+    entities = metrics.chosen(measure(query), query)
+    if for_prometheus or "version=0.0.4" in accept or "openmetrics" in accept:
+        return _response(metrics.for_prometheus(entities), _PROMETHEUS)
+    return _response(json_rows(map(metrics.for_json, entities)), _JSON)

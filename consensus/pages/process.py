@@ -1,0 +1,141 @@
+"""The pages and metrics of any server's process: who it is, its calls, maintenance, flags and threads."""
+from __future__ import annotations
+
+import resource
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from operator import attrgetter
+from pathlib import Path
+from types import FrameType
+from typing import Any, Final
+
+from consensus.pages.metrics import Entity, summary
+from consensus.pages.site import Page, Query, Row, Sections, Site, paced
+from consensus.server.base import VERSION
+from consensus.server.flags import text_of
+from consensus.transport.addresses import join_address
+from kudu_storage.common.durations import Durations
+from kudu_storage.protos import enum_name
+from kudu_storage.rpc.call_log import SLOW_CALLS_MAX, CallRecord
+from kudu_storage.rpc.server import ServerConnection
+
+RUNNING_CALLS_MAX: Final = 500
+
+
+def resident_bytes() -> int:
+    return int(Path("/proc/self/statm").read_text().split()[1]) * resource.getpagesize()
+
+
+class ProcessPages:
+    def __init__(self, site: Site) -> None:
+        self._site, self._base = site, site.base
+        self._started_at = site.base.endpoint.instance_seqno / 1e6
+
+    def pages(self) -> list[Page]:
+        return [
+            Page("maintenance-manager", "Maintenance", self._maintenance,
+                 {"recent": "The latest first. A tablet's own page shows what could be done next."}),
+            Page("rpcz", "Calls", self._calls, {
+                "running": f"The {RUNNING_CALLS_MAX} oldest at most. A trace counts from when the call was received.",
+                "slow": f"The latest {SLOW_CALLS_MAX} that took --rpc_duration_too_long_ms or longer.",
+                "samples": "A recent call of each method."}),
+            Page("varz", "Flags", self._flags),
+            Page("stacks", "Threads", self._stacks, {"threads": "Those that run Python, the innermost call first."})]
+
+    def identity(self) -> Row:
+        base = self._base
+        return {"uuid": base.uuid, "rpc_addresses": [join_address(*address) for address in base.advertised],
+                "version": VERSION, "started_at": self._started_at, "up_seconds": time.time() - self._started_at,
+                "memory_bytes": resident_bytes(), "log_folder": str(base.roots.wal_root),
+                "data_folders": [str(directory.path) for directory in base.tenant.directories]}
+
+    def entities(self) -> Iterator[Entity]:
+        scheduler = self._base.scheduler
+        pending = self._site.ask_each(self._connections, attrgetter("pending_calls"))
+        yield Entity("server", {"uuid": self._base.uuid}, {
+            "start_time_seconds": self._started_at, "cpu_seconds_total": time.process_time(),
+            "resident_bytes": resident_bytes(), "rows_memory_bytes": scheduler.used_bytes,
+            "rows_memory_limit_bytes": scheduler.memory_budget_bytes, "connections": len(pending),
+            "running_calls": sum(pending)})
+        for labels, durations, refused in self._site.ask(self._methods):
+            yield Entity("rpc", labels, {"seconds": durations, "refused_total": refused})
+        for kind, total in scheduler.stats()["totals"].items():
+            yield Entity("maintenance", {"kind": kind},
+                         {f"{name}_total": total[name] for name in ("done", "failed", "seconds")})
+
+    # -- calls ---------------------------------------------------------------------------------------------------------
+    def _connections(self) -> set[ServerConnection]:
+        server = self._base.endpoint.server
+        return set() if server is None else server.connections
+
+    def _methods(self) -> list[tuple[dict[str, str], Durations, int]]:
+        return [({"method": method, "service": service}, log.durations.copy(), log.refused_count)
+                for (service, method), log in sorted(self._base.traces.calls.methods.items())]
+
+    def _calls(self, _: Query) -> Sections:
+        site, log, clock = self._site, self._base.traces.calls, self._base.loop.time
+        by_connection = site.ask_each(self._connections, lambda one: list(one.running.values())[:RUNNING_CALLS_MAX])
+        oldest = sorted((call for calls in paced(by_connection) for call in calls), key=attrgetter("received"))
+        running = site.ask_each(lambda: oldest[:RUNNING_CALLS_MAX], lambda call: CallRecord.of(call, clock()))
+        slow, samples, epoch = site.ask(lambda: (
+            list(log.slow), [method.sample for _, method in sorted(log.methods.items())], time.time() - clock()))
+        calls: Sections = {name: [_call_row(call, epoch) for call in paced(records) if call is not None]
+                           for name, records in (("running", running), ("slow", slow), ("samples", samples))}
+        return {
+            **calls,
+            "methods": [{**labels, **summary(durations), "refused": refused}
+                        for labels, durations, refused in site.ask(self._methods)],
+            "connections": site.ask_each(self._connections, lambda one: {
+                "caller": one.peer_text, "user": one.user[:256], "state": one.state.name,
+                "running_calls": one.pending_calls, "unsent_bytes": one.unsent_bytes})}
+
+    # -- the others ----------------------------------------------------------------------------------------------------
+    def _maintenance(self, _: Query) -> Sections:
+        stats = self._base.scheduler.stats()
+        return {
+            "scheduler": {"threads": stats["threads"], "tablets": len(stats["tablets"]), "error": stats["trouble"]},
+            "running": list(map(_action_row, stats["running"])),
+            "failures": stats["failures"],
+            "totals": [{"kind": kind, "done": total["done"], "nothing_to_do": total["nothing"],
+                        "failed": total["failed"], "time_seconds": total["seconds"]}
+                       for kind, total in stats["totals"].items()],
+            "recent": [{**_action_row(ended), "ago_seconds": ended["seconds_ago"], "outcome": ended["outcome"],
+                        "error": ended["error"]} for ended in stats["ended"]]}
+
+    def _flags(self, _: Query) -> Sections:
+        flags = self._base.flags
+        rows: list[Row] = [
+            {"flag": name, "value": flags.shown(name, self._site.hides_rows), "default": text_of(flag.default),
+             "can_change": flag.runtime, "meaning": flag.help} for name, flag in sorted(flags.known.items())]
+        return {"given": [row for row in rows if row["flag"] in flags.given],
+                "ignored": [{"warning": warning} for warning in flags.warnings],
+                "defaults": [row for row in rows if row["flag"] not in flags.given and row["meaning"]]}
+
+    def _stacks(self, _: Query) -> Sections:
+        """Asks nothing of the loop, since it is for when that hangs."""
+        frames = sys._current_frames()
+        frames.pop(threading.get_ident())       # its own frame would keep all the others, in a cycle
+        return {"threads": [{"name": thread.name, "stack": list(_stack(frames[thread.ident]))}
+                            for thread in threading.enumerate() if thread.ident in frames]}
+
+
+def _stack(frame: FrameType | None) -> Iterator[str]:
+    while frame is not None:
+        yield f"{frame.f_globals.get('__name__')}:{frame.f_lineno} {frame.f_code.co_qualname}"
+        frame = frame.f_back
+
+
+def _call_row(call: CallRecord, epoch: float) -> Row:
+    return {"method": call.method, "tablet_id": call.tablet_id, "caller": call.peer, "user": call.user,
+            "request_bytes": call.size_bytes, "received_at": epoch + call.received, "time_seconds": call.seconds,
+            "timeout_seconds": call.timeout_s,
+            "trace": [{"step": step, "after_seconds": seconds} for step, seconds in call.steps],
+            "error": None if call.refusal is None else enum_name("kudu.rpc.ErrorStatusPB.RpcErrorCodePB", call.refusal)}
+
+
+def _action_row(said: dict[str, Any]) -> Row:
+    action = said["action"]
+    return {"kind": action["kind"], "tablet_id": action["tablet_id"], "target": action["target"], "why": action["text"],
+            "time_seconds": said["seconds"]}

@@ -1,0 +1,172 @@
+"""The pages of a server's replicas: all of them, one of them, its consensus state, its log, and their memory."""
+from __future__ import annotations
+
+import contextlib
+from collections import Counter
+from collections.abc import Callable, Iterable
+from operator import itemgetter
+
+from consensus.pages.anchors import anchor_rows, segment_rows
+from consensus.pages.metrics import summary
+from consensus.pages.process import resident_bytes
+from consensus.pages.schemas import column_rows, key_text, partition_text
+from consensus.pages.sighting import Sighting, stages_of
+from consensus.pages.site import Page, Query, Row, Sections, Site, id_in, paced
+from consensus.raft.configuration import Config
+from consensus.tablet.shared import Shared
+from kudu_storage.embedded.maintained import MaintainedTablet
+from kudu_storage.errors import KuduStorageError, NotFound
+from kudu_storage.replicated.store import ReplicaStore
+from kudu_storage.tablet.maintenance_facts import MemoryFacts
+from kudu_storage.tablet.maintenance_policy import possible_actions
+
+
+class ReplicaPages:
+    """ids, find: the server's replicas; called in its loop."""
+
+    def __init__(self, site: Site, shared: Shared, ids: Callable[[], Iterable[str]],
+                 find: Callable[[str], Sighting | None]) -> None:
+        self._site, self._shared, self._ids, self._find = site, shared, ids, find
+
+    def pages(self, title: str) -> list[Page]:
+        """title: of the list."""
+        held = "Held: the closed segments that it keeps from being collected."
+        return [
+            Page("tablets", title, self._tablets),
+            Page("tablet", "Tablet", self._tablet, is_listed=False, is_of_tablet=True, notes={
+                "stages": "Of batches of writes, since the replica was opened. Only a leader queues and replicates.",
+                "possible_maintenance": "With what each would free."}),
+            Page("tablet-consensus-status", "Consensus", self._consensus, is_listed=False, is_of_tablet=True),
+            Page("log-anchors", "Log anchors", self._anchors, is_of_tablet=True, notes={
+                "anchors": f"The first one decides what the log keeps. {held}",
+                "logs": f"The lowest anchor of each. {held}"}),
+            Page("memz", "Memory", self._memory)]
+
+    def all(self) -> list[Sighting]:
+        return [seen for seen in self._site.ask_each(self._ids, self._look) if seen is not None]
+
+    def _look(self, tablet_id: str) -> Sighting | None:
+        seen = self._find(tablet_id)
+        return None if seen is None else seen.look(self._shared.loop.time())
+
+    def _one(self, query: Query) -> Sighting:
+        tablet_id = id_in(query)
+        seen = self._site.ask(lambda: self._look(tablet_id))
+        if seen is None:
+            raise NotFound(f"this server has no replica of tablet {tablet_id:.80}")
+        return seen
+
+    # -- all of them ---------------------------------------------------------------------------------------------------
+    def overview(self) -> Sections:
+        found = self.all()
+        states = Counter(seen.state.lower() for seen in found)
+        return {"replicas": {"all": len(found), "running": 0, "failed": 0, **states,
+                             "leading": sum(seen.leader == self._site.base.uuid for seen in found),
+                             "rows": sum(seen.sizes[1] for seen in found),
+                             "on_disk_bytes": sum(seen.sizes[0] for seen in found)},
+                "trouble": [{**seen.names, "error": text} for seen in paced(found) for text in _troubles(seen)]}
+
+    def _tablets(self, _: Query) -> Sections:
+        return {"replicas": sorted(map(_replica_row, paced(self.all())), key=itemgetter("table_name", "tablet_id"))}
+
+    def _memory(self, _: Query) -> Sections:
+        rows: list[Row] = []
+        for seen in paced(self.all()):
+            if seen.tablet is not None:
+                log = seen.tablet.store.log.writer.state
+                rows.append({**seen.names, "unflushed_bytes": seen.tablet.rows.memory_bytes,
+                             "log_cache_bytes": log["cache_bytes"], "log_queue_bytes": log["queued_bytes"]})
+        scheduler = self._shared.scheduler
+        cache = self._shared.cache.stats()
+        return {"process": {"resident_bytes": resident_bytes(),
+                            **{name: sum(row[name] for row in rows) for name in ("unflushed_bytes", "log_cache_bytes")},
+                            "unflushed_limit_bytes": scheduler.memory_budget_bytes, "takes_writes": scheduler.has_room},
+                "block_cache": {"used_bytes": cache.pop("bytes"), "limit_bytes": cache.pop("capacity_bytes"), **cache},
+                "replicas": sorted(rows, key=itemgetter("unflushed_bytes"), reverse=True)}
+
+    # -- one of them ---------------------------------------------------------------------------------------------------
+    def _tablet(self, query: Query) -> Sections:
+        seen = self._one(query)
+        if seen.tablet is None:
+            return {"replica": _replica_row(seen)}
+        view = seen.tablet.rows.view
+        return {"replica": {**_replica_row(seen), "schema_version": view.schema_version},
+                "stages": [{"stage": name, **summary(found)} for name, found in stages_of(seen.tablet).items()],
+                "columns": column_rows(self._site, view.schema), **self._stores(seen.tablet.store)}
+
+    def _stores(self, store: ReplicaStore) -> Sections:
+        facts, scheduler = MaintainedTablet(store.kept, store.log, store.maintenance).facts(), self._shared.scheduler
+        if facts is None:
+            return {}
+        deltas = {found.rowset_id: found for found in facts.deltas}
+        memory = MemoryFacts(scheduler.used_bytes, scheduler.memory_budget_bytes)
+        return {
+            "in_memory": [{"store": one.name, "size_bytes": one.memory_bytes, "first_index": one.anchor.log_index}
+                          for one in facts.stores],
+            "rowsets": [{"rowset": one.id, "rows": deltas[one.id].live_row_count, "on_disk_bytes": one.disk_bytes,
+                         "redo_files": len(deltas[one.id].redos), "undo_files": len(deltas[one.id].undos),
+                         "first_key": key_text(self._site, store.rows.schema, one.min_key),
+                         "last_key": key_text(self._site, store.rows.schema, one.max_key)}
+                        for one in paced(facts.rowsets)],
+            "possible_maintenance": [one.to_json() for one in possible_actions(facts, scheduler.policy, memory=memory)]}
+
+    def _consensus(self, query: Query) -> Sections:
+        seen = self._one(query)
+        status, tablet = seen.status, seen.tablet
+        if status is None or tablet is None:
+            return {"replica": _replica_row(seen)}
+        failures = {one.name: one.text for one in self._site.ask(tablet.peer_failures.all) if not one.over}
+        return {
+            "replica": _replica_row(seen),
+            "raft": {"term": status.term, "leader": seen.leader, "voted_for": status.voted_for,
+                     "failed_elections": status.failed_elections, "quiescing": status.quiescing,
+                     "config_index": status.committed_config.opid_index},
+            "watermarks": {"last_operation": str(status.last), "durable": status.durable_index,
+                           "committed": status.commit_index, "applied": seen.applied_index,
+                           "on_all_replicas": status.all_replicated_index or None},
+            "followers": list(seen.peers),
+            "committed_config": _member_rows(status.committed_config, failures),
+            "pending_config": _member_rows(status.pending_config, failures)}
+
+    def _anchors(self, query: Query) -> Sections:
+        shared = self._shared
+        after_s = shared.scheduler.policy.maintenance.flush_after_s if shared.options.maintenance else None
+        if "id" not in query:
+            return {"logs": self._lowest_anchors(after_s)}
+        seen = self._one(query)
+        if seen.tablet is None:
+            return {"replica": _replica_row(seen)}
+        return {"replica": _replica_row(seen), "anchors": anchor_rows(seen, seen.tablet.store, after_s),
+                "segments": segment_rows(seen.tablet.store.log)}
+
+    def _lowest_anchors(self, flush_after_s: float | None) -> list[Row]:
+        rows: list[Row] = []
+        for seen in paced(self.all()):
+            if seen.tablet is not None:
+                with contextlib.suppress(KuduStorageError):     # it has stopped; the list of tablets says why
+                    store = seen.tablet.store
+                    rows += [{**seen.names, "log_bytes": store.log.bytes_from([0])[0],
+                              **{name: lowest[name] for name in ("held_bytes", "owner", "age_seconds", "released_by")}}
+                             for lowest in anchor_rows(seen, store, flush_after_s)[:1]]
+        return sorted(rows, key=itemgetter("held_bytes", "log_bytes"), reverse=True)
+
+
+def _replica_row(seen: Sighting) -> Row:
+    status = seen.status
+    return {**seen.names, "partition": partition_text(seen.superblock), "state": seen.state,
+            "role": None if status is None else status.role.name, "rows": seen.sizes[1], "on_disk_bytes": seen.sizes[0],
+            "worst_lag_ops": max((peer["lag_ops"] for peer in seen.peers), default=None),
+            "status": seen.text if status is None else None}
+
+
+def _troubles(seen: Sighting) -> list[str]:
+    if seen.state == "FAILED":
+        return [seen.text]
+    if seen.status is not None and seen.leader is None:
+        return ["it knows no leader"]
+    return [f"peer {peer['peer']}: {peer['last_error']}" for peer in seen.peers if peer["failing"]]
+
+
+def _member_rows(config: Config | None, failures: dict[str, str]) -> list[Row]:
+    return [{"peer": peer.peer_id, "address": peer.address, "type": peer.member_type.name, "promote": peer.promote,
+             "replace": peer.replace, "error": failures.get(peer.peer_id)} for peer in (config.peers if config else ())]

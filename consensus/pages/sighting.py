@@ -1,0 +1,75 @@
+"""A replica as the server's loop saw it at one moment: what pages and metrics of replicas are made from."""
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from consensus.pages.site import Row
+from consensus.raft.status import Status
+from consensus.replica.status import lag
+from consensus.server.generic import printable
+from consensus.tablet.replicated import ReplicatedTablet
+from kudu_storage.common.durations import Durations
+
+
+@dataclass(slots=True)
+class Sighting:
+    """Made in the loop. Afterwards only the thread-safe parts of `tablet` are used, and they may be closed by then.
+
+    state: a TabletStatePB's name. sizes: bytes on disk and live rows. tablet, status: None unless it runs.
+    """
+
+    tablet_id: str
+    state: str
+    text: str
+    superblock: Any
+    sizes: tuple[int, int]
+    tablet: ReplicatedTablet | None
+    status: Status | None = None
+    leader: str | None = None
+    applied_index: int = 0
+    peers: tuple[Row, ...] = ()
+
+    def look(self, now: float) -> Sighting:
+        """Fill in the rest. now: of the loop's clock."""
+        tablet = self.tablet
+        self.status = None if tablet is None else tablet.status()
+        if tablet is None or self.status is None:
+            self.tablet = None
+        else:
+            self.leader, self.applied_index = tablet.member.leader, tablet.member.machine.applied
+            self.peers = _peers(tablet, self.status, now)
+        return self
+
+    @property
+    def names(self) -> dict[str, str]:
+        return {"tablet_id": printable(self.tablet_id),
+                "table_name": "" if self.superblock is None else printable(self.superblock.table_name)}
+
+    @property
+    def table_id(self) -> str:
+        return "" if self.superblock is None else printable(self.superblock.table_id)
+
+
+def _peers(tablet: ReplicatedTablet, status: Status, now: float) -> tuple[Row, ...]:
+    rows, member = [], tablet.member
+    for peer in status.peers:
+        failure = tablet.peer_failures.of(peer.peer_id)
+        found = lag(peer, member.marks, now, failure, member.raft.state.timing.election_timeout_us / 1e6)
+        is_over = failure is not None and failure.over and failure.at == found.last_failure_at
+        rows.append({
+            "peer": peer.peer_id, "health": peer.health.name, "sending": peer.sending.value,
+            "has_index": peer.match_index, "lag_ops": peer.lag_ops, "lag_bytes": found.lag_bytes,
+            "lag_seconds": found.lag_s, "silent_seconds": found.silent_s, "in_flight_bytes": peer.in_flight_bytes,
+            "last_error": found.last_rejection or found.last_failure,
+            "error_at": found.last_failure_at and found.last_failure_at.timestamp(),
+            "failing": bool(found.last_rejection or (found.last_failure and not is_over))})
+    return tuple(rows)
+
+
+def stages_of(tablet: ReplicatedTablet) -> dict[str, Durations]:
+    """Copies, from any thread: a total may be one batch apart from its counts."""
+    stages, writer = tablet.stages, tablet.store.log.writer
+    return {"queue": stages.queue.copy(), "append": Durations(*writer.durations(of_syncs=False)),
+            "sync": Durations(*writer.durations(of_syncs=True)), "replicate": stages.replicate.copy(),
+            "apply": stages.apply.copy()}

@@ -1,0 +1,58 @@
+"""A tablet server's pages and metrics: those of every server, its masters and its scanners."""
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from starlette.applications import Starlette
+
+from consensus.pages.app import make_app
+from consensus.pages.metrics import Entity
+from consensus.pages.process import ProcessPages
+from consensus.pages.replica_metrics import ReplicaMetrics
+from consensus.pages.replicas import ReplicaPages
+from consensus.pages.sighting import Sighting
+from consensus.pages.site import Page, Query, Row, Sections, Site
+from consensus.server.base import ServerBase
+from consensus.tserver.heartbeats import Heartbeater
+from consensus.tserver.replicas.manager import TabletManager
+from consensus.tserver.scans import ScanService
+from consensus.tserver.scans.scanners import Scanner
+
+
+class TabletServerPages:
+    def __init__(self, base: ServerBase, manager: TabletManager, scans: ScanService,
+                 heartbeaters: Sequence[Heartbeater]) -> None:
+        self._manager, self._scans, self._heartbeaters = manager, scans, heartbeaters
+        self._site = Site("Tablet server", base)
+        self._process = ProcessPages(self._site)
+        self._replicas = ReplicaPages(self._site, manager.host.shared, lambda: manager.replicas, self._find)
+        self._metrics = ReplicaMetrics(manager.host.shared.cache)
+
+    def app(self) -> Starlette:
+        return make_app(self._site, [Page("", "Overview", self._overview), *self._replicas.pages("Tablets"),
+                                     Page("scans", "Scans", self._scanners), *self._process.pages()], self._measure)
+
+    def _find(self, tablet_id: str) -> Sighting | None:
+        replica = self._manager.replicas.get(tablet_id)
+        if replica is None:
+            return None
+        return Sighting(tablet_id, replica.state.name, replica.text, replica.superblock, replica.sizes, replica.tablet)
+
+    def _overview(self, _: Query) -> Sections:
+        return {"server": {**self._process.identity(), "quiescing": self._manager.host.quiescing},
+                "masters": self._site.ask_each(lambda: self._heartbeaters, Heartbeater.standing),
+                **self._replicas.overview()}
+
+    def _scanners(self, _: Query) -> Sections:
+        def row(scanner: Scanner) -> Row:
+            """Without its id: with that and the user's name a caller could read on."""
+            idle_s = None if scanner.idle_since is None else self._site.base.loop.time() - scanner.idle_since
+            return {"tablet_id": scanner.tablet.tablet_id, "user": scanner.user, "checksum": scanner.is_checksum,
+                    "calls": scanner.call_seq_id, "memory_bytes": scanner.charged_bytes, "idle_seconds": idle_s}
+
+        return {"open_scanners": self._site.ask_each(self._scans.open_scanners, row)}
+
+    def _measure(self, query: Query) -> Iterator[Entity]:
+        yield from self._process.entities()
+        yield Entity("scanners", {}, {"open": self._scans.active_count, "memory_bytes": self._scans.memory_bytes})
+        yield from self._metrics.entities(self._replicas.all(), query)
