@@ -18,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from consensus.server.flags import Flags
+from consensus.server.life import Server
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError
 
@@ -32,8 +33,8 @@ _EXECUTOR_THREADS: Final = 16
 _log = logging.getLogger(__name__)
 
 
-def run_until_signal(server: contextlib.AbstractAsyncContextManager[object], flags: Flags, name: str) -> None:
-    """From the main thread. name: of the log file. Raises what keeps the server from starting."""
+def run_until_signal(server: Server, flags: Flags, name: str) -> None:
+    """From the main thread. name: of the log file. Raises what keeps the server from starting, or going on."""
     with _logging(flags, name):
         _raise_open_files_limit()
         gc.freeze()     # modules stay for good, so full collections need not look at them
@@ -41,8 +42,8 @@ def run_until_signal(server: contextlib.AbstractAsyncContextManager[object], fla
         _log.info("stopped")
 
 
-async def _serve(server: contextlib.AbstractAsyncContextManager[object]) -> None:
-    loop, stopping = asyncio.get_running_loop(), asyncio.Event()
+async def _serve(server: Server) -> None:
+    loop, stopping = asyncio.get_running_loop(), server.should_stop
     loop.set_default_executor(ThreadPoolExecutor(_EXECUTOR_THREADS, "server"))
 
     def stop(received: signal.Signals) -> None:
@@ -56,6 +57,8 @@ async def _serve(server: contextlib.AbstractAsyncContextManager[object]) -> None
         loop.add_signal_handler(number, stop, number)
     async with server:
         await stopping.wait()
+    if server.failure is not None:
+        raise server.failure
 
 
 @contextlib.contextmanager

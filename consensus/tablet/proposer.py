@@ -105,7 +105,7 @@ class Proposer:
         self._altering: asyncio.Future[None] | None = None
         self._held: list[tuple[Proposal, Request]] = []
         self._held_bytes = 0
-        self._next_alterations: list[asyncio.Future[None]] = []
+        self._want_admission: list[asyncio.Future[None]] = []
         self._under_way: dict[_RequestKey, _Write] = {}
         self._ended_by: str | None = None
 
@@ -194,6 +194,31 @@ class Proposer:
         return answers.not_leader(self._member.name,
                                   role.name if role in (Role.LEARNER, Role.NON_PARTICIPANT) else "FOLLOWER")
 
+    # -- writes of this process ----------------------------------------------------------------------------------------
+    async def until_writable(self) -> Admission:
+        """Until this leader has applied all of earlier terms (L1). Raises TabletRefusal."""
+        while True:
+            self._require_leading()
+            if self._admission is not None:
+                return self._admission
+            self._want_admission.append(self._shared.loop.create_future())
+            await self._want_admission[-1]
+
+    async def write_own(self, write: Proposal, term: int) -> bytes:
+        """Proposed in this term or not at all; its WriteResponsePB, once it is applied. Raises TabletRefusal."""
+        admission = await self.until_writable()
+        if self._state.term != term:
+            raise self._not_leading()
+        unfit = admission.check(write)
+        if unfit is not None:
+            raise answers.unfit(unfit)
+        done: asyncio.Future[bytes] = self._shared.loop.create_future()
+        self._propose(write, Call(done, 1, False), None)
+        try:
+            return await done
+        except KuduStorageError as error:
+            raise answers.of_member(error) from None
+
     # -- schema changes ------------------------------------------------------------------------------------------------
     async def alter(self, request: Any) -> int:
         """An AlterSchemaRequestPB, until it is applied; its timestamp, 0 if it was done before. Raises TabletRefusal.
@@ -206,8 +231,7 @@ class Proposer:
             self._require_leading()
             if self._admission is not None:
                 return await self._propose_alteration(Proposal.alteration(request.SerializeToString()), change)
-            self._next_alterations.append(self._shared.loop.create_future())
-            await self._next_alterations[-1]
+            await self.until_writable()
         return 0
 
     def _has(self, change: SchemaChange) -> bool:
@@ -273,8 +297,8 @@ class Proposer:
         held, self._held, self._held_bytes = self._held, [], 0
         for write, request in held:
             self.write(write, request)
-        alterations, self._next_alterations = self._next_alterations, []
-        for future in alterations:
+        waiting, self._want_admission = self._want_admission, []
+        for future in waiting:
             if not future.done():
                 future.set_result(None)
 

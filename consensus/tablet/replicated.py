@@ -82,6 +82,7 @@ class ReplicatedTablet:
         self.stages = self.member.watcher = self._machine.stages
         self._proposer = Proposer(shared, store, self.member, self.stages.waiting)
         self.write = self._proposer.write
+        self.write_own, self.until_writable = self._proposer.write_own, self._proposer.until_writable
         self.alter_schema = self._proposer.alter
 
     # -- life ----------------------------------------------------------------------------------------------------------

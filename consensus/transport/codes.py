@@ -26,6 +26,7 @@ class AppStatus(IntEnum):
     ABORTED = 11
     SERVICE_UNAVAILABLE = 13
     TIMED_OUT = 14
+    CONFIGURATION_ERROR = 16
     UNINITIALIZED = 15
 
 

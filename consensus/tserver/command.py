@@ -3,23 +3,10 @@ from __future__ import annotations
 
 import click
 
-
-class _ServerCommand(click.Command):
-    """Hands its arguments on as they are, and shows the server's flags as its options."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        wants_help = {"-h", "--help", "--helpfull", "--helpshort"} & set(args)
-        return super().parse_args(ctx, ["--help"] if wants_help else ["--", *args])
-
-    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        from consensus.server.flags import help_rows
-        from consensus.tserver.flags import FLAGS
-
-        with formatter.section("Flags, with their defaults"):
-            formatter.write_dl([("--flagfile=", "File with more flags, one a line."), *help_rows(FLAGS)])
+from consensus.server.command import ServerCommand
 
 
-@click.command("run", cls=_ServerCommand, options_metavar="")
+@click.command("run", cls=ServerCommand, flags_module="consensus.tserver.flags", options_metavar="")
 @click.argument("arguments", nargs=-1, metavar="--fs_wal_dir=DIR [FLAG...]")
 def run(arguments: tuple[str, ...]) -> None:
     """Run a tablet server in the foreground, until SIGTERM or Ctrl-C.

@@ -13,20 +13,21 @@ import asyncio
 import logging
 import os
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack
-from typing import Any, Final, Self
+from typing import Any, Final
 
 from consensus.server.access import Callers
 from consensus.server.base import VERSION, ServerBase
 from consensus.server.common_flags import addresses_of
 from consensus.server.flags import Flags
+from consensus.server.life import Server
+from consensus.server.replica_flags import tablet_options
 from consensus.tablet.shared import Shared
 from consensus.tablet_copy.client import CopyOptions
 from consensus.tablet_copy.service import SourceOptions, TabletCopyService
 from consensus.transport.addresses import join_address
 from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest
-from consensus.tserver.flags import FLAGS, MASTER_PORT, PORT, scan_options, tablet_options
+from consensus.tserver.flags import FLAGS, MASTER_PORT, PORT, scan_options
 from consensus.tserver.heartbeats import Heartbeater
 from consensus.tserver.replicas.files import MASTERS_TABLET, ReplicaFiles
 from consensus.tserver.replicas.manager import CREATIONS_MAX, TabletManager
@@ -42,7 +43,7 @@ _SESSIONS_MAX: Final = 10_000
 _log = logging.getLogger(__name__)
 
 
-class TabletServer:
+class TabletServer(Server):
     """A tablet server in this process. It is started once; a new one can take over its folders.
 
     Args:
@@ -54,25 +55,11 @@ class TabletServer:
     """
 
     def __init__(self, *arguments: str, disk: Disk | None = None, **values: object) -> None:
-        self.flags = Flags(FLAGS, arguments, values)
-        self._base = ServerBase(self.flags, PORT, disk)
+        super().__init__(ServerBase(Flags(FLAGS, arguments, values), PORT, disk))
         self._masters = addresses_of(self.flags, "tserver_master_addrs", MASTER_PORT)
         self._tablet_options, self._scan_options = tablet_options(self.flags), scan_options(self.flags)
         self._heartbeaters: list[Heartbeater] = []
         self._joined = asyncio.Event()
-        self._parts = AsyncExitStack()
-        self._starting: asyncio.Task[None] | None = None
-        self._stopping: asyncio.Task[None] | None = None
-
-    @property
-    def uuid(self) -> str:
-        """From start() on."""
-        return self._base.uuid
-
-    @property
-    def address(self) -> str:
-        """host:port where others reach it; from start() on."""
-        return join_address(*self._base.advertised[0])
 
     @property
     def pages_url(self) -> str | None:
@@ -86,24 +73,6 @@ class TabletServer:
 
         return TabletServerPages(self._base, self.manager, self._scans, self._heartbeaters).app()
 
-    async def __aenter__(self) -> Self:
-        await self.start()
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.stop()
-
-    async def start(self) -> None:
-        """Until it listens. Raises DirectoryLocked, ConnectionLost (the port), and errors of its folders."""
-        if self._starting is not None or self._stopping is not None:
-            raise InvalidArgument("a server is started once", advice="a new TabletServer with the same flags")
-        self._starting = asyncio.create_task(self._start())
-        try:
-            await asyncio.shield(self._starting)    # a thread that is locking the folders cannot be cancelled
-        except BaseException:
-            await self.stop()
-            raise
-
     async def ready(self, timeout: float | None = 60.0) -> None:
         """Until each replica is open or has failed, and the leading master knows the server. Raises Timeout."""
         waiting_for = "replicas are still being opened or copied"
@@ -115,16 +84,6 @@ class TabletServer:
                     await self._joined.wait()
         except TimeoutError:
             raise Timeout(f"not ready after {timeout} s: {waiting_for}") from None
-
-    async def stop(self) -> None:
-        """Until the folders and the port are free. Rows in memory are not flushed: the logs have them."""
-        self._stopping = self._stopping or asyncio.create_task(self._stop())
-        await asyncio.shield(self._stopping)
-
-    async def _stop(self) -> None:
-        if self._starting is not None:
-            await asyncio.wait([self._starting])
-        await self._parts.aclose()
 
     # -- putting it together -------------------------------------------------------------------------------------------
     async def _start(self) -> None:

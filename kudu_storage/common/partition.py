@@ -8,7 +8,7 @@ Messages are read by their attributes only; this module does not import the mess
 """
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -197,6 +197,10 @@ class PartitionSchema:
             return f"{self._bound_text(lower)} <= VALUES"
         return f"{self._bound_text(lower)} <= VALUES < {self._bound_text(upper)}"
 
+    def describe_key(self, encoded: bytes) -> str:
+        """One encoded bound as text. Raises BadFormat."""
+        return self._bound_text(self.decode_range(encoded))
+
     def decode_range(self, encoded: bytes) -> list[bytes | None]:
         """Cells of the range columns; None for those that a shortened bound leaves out. Raises BadFormat."""
         cells: list[bytes | None] = []
@@ -251,20 +255,18 @@ def _dimensions(pbs: Any, schema: Schema) -> tuple[HashDimension, ...]:
     return tuple(HashDimension(_columns(pb.columns, schema), pb.num_buckets, pb.seed) for pb in pbs)
 
 
-def _bounds(pb: Any, schema: Schema) -> list[list[bytes | None]]:
-    """The two bounds of a range with hash dimensions of its own, as cells of the key columns; None where unset.
+def bound_rows(pb: Any, schema: Schema) -> Iterator[tuple[int, list[bytes | None]]]:
+    """The rows of a kudu.RowOperationsPB that bound ranges: their type and cells, None where unset. Raises BadFormat.
 
-    They are stored as two row operations over the whole schema: type, bitmap of set columns, bitmap of NULLs (only if a
+    They are stored as row operations over the whole schema: type, bitmap of set columns, bitmap of NULLs (only if a
     column may be NULL), then the cells; strings are offset and length in `indirect_data`.
     """
     rows, indirect = pb.rows, pb.indirect_data
     bitmap_bytes = (len(schema) + 7) // 8
     bitmaps = 2 if any(column.nullable for column in schema) else 1
-    result: list[list[bytes | None]] = []
-    kinds: list[int] = []
     at = 0
     while at < len(rows):
-        kinds.append(rows[at])
+        kind = rows[at]
         is_set = _take(rows, at + 1, bitmap_bytes)
         at += 1 + bitmap_bytes * bitmaps
         cells: list[bytes | None] = [None] * len(schema)
@@ -274,12 +276,18 @@ def _bounds(pb: Any, schema: Schema) -> list[list[bytes | None]]:
                 at += len(cell)
                 cells[i] = cell if column.type.width_bytes else _take(
                     indirect, int.from_bytes(cell[:8], "little"), int.from_bytes(cell[8:], "little"))
-        result.append(cells[: schema.key_column_count])
+        yield kind, cells
+
+
+def _bounds(pb: Any, schema: Schema) -> list[list[bytes | None]]:
+    """The two bounds of a range with hash dimensions of its own, as cells of the key columns."""
+    rows = list(bound_rows(pb, schema))
+    kinds = [kind for kind, _ in rows]
     if any(kind in _EXCLUSIVE_BOUNDS for kind in kinds):
         raise Unsupported("a range whose bounds are not stored in the form [lower, upper)")
     if kinds != [_RANGE_LOWER_BOUND, _RANGE_UPPER_BOUND]:
         raise BadFormat(f"a range with bounds of the kinds {kinds} instead of a lower and an upper one")
-    return result
+    return [cells[: schema.key_column_count] for _, cells in rows]
 
 
 def _take(data: bytes, offset: int, size: int) -> bytes:

@@ -6,7 +6,7 @@ Nothing here was written from our formats; it only starts Kudu's own programs an
 2  Servers listen on 127.0.0.1 only, on ports the kernel chose, and are stopped by pid.
 3  A wait ends when its condition holds or its deadline passes; no fixed delay stands for readiness.
 4  Logs of every server start are kept in files of their own until the owner removes the folder.
-May not import the package under test; `OurTabletServer` starts it as a program.
+May not import the package under test; `OurServer` starts it as a program.
 """
 from __future__ import annotations
 
@@ -246,17 +246,27 @@ class Server:
         process.wait()
 
 
-class OurTabletServer(Server):
-    """`kudu-storage tserver run` in the place of `kudu-tserver`, with the same flags and the same folder."""
+class OurServer(Server):
+    """`kudu-storage KIND run` in the place of `kudu-KIND`, with the same flags and the same folder."""
+
+    kind: str
 
     def __init__(self, binaries: KuduBinaries, folder: Path, flags: Sequence[str] = ()) -> None:
-        super().__init__(binaries, "our-tserver", folder, flags)
+        super().__init__(binaries, f"our-{self.kind}", folder, flags)
 
     def _program(self) -> list[str]:
-        return [sys.executable, "-m", "kudu_storage", "tserver", "run"]
+        return [sys.executable, "-m", "kudu_storage", self.kind, "run"]
 
     def _environment(self) -> dict[str, str]:
         return dict(os.environ)  # Kudu's own libraries would hide those that Python was built with
+
+
+class OurTabletServer(OurServer):
+    kind = "tserver"
+
+
+class OurMaster(OurServer):
+    kind = "master"
 
 
 class MiniCluster:
@@ -267,9 +277,10 @@ class MiniCluster:
     """
 
     def __init__(self, binaries: KuduBinaries, folder: Path, tservers: int = 1, *, ours: int = 0,
-                 master_flags: Sequence[str] = (), tserver_flags: Sequence[str] = ()) -> None:
+                 our_master: bool = False, master_flags: Sequence[str] = (), tserver_flags: Sequence[str] = ()) -> None:
         self.binaries, self.folder = binaries, folder
-        self.master = Server(binaries, "kudu-master", folder / "master", master_flags)
+        self.master = OurMaster(binaries, folder / "master", master_flags) if our_master else \
+            Server(binaries, "kudu-master", folder / "master", master_flags)
         self._tserver_flags = list(tserver_flags)
         self._found_healthy: list[subprocess.Popen[bytes] | None] = []
         self.tservers = [self._new_tserver(number) for number in range(1, tservers + 1)]

@@ -160,8 +160,9 @@ def test_consensus_takes_from_native_modules_only_what_is_listed() -> None:
 
 
 CONSENSUS_ROOMS = {"raft": set(), "transport": {"raft"}, "replica": {"raft", "transport"}, "tablet_copy": {"transport"},
-                   "tablet": {"raft", "transport", "replica"}, "server": {"raft", "transport", "replica"},
+                   "tablet": {"raft", "transport", "replica"}, "server": {"raft", "transport", "replica", "tablet"},
                    "pages": {"raft", "transport", "replica", "tablet", "server"},
+                   "master": {"raft", "transport", "tablet_copy", "tablet", "server", "tserver"},
                    "tserver": {"raft", "transport", "replica", "tablet_copy", "tablet", "server", "pages"}}
 
 

@@ -39,11 +39,12 @@ class TabletManager:
 
     Args:
         found: what the disk has. opens_max, copies_max: under way at a time.
+        check_id: raises InvalidArgument for a tablet that this server must not have.
     """
 
     def __init__(self, host: Host, found: Mapping[str, Stored], *, opens_max: int, copies_max: int,
-                 copy_options: CopyOptions) -> None:
-        self.host = host
+                 copy_options: CopyOptions, check_id: Callable[[str], None] = check_tablet_id) -> None:
+        self.host, self._check_id = host, check_id
         self.replicas = {tablet_id: Replica(host, tablet_id, stored) for tablet_id, stored in found.items()}
         self._opens_max, self._copies_max, self._copy_options = opens_max, copies_max, copy_options
         self._waiting = deque(sorted(self.replicas.values(), key=lambda replica: replica.stored.work))
@@ -106,6 +107,18 @@ class TabletManager:
         await self.host.aside(self.host.files.tidy, replica.tablet_id, replica.stored)
         await replica.look()
         await replica.rest("Tombstoned" if replica.stored.is_replica else "Deleted")
+
+    async def reopen(self, tablet_id: str) -> None:
+        """Give a failed replica another try, as a restart would."""
+        replica = self.replicas[tablet_id]
+
+        async def steps() -> None:
+            await replica.stop()
+            await replica.look()
+            await self._take_up(replica)
+
+        if replica.state is State.FAILED and replica.transition is None and not self._is_closing:
+            await asyncio.shield(self._begin(replica, "opening tablet", steps()))
 
     async def settled(self) -> None:
         """Until no transition is under way."""
@@ -175,7 +188,7 @@ class TabletManager:
         """Until the replica is durable and runs. Raises TabletRefusal, ReplicaPresent, DiskError and its kinds."""
         self._check_running()
         tablet_id = superblock.tablet_id.decode("latin-1")
-        check_tablet_id(tablet_id)
+        self._check_id(tablet_id)
         if tablet_id in self.replicas or tablet_id in self._deleted:
             raise ReplicaPresent(f"Tablet already {'deleted' if tablet_id in self._deleted else 'registered'}: "
                                  f"{tablet_id}")
@@ -228,7 +241,7 @@ class TabletManager:
     async def start_tablet_copy(self, request: CopyRequest) -> CopyDenial | None:
         """See TabletCopier. As in Kudu, the copy replaces a replica that has logged nothing of a later term."""
         tablet_id = request.tablet_id
-        check_tablet_id(tablet_id)
+        self._check_id(tablet_id)
         if request.source_uuid == self.host.shared.endpoint.uuid:
             raise InvalidArgument("a server cannot copy a tablet from itself")
         if tablet_id in self._deleted:

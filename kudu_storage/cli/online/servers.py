@@ -34,7 +34,7 @@ def tserver() -> None:
     """Tablet servers. TSERVER is one server's `host:port`, MASTERS the masters'."""
 
 
-@click.group("master", cls=OnlineGroup)
+@click.group("master", cls=ServerGroup)
 def master() -> None:
     """Masters. MASTER is one server's `host:port`, MASTERS all of them with commas in between."""
 

@@ -1,0 +1,21 @@
+"""`kudu-storage master run`: plugged into the command by entry point."""
+from __future__ import annotations
+
+import click
+
+from consensus.server.command import ServerCommand
+
+
+@click.command("run", cls=ServerCommand, flags_module="consensus.master.flags", options_metavar="")
+@click.argument("arguments", nargs=-1, metavar="--fs_wal_dir=DIR [FLAG...]")
+def run(arguments: tuple[str, ...]) -> None:
+    """Run a master in the foreground, until SIGTERM or Ctrl-C.
+
+    It takes the flags of kudu-master. One that it does not know is a warning; one that demands a feature that it lacks
+    is an error.
+    """
+    from consensus.master.server import Master
+    from consensus.server.process import run_until_signal
+
+    master = Master(*arguments)
+    run_until_signal(master, master.flags, "master")

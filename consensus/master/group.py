@@ -1,0 +1,245 @@
+"""The masters among themselves: founding their group, joining it, leaving it, and who is in it.
+
+ G1  A group is founded only when every master of --master_addresses has answered, and none has another list. So all
+     founders write the same first configuration.
+ G2  A master without a catalog founds nothing if the others have a group without it: it asks their leader to add it,
+     and gets a copy.
+ G3  From then on the stored configuration counts. The flag may name one more master, which is about to join.
+May not touch: files. Runs on one loop's thread.
+"""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import AsyncIterator, Iterable
+from typing import Any, Final, NamedTuple
+
+from consensus.master.flags import FLAGS, PORT
+from consensus.master.rules.refusals import MasterError, MasterRefusal, not_leading
+from consensus.raft.configuration import INITIAL_OPID_INDEX, VOTERS_MAX, Change, ChangeType, Config, MemberType
+from consensus.raft.inputs import ChangeConfig
+from consensus.raft.refusals import Refusal
+from consensus.server.base import ServerBase
+from consensus.server.common_flags import addresses_of
+from consensus.server.flags import Flags
+from consensus.tablet.replicated import ReplicatedTablet
+from consensus.transport.addresses import check_callable, join_address, split_address
+from consensus.transport.codes import AppStatus
+from consensus.transport.configs import address_from
+from consensus.transport.identity import GENERIC
+from consensus.tserver.replicas.files import MASTERS_TABLET
+from kudu_storage.errors import InvalidArgument, RemoteError, RpcError, Timeout
+from kudu_storage.protos import message_class
+from kudu_storage.rpc.channel import Channel
+from kudu_storage.rpc.proxy import CallOptions, Proxy, typed_method
+from kudu_storage.rpc.services import CallRefused
+
+SERVICE: Final = "kudu.master.MasterService"
+_CONSENSUS: Final = "kudu.consensus.ConsensusService"
+_CALL_TIMEOUT_S: Final = 5.0
+_CHANGE_TIMEOUT_S: Final = 30.0
+_NETWORK_ERROR: Final = 8       # AppStatusPB.ErrorCode
+_SAME_LIST: Final = "the same --master_addresses for all masters"
+_log = logging.getLogger(__name__)
+
+
+class _Met(NamedTuple):
+    """A master as it answered. config: its RaftConfigPB, if it has a catalog. listed: its flag, if it shows it."""
+
+    address: str
+    uuid: bytes
+    config: Any
+    listed: list[str] | None
+
+
+class Group:
+    """Raises InvalidArgument for a --master_addresses that names no group."""
+
+    def __init__(self, base: ServerBase) -> None:
+        self._base = base
+        self.listed = _listed(base.flags)
+        self.is_joining = False
+        if len(self.listed) > VOTERS_MAX:
+            raise InvalidArgument(f"--master_addresses names {len(self.listed)} masters; {VOTERS_MAX} is the limit")
+        for address in self.listed:
+            check_callable(address, "a master")
+
+    # -- at the start --------------------------------------------------------------------------------------------------
+    def check_stored(self, config: Any) -> None:
+        """G3. config: the RaftConfigPB of the folder. Raises InvalidArgument."""
+        stored, listed = _spelled(map(address_from, config.peers)), _spelled(self.listed)
+        if listed and (stored != {""} or len(listed) > 1) and (stored - listed or len(listed - stored) > 1):
+            raise InvalidArgument(
+                f"this folder belongs to the masters {', '.join(sorted(stored)) or '(a single one, without address)'}, "
+                f"but --master_addresses names {', '.join(self.listed)}", path=str(self._base.roots.wal_root),
+                advice="this cluster's folder, or this folder's addresses; masters are added and removed one at a time")
+
+    async def first_config(self) -> Any:
+        """The RaftConfigPB of a new catalog; None: a leader will send a copy (G2). Raises InvalidArgument, Timeout."""
+        me = self._base.uuid.encode()
+        if len(self.listed) < 2:
+            return _config({me: "".join(self.listed)})
+        met = [await self._meet(address) for address in self.listed]
+        addresses = {one.uuid: one.address for one in met}
+        if me not in addresses or len(addresses) < len(met):
+            raise InvalidArgument("--master_addresses must name each master once, this one too: "
+                                  + ", ".join(f"{one.address} is {one.uuid.decode('latin-1')}" for one in met)
+                                  + f", and this is {self._base.uuid} at {join_address(*self._base.advertised[0])}")
+        for one in met:
+            self._check_agrees(one, set(addresses))
+        configs = [one.config for one in met if one.config is not None]
+        if all(len(config.peers) == len(met) and config.opid_index == INITIAL_OPID_INDEX for config in configs):
+            return _config(addresses)
+        await self._join(addresses[me])
+        return None
+
+    def _check_agrees(self, other: _Met, uuids: set[bytes]) -> None:
+        if other.config is not None:
+            if {self._base.uuid.encode(), *(peer.permanent_uuid for peer in other.config.peers)} != uuids:
+                members = ", ".join(f"{peer.permanent_uuid.decode('latin-1')} {address_from(peer)}".strip()
+                                    for peer in other.config.peers)
+                raise InvalidArgument(f"the master at {other.address} is in a group of other masters: {members}",
+                                      advice=f"{_SAME_LIST}; `kudu master remove` for one that has lost its folder")
+        elif other.listed is not None and _spelled(other.listed) != _spelled(self.listed):
+            raise InvalidArgument(f"the server at {other.address} has --master_addresses={','.join(other.listed)}, "
+                                  f"this one {','.join(self.listed)}", advice=_SAME_LIST)
+
+    async def _meet(self, address: str) -> _Met:
+        trouble = ""
+        async for _ in self._attempts():
+            try:
+                async with self._channel(address) as channel:
+                    return await _ask_who(channel, address)
+            except RpcError as error:
+                if not trouble:
+                    _log.info("waiting for the master at %s: %s", address, error.detail)
+                trouble = error.detail
+        raise Timeout(f"the master at {address} does not answer: {trouble}",
+                      advice="start all masters of --master_addresses within --raft_get_node_instance_timeout_ms")
+
+    async def _join(self, own_address: str) -> None:
+        self.is_joining, troubles = True, {}
+        async for _ in self._attempts():
+            for address in set(self.listed) - {own_address}:
+                try:
+                    answer = await self._ask(address, "AddMaster", rpc_addr=host_port(own_address))
+                except RpcError as error:
+                    troubles[address] = error.detail
+                    continue
+                if not answer.HasField("error") or answer.error.code == MasterError.MASTER_ALREADY_PRESENT:
+                    _log.info("the master at %s has added this one to its group", address)
+                    return
+                troubles[address] = answer.error.status.message
+        raise Timeout(f"no master has added this one to its group: {troubles}")
+
+    async def _attempts(self) -> AsyncIterator[None]:
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        while (waited_s := loop.time() - began) * 1000 < self._base.flags["raft_get_node_instance_timeout_ms"]:
+            yield
+            await asyncio.sleep(min(0.01 + waited_s / 10, 0.5))
+
+    # -- while it runs -------------------------------------------------------------------------------------------------
+    def addresses(self, config: Config, *, only_voters: bool = False) -> list[str]:
+        """A single master may have none in its configuration."""
+        return [peer.address or join_address(*self._base.advertised[0]) for peer in config.peers
+                if not only_voters or peer.peer_id in config.voters]
+
+    async def entry_of(self, address: str) -> Any:
+        """A master's ServerEntryPB."""
+        entry = message_class("kudu.ServerEntryPB")
+        try:
+            answer = await self._ask(address, "GetMasterRegistration")
+        except RpcError as error:
+            return entry(error={"code": _NETWORK_ERROR, "message": f"the master at {address}: {error.detail}"})
+        if answer.HasField("error"):
+            return entry(instance_id=answer.instance_id, error=answer.error.status)
+        return entry(**{field.name: value for field, value in answer.ListFields()})
+
+    async def add(self, tablet: ReplicatedTablet, address: str) -> None:
+        """As a learner that votes once it has caught up. Raises MasterRefusal, CallRefused, InvalidArgument."""
+        config = tablet.member.raft.state.configs.committed
+        check_callable(address, "a master")
+        if address in self.addresses(config):
+            raise MasterRefusal("Master already present", AppStatus.ALREADY_PRESENT, MasterError.MASTER_ALREADY_PRESENT)
+        if not all(peer.address for peer in config.peers):
+            raise CallRefused("Invalid argument: the single master has no address in its configuration; restart it "
+                              "with its own as --master_addresses")
+        entry = await self.entry_of(address)
+        if entry.HasField("error"):
+            raise CallRefused(f"Network error: {entry.error.message}")
+        if entry.cluster_id and entry.member_type == MemberType.VOTER:
+            raise CallRefused(f"Invalid argument: the master at {address} has the catalog of cluster "
+                              f"{entry.cluster_id}; a new master begins with empty folders")
+        await _change(tablet, config, Change(ChangeType.ADD, entry.instance_id.permanent_uuid.decode("latin-1"),
+                                             MemberType.NON_VOTER, address, promote=True))
+
+    async def remove(self, tablet: ReplicatedTablet, address: str, uuid: str) -> None:
+        """uuid: may be empty. Raises MasterRefusal, CallRefused."""
+        config = tablet.member.raft.state.configs.committed
+        found = [peer.peer_id for peer, at in zip(config.peers, self.addresses(config), strict=True)
+                 if at == address and uuid in ("", peer.peer_id)]
+        if not found:
+            raise CallRefused(f"Not found: Master {address} not found" + (f" with uuid {uuid!s:.80}" if uuid else ""))
+        if len(found) > 1:
+            raise CallRefused(f"Invalid argument: {' and '.join(found)} are both at {address}; name the uuid")
+        if found == [self._base.uuid]:
+            raise CallRefused(f"Invalid argument: Can't remove the leader master {address}")
+        await _change(tablet, config, Change(ChangeType.REMOVE, found[0]))
+
+    async def _ask(self, address: str, method: str, **fields: Any) -> Any:
+        async with self._channel(address) as channel:
+            return await _call(channel, SERVICE, method, **fields)
+
+    @contextlib.asynccontextmanager
+    async def _channel(self, address: str) -> AsyncIterator[Channel]:
+        channel = Channel(*split_address(address), self._base.endpoint.peers.options)
+        try:
+            yield channel
+        finally:
+            await channel.close()
+
+
+def host_port(address: str) -> dict[str, Any]:
+    """The fields of a HostPortPB."""
+    return dict(zip(("host", "port"), split_address(address), strict=True))
+
+
+async def _call(channel: Channel, service: str, method: str, **fields: Any) -> Any:
+    request = typed_method(service, method).request_type(**fields)
+    return (await Proxy(channel, service).call(method, request, CallOptions(_CALL_TIMEOUT_S))).message
+
+
+async def _ask_who(channel: Channel, address: str) -> _Met:
+    uuid = (await _call(channel, _CONSENSUS, "GetNodeInstance")).node_instance.permanent_uuid
+    state = await _call(channel, _CONSENSUS, "GetConsensusState", dest_uuid=uuid, tablet_ids=[MASTERS_TABLET.encode()])
+    try:
+        shown = (await _call(channel, GENERIC, "GetFlags", flags=["master_addresses"])).flags
+        listed = _listed(Flags(FLAGS, values={"master_addresses": shown[0].value if shown else ""}))
+    except RemoteError:     # only superusers see flags, and the servers' user need not be one
+        listed = None
+    return _Met(address, uuid, state.tablets[0].cstate.committed_config if state.tablets else None, listed)
+
+
+async def _change(tablet: ReplicatedTablet, config: Config, change: Change) -> None:
+    refusal = await tablet.member.ask(lambda token: ChangeConfig((change,), config.opid_index, token),
+                                      _CHANGE_TIMEOUT_S, until_applied=True)
+    if refusal is Refusal.BAD_CONFIG:
+        raise CallRefused(f"Invalid argument: {refusal.value}")
+    if refusal is not None:
+        raise not_leading(refusal.value)
+
+
+def _config(addresses: dict[bytes, str]) -> Any:
+    return message_class("kudu.consensus.RaftConfigPB")(opid_index=INITIAL_OPID_INDEX, peers=[
+        {"permanent_uuid": uuid, "member_type": MemberType.VOTER,
+         "last_known_addr": host_port(address) if address else None} for uuid, address in addresses.items()])
+
+
+def _listed(flags: Flags) -> list[str]:
+    return [join_address(*address) for address in addresses_of(flags, "master_addresses", PORT)]
+
+
+def _spelled(addresses: Iterable[str]) -> set[str]:
+    return {address.lower() for address in addresses}

@@ -1,0 +1,181 @@
+"""Tables and tablets in memory, with the indexes that keep each question and each look for work short.
+
+ K1  Entries change only by apply(), after they were written; an entry that is here is never changed in place.
+ K2  Deleted tables and tablets stay, so that a server that comes back is told to delete its replicas.
+May not touch: files, sockets.
+"""
+from __future__ import annotations
+
+import time
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Iterable
+from typing import Any
+
+from consensus.master.rules.entries import BEING_MADE, GONE, MAINTENANCE_MODE, TableState, is_soft_deleted
+from consensus.master.rules.placement import shares_of
+from consensus.master.rules.refusals import MasterRefusal, quoted, table_not_found
+from consensus.master.rules.replication import Replica
+from consensus.master.rules.reports import Known
+from consensus.master.sys_catalog import Change, Entry
+from consensus.server.generic import printable
+from kudu_storage.common.partition import Partition
+
+_NO_SERVERS: frozenset[bytes] = frozenset()
+
+
+class Table:
+    """entry: a SysTablesEntryPB. being_made: its tablets that have had no leader yet."""
+
+    def __init__(self, table_id: bytes, entry: Any) -> None:
+        self.id, self.entry = table_id, entry
+        self.being_made: set[Tablet] = set()
+        self.progress_at = 0.0      # when one of those last changed
+        self._tablets: set[Tablet] = set()
+        self._in_order: list[Tablet] | None = None
+
+    def __str__(self) -> str:
+        return f"table {self.name!r} ({printable(self.id)})"
+
+    @property
+    def name(self) -> str:
+        return printable(self.entry.name)
+
+    @property
+    def is_removed(self) -> bool:
+        return bool(self.entry.state == TableState.REMOVED)
+
+    @property
+    def tablets(self) -> list[Tablet]:
+        """Those that are not deleted, by partition key."""
+        if self._in_order is None:
+            self._in_order = sorted(self._tablets, key=lambda tablet: tablet.partition.start)
+        return self._in_order
+
+    def note(self, tablet: Tablet) -> None:
+        is_being_made = not tablet.is_gone and tablet.entry.state in BEING_MADE
+        if is_being_made or tablet in self.being_made:
+            self.progress_at = time.monotonic()
+        _keep_if(self.being_made, tablet, is_being_made)
+        if tablet.is_gone == (tablet in self._tablets):
+            _keep_if(self._tablets, tablet, not tablet.is_gone)
+            self._in_order = None
+
+
+class Tablet:
+    """entry: a SysTabletsEntryPB; `known` and `is_gone` follow from it. The rest is what this term has seen."""
+
+    __slots__ = ("disk_bytes", "entry", "failed", "id", "incoming", "is_gone", "known", "partition", "replicas",
+                 "row_count", "shunned", "table", "version")
+
+    def __init__(self, tablet_id: bytes, table: Table, entry: Any) -> None:
+        self.id, self.table, self.entry = tablet_id, table, entry
+        self.partition = Partition.from_pb(entry.partition)
+        self.known, self.is_gone = Known(0, b"", -1, ()), False
+        self.version = -1                   # the newest schema version that a replica has reported
+        self.disk_bytes = 0
+        self.row_count: int | None = 0      # None: its leader does not count
+        self.replicas: list[Replica] = []   # as its leader sees them, while they are not what the table asks for
+        self.incoming = b""                 # the server that is being added
+        self.failed = _NO_SERVERS           # servers that report their replica's failure
+        self.shunned = _NO_SERVERS          # servers that did not make or keep a replica
+
+    def __str__(self) -> str:
+        return f"T {printable(self.id)} of {self.table.name!r}"
+
+
+class Catalog:
+    """by_name: tables that are not removed. unsettled: those that are being made or altered, or will expire.
+    deleted: when, by entry. load: as placement counts it."""
+
+    def __init__(self) -> None:
+        self.tables: dict[bytes, Table] = {}
+        self.tablets: dict[bytes, Tablet] = {}
+        self.by_name: dict[bytes, Table] = {}
+        self.unsettled: set[Table] = set()
+        self.deleted: dict[tuple[Entry, bytes], int] = {}
+        self.in_maintenance: set[bytes] = set()
+        self.load: defaultdict[Hashable, Counter[bytes]] = defaultdict(Counter)
+        self.cluster_id = ""
+
+    def find(self, identifier: Any, *, or_soft_deleted: bool = True, or_removed: bool = False) -> Table:
+        """By a TableIdentifierPB. or_soft_deleted: also by its name. Raises MasterRefusal."""
+        has_name, name = identifier.HasField("table_name"), printable(identifier.table_name).encode()
+        if identifier.HasField("table_id"):
+            table = self.tables.get(identifier.table_id)
+        elif has_name:
+            table = self.by_name.get(name)
+            if table is not None and not or_soft_deleted and is_soft_deleted(table.entry):
+                table = None
+        else:
+            raise MasterRefusal("missing table ID or table name")
+        if table is None or (has_name and table.entry.name != name):
+            raise table_not_found(f"the table does not exist: {quoted(identifier)}")
+        if table.is_removed and not or_removed:
+            raise table_not_found(f"table {table.name} was deleted: {printable(table.entry.state_msg)}")
+        return table
+
+    def apply(self, changes: Iterable[Change]) -> None:
+        """A table comes before its tablets."""
+        for kind, entry_id, entry in changes:
+            if kind is Entry.TSERVER_STATE:
+                _keep_if(self.in_maintenance, entry_id, entry is not None and entry.state == MAINTENANCE_MODE)
+            elif kind is Entry.CLUSTER_ID:
+                self.cluster_id = entry.cluster_id
+            elif entry is None:
+                del (self.tables if kind is Entry.TABLE else self.tablets)[entry_id], self.deleted[kind, entry_id]
+            elif kind is Entry.TABLE:
+                self._put_table(entry_id, entry)
+            elif entry.table_id in self.tables:     # Kudu may forget a table before its deleted tablets
+                self._put_tablet(entry_id, entry)
+
+    def expect(self, tablet: Tablet, server: bytes) -> None:
+        """A replica that is being added counts at once, or all tablets of a dead server would go to the same one."""
+        self._count(tablet, -1)
+        tablet.incoming = server
+        self._count(tablet, 1)
+
+    def _put_table(self, table_id: bytes, entry: Any) -> None:
+        table = self.tables.setdefault(table_id, Table(table_id, entry))
+        if self.by_name.get(table.entry.name) is table:
+            del self.by_name[table.entry.name]
+        table.entry = entry
+        if table.is_removed:
+            self.deleted[Entry.TABLE, table_id] = entry.delete_timestamp
+        elif entry.name not in self.by_name or not is_soft_deleted(entry):      # Kudu lets a rename take such a name
+            self.by_name[entry.name] = table
+        self._note(table)
+
+    def _put_tablet(self, tablet_id: bytes, entry: Any) -> None:
+        tablet = self.tablets.get(tablet_id)
+        if tablet is None:
+            tablet = self.tablets[tablet_id] = Tablet(tablet_id, self.tables[entry.table_id], entry)
+        known, is_gone = Known.of(entry.consensus_state), entry.state in GONE or tablet.table.is_removed
+        tablet.entry = entry
+        if (known, is_gone) != (tablet.known, tablet.is_gone):
+            self._count(tablet, -1)
+            tablet.known, tablet.is_gone, tablet.incoming, tablet.replicas = known, is_gone, b"", []
+            self._count(tablet, 1)
+        if is_gone:
+            self.deleted[Entry.TABLET, tablet_id] = entry.delete_timestamp
+        tablet.table.note(tablet)
+        self._note(tablet.table)
+
+    def _note(self, table: Table) -> None:
+        _keep_if(self.unsettled, table,
+                 bool(table.being_made) or table.entry.state in (TableState.ALTERING, TableState.SOFT_DELETED))
+
+    def _count(self, tablet: Tablet, step: int) -> None:
+        if tablet.is_gone or not tablet.known.members:
+            return
+        for share in shares_of(tablet.entry.dimension_label, tablet.table.id, tablet.partition):
+            counts = self.load[share]
+            for server in filter(None, (*tablet.known.members, tablet.incoming)):
+                counts[server] += step
+                if not counts[server]:
+                    del counts[server]
+            if not counts:
+                del self.load[share]
+
+
+def _keep_if(members: set[Any], member: object, is_wanted: bool) -> None:
+    (members.add if is_wanted else members.discard)(member)

@@ -1,0 +1,27 @@
+"""Waiting until a condition holds. Runs on one loop's thread."""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+
+
+class Signal:
+    """Conditions are looked at again whenever it is given."""
+
+    def __init__(self) -> None:
+        self._event = asyncio.Event()
+
+    def give(self) -> None:
+        self._event.set()
+        self._event.clear()
+
+    async def until(self, condition: Callable[[], object], timeout_s: float | None) -> bool:
+        """Whether it holds."""
+        if condition():
+            return True
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not condition():
+                    await self._event.wait()
+        return bool(condition())

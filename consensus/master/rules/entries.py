@@ -1,0 +1,62 @@
+"""The messages that the catalog keeps of tables and tablets, and their states. Pure."""
+from __future__ import annotations
+
+import time
+from enum import IntEnum
+from typing import Any, Final
+
+from kudu_storage.protos import message_class
+
+TableEntry: Any = message_class("kudu.master.SysTablesEntryPB")
+TabletEntry: Any = message_class("kudu.master.SysTabletsEntryPB")
+MAINTENANCE_MODE: Final = 2             # TServerStatePB
+NOT_RESERVED: Final = (1 << 32) - 1     # soft_deleted_reserved_seconds of a table that was recalled
+
+
+class TableState(IntEnum):
+    RUNNING = 2
+    ALTERING = 3
+    REMOVED = 4
+    SOFT_DELETED = 5
+
+
+class TabletState(IntEnum):
+    """PREPARING: it has no servers yet. CREATING: it has had no leader yet. REPLACED: it never got one."""
+
+    PREPARING = 0
+    CREATING = 1
+    RUNNING = 2
+    REPLACED = 3
+    DELETED = 4
+    SOFT_DELETED = 5
+
+
+BEING_MADE: Final = frozenset({TabletState.PREPARING, TabletState.CREATING})
+GONE: Final = frozenset({TabletState.REPLACED, TabletState.DELETED})
+
+
+def copy_of(message: Any) -> Any:
+    copy = type(message)()
+    copy.CopyFrom(message)
+    return copy
+
+
+def in_state(entry: Any, state: int, why: str) -> Any:
+    """A copy of a table's or a tablet's entry."""
+    entry = copy_of(entry)
+    entry.state, entry.state_msg = state, why.encode()
+    return entry
+
+
+def ended(entry: Any, state: int, why: str, now: int) -> Any:
+    """A copy that says when it was deleted. now: seconds since 1970."""
+    entry = in_state(entry, state, f"{why} at {time.strftime('%Y-%m-%d %H:%M:%S UTC', time.gmtime(now))}")
+    entry.delete_timestamp = now
+    return entry
+
+
+def is_soft_deleted(table: Any) -> bool:
+    """Its state is ALTERING for a while, as its tablets are told to stop compacting."""
+    is_reserved = table.HasField("soft_deleted_reserved_seconds") and \
+        table.soft_deleted_reserved_seconds != NOT_RESERVED
+    return bool(table.state == TableState.SOFT_DELETED or (is_reserved and table.state != TableState.REMOVED))

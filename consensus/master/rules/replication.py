@@ -1,0 +1,110 @@
+"""Whether a tablet needs one more replica or one less, by what its leader says of their health. Pure.
+
+ E1  The replacement comes before the eviction: a voter goes only if as many stay as the table asks for.
+ E2  The exception is a voter that is lost for good and cannot be replaced first; its server then gets a new copy.
+ E3  The leader is never evicted, and no change is asked for that the healthy voters could not commit.
+ E4  A leader's word has limits. A replica on a server that the master presumes dead is no reason to evict another, and
+     a tablet is brought below a majority of its replicas only by a failure that the master has seen itself.
+"""
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Any, Final, NamedTuple
+
+
+class Health(IntEnum):
+    """HealthReportPB.HealthStatus."""
+
+    FAILED = 0
+    HEALTHY = 1
+    FAILED_UNRECOVERABLE = 2
+    UNKNOWN = 999
+
+
+_FAILED: Final = (Health.FAILED, Health.FAILED_UNRECOVERABLE)
+
+
+class Replica(NamedTuple):
+    server: bytes
+    health: int = Health.HEALTHY
+    votes: bool = True
+    promote: bool = False
+    replace: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """What the master knows by itself, of servers.
+
+    has_spare: one without a replica can take one. dead: presumed so. failed: they reported their own replica's failure.
+    """
+
+    has_spare: bool = True
+    in_maintenance: Collection[bytes] = ()
+    dead: Collection[bytes] = ()
+    failed: Collection[bytes] = ()
+
+
+def replicas_of(config: Any) -> list[Replica]:
+    """Of a leader's RaftConfigPB."""
+    return [Replica(peer.permanent_uuid, peer.health_report.overall_health, peer.member_type == peer.VOTER,
+                    peer.attrs.promote, peer.attrs.replace) for peer in config.peers]
+
+
+def is_whole(replicas: Sequence[Replica], factor: int) -> bool:
+    """Nothing is to be done, whatever the facts are."""
+    return len(replicas) == factor and all(one.votes and one.health not in _FAILED and not one.replace
+                                           for one in replicas)
+
+
+def needs_another(replicas: Sequence[Replica], factor: int, facts: Facts) -> bool:
+    """A replica on a server in maintenance is expected back."""
+    staying = sum((not one.replace if one.votes else one.promote)
+                  and (one.health not in _FAILED or one.server in facts.in_maintenance) for one in replicas)
+    return staying < factor and _can_commit(replicas)
+
+
+def to_evict(replicas: Sequence[Replica], leader: bytes, factor: int, facts: Facts) -> bytes | None:
+    """The server whose replica should go now."""
+    replicas = [one._replace(health=Health.UNKNOWN) if one.health == Health.HEALTHY and one.server in facts.dead
+                else one for one in replicas]       # E4
+    others = sorted((one for one in replicas if one.server != leader), key=_badness, reverse=True)
+    for votes, may_go in ((False, _learner_may_go), (True, _voter_may_go)):
+        worst = next((one for one in others if one.votes == votes), None)
+        rest = [one for one in replicas if one is not worst]
+        if worst is not None and _can_commit(rest) and may_go(worst, rest, factor, facts):
+            return worst.server
+    return None
+
+
+def _learner_may_go(learner: Replica, rest: list[Replica], factor: int, _: Facts) -> bool:
+    return learner.health in _FAILED or _good_count(rest) >= factor
+
+
+def _voter_may_go(voter: Replica, rest: list[Replica], factor: int, facts: Facts) -> bool:
+    voters = [one for one in rest if one.votes]
+    if len(voters) >= factor:       # E1
+        if voter.health in _FAILED:
+            return True
+        return (sum(one.health == Health.HEALTHY for one in voters) if voter.replace else _good_count(rest)) >= factor
+    is_coming = any(not one.votes and one.promote and one.health not in _FAILED for one in rest)
+    will_be_replaced = _can_commit([voter, *rest]) and \
+        (is_coming or (facts.has_spare and voter.server not in facts.in_maintenance))
+    if voter.health != Health.FAILED_UNRECOVERABLE or will_be_replaced:     # E2
+        return False
+    return len(voters) > factor // 2 or voter.server in facts.dead or voter.server in facts.failed      # E4
+
+
+def _badness(one: Replica) -> tuple[bool, ...]:
+    return one.health == Health.FAILED_UNRECOVERABLE, one.health in _FAILED, one.replace, one.health != Health.HEALTHY
+
+
+def _good_count(replicas: Sequence[Replica]) -> int:
+    return sum(one.votes and one.health == Health.HEALTHY and not one.replace for one in replicas)
+
+
+def _can_commit(replicas: Sequence[Replica]) -> bool:
+    healths = [one.health for one in replicas if one.votes]
+    return healths.count(Health.HEALTHY) > len(healths) // 2

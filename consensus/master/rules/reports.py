@@ -1,0 +1,80 @@
+"""What the catalog learns of a tablet from the report of one replica. Pure.
+
+Reports come late, twice and from replicas that were left behind, and a faulty server may report anything.
+
+ R1  Neither the index of the configuration nor the term ever goes back; each is taken from whichever is newer.
+ R2  A term has one leader. A report that names another is not believed.
+ R3  A replica is tombstoned only if a configuration newer than its own leaves it out, and the order carries that
+     configuration's index: a replica that was added again meanwhile refuses it.
+"""
+from __future__ import annotations
+
+from typing import Any, Final, NamedTuple
+
+from consensus.master.rules.entries import TabletState, copy_of
+from consensus.transport.configs import PEERS_MAX
+
+_RUNNING: Final = 1             # TabletStatePB
+_WITHOUT_DATA: Final = (2, 3)   # TabletDataState: deleted, tombstoned
+_PEER_BYTES_MAX: Final = 512
+
+
+class Known(NamedTuple):
+    """A ConsensusStatePB in short. leader: empty if none is known."""
+
+    term: int
+    leader: bytes
+    config_index: int
+    members: tuple[bytes, ...]
+
+    @classmethod
+    def of(cls, state: Any) -> Known:
+        config, leader = state.committed_config, str(state.leader_uuid).encode()
+        members = tuple([peer.permanent_uuid for peer in config.peers[:PEERS_MAX + 1]])
+        return cls(state.current_term, leader if leader in members else b"",
+                   config.opid_index if config.HasField("opid_index") else -1, members)
+
+
+def is_evicted(known: Known, reporter: bytes, report: Any) -> bool:
+    """R3."""
+    if reporter in known.members or report.tablet_data_state in _WITHOUT_DATA:
+        return False
+    return Known.of(report.consensus_state).config_index < known.config_index
+
+
+def is_credible(known: Known, reporter: bytes, state: Any) -> bool:
+    """Whether a replica of this tablet can be in that ConsensusStatePB."""
+    told, config = Known.of(state), state.committed_config
+    if len(told.members) > PEERS_MAX or len(set(told.members) - {b""}) != len(told.members) or \
+            config.ByteSize() > _PEER_BYTES_MAX * len(told.members) or \
+            not any(peer.member_type == peer.VOTER for peer in config.peers):
+        return False
+    if told.config_index == known.config_index and set(told.members) != set(known.members):
+        return False
+    if told.term == known.term and told.leader and known.leader not in (b"", told.leader):      # R2
+        return False
+    return bool(known.members) and reporter in known.members + told.members
+
+
+def learned(entry: Any, known: Known, told: Known, report: Any) -> Any:
+    """The tablet's entry behind a credible report; None: it stays as it is."""
+    has_config = told.config_index > known.config_index
+    members = told.members if has_config else known.members
+    has_leader = told.leader in members and (told.term > known.term or (told.term == known.term and not known.leader))
+    begins = entry.state == TabletState.CREATING and report.state == _RUNNING and bool(told.leader)
+    if not (has_config or has_leader or begins):
+        return None
+    entry = copy_of(entry)
+    state = entry.consensus_state
+    if begins:
+        entry.state, entry.state_msg = TabletState.RUNNING, b"Tablet reported with an active leader"
+    if has_config:
+        state.ClearField("pending_config")
+        state.committed_config.CopyFrom(report.consensus_state.committed_config)
+        for peer in state.committed_config.peers:
+            peer.ClearField("health_report")
+    if has_leader:
+        state.current_term, state.leader_uuid = told.term, told.leader.decode()
+    elif known.leader not in members:
+        state.ClearField("leader_uuid")
+    return entry

@@ -1,0 +1,218 @@
+"""Kudu's MasterService: requests are parsed here, and handed on.
+
+A call that would be told "not yet" (no leader, a table not done) is held for a moment and answered as soon as that has
+changed: the caller's own next attempt would come later. May not touch: files. Runs on one loop's thread.
+"""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final
+
+from consensus.master.flags import features_of
+from consensus.master.group import SERVICE, host_port
+from consensus.master.leading import changes, lookups
+from consensus.master.leading.leader import Leader
+from consensus.master.leading.upkeep import take_report
+from consensus.master.rules.refusals import MasterError, MasterRefusal
+from consensus.master.seat import Seat
+from consensus.server.access import Callers
+from consensus.server.generic import printable
+from consensus.transport.addresses import join_address, split_address
+from consensus.transport.codes import AppStatus
+from kudu_storage.rpc.proxy import typed_method
+from kudu_storage.rpc.services import CallRefused, Handler, Request, Service, parse_message
+
+_HOLD_S: Final = 0.5
+_QUESTIONS: Final = {
+    "GetTableSchema": lookups.table_schema, "GetTableLocations": lookups.table_locations,
+    "GetTabletLocations": lookups.tablet_locations, "GetTableStatistics": lookups.table_statistics,
+    "ListTables": lookups.list_tables, "ListInFlightTables": lookups.list_in_flight}
+_POLLS: Final = {"IsCreateTableDone": lookups.is_create_done, "IsAlterTableDone": lookups.is_alter_done}
+_CHANGES: Final = {
+    "CreateTable": changes.create_table, "AlterTable": changes.alter_table, "DeleteTable": changes.delete_table,
+    "RecallDeletedTable": changes.recall_table, "ReplaceTablet": changes.replace_tablet,
+    "ChangeTServerState": changes.change_tserver_state}
+_WITH_KEYS: Final = ("ConnectToMaster", "GetTableSchema", "TSHeartbeat")
+# All other methods are for users and servers. Kudu lets users add a master too, which would get the cluster's keys.
+_CALLERS: Final = {
+    **dict.fromkeys(("TSHeartbeat", "AddMaster"), Callers.SERVERS),
+    **dict.fromkeys(("DeleteTable", "RecallDeletedTable", "ListTabletServers", "ListMasters"), Callers.USERS),
+    **dict.fromkeys(("ReplaceTablet", "RefreshAuthzCache", "ChangeTServerState", "RemoveMaster", "UnregisterTServer"),
+                    Callers.SUPERUSERS)}
+
+_Fill = Callable[[Any, Any, Request], Awaitable[None]]
+_Lookup = Callable[[Leader, Any, Any], None]
+
+
+class MasterService:
+    def __init__(self, seat: Seat) -> None:
+        self._seat, self._base, self._tservers = seat, seat.base, seat.tservers
+        self._instance = seat.base.status().node_instance
+
+    def serve(self) -> None:
+        """Add it to the server."""
+        fills: dict[str, _Fill] = {
+            **{name: partial(self._question, lookup) for name, lookup in _QUESTIONS.items()},
+            **{name: partial(self._poll, lookup) for name, lookup in _POLLS.items()},
+            **{name: partial(self._change, change) for name, change in _CHANGES.items()},
+            "TSHeartbeat": self._heartbeat, "ListTabletServers": self._list_tservers,
+            "UnregisterTServer": self._unregister, "ConnectToMaster": self._connect, "ListMasters": self._list_masters,
+            "GetMasterRegistration": self._registration, "AddMaster": self._add_master,
+            "RemoveMaster": self._remove_master}
+        methods = {name: self._handler(name, fill) for name, fill in fills.items()}
+        methods["Ping"] = methods["RefreshAuthzCache"] = lambda _: b""      # without Ranger no privileges are cached
+        features = features_of(self._base.flags, has_keys=self._seat.keys is not None)
+        self._base.serve(Service(SERVICE, methods, features), Callers.USERS | Callers.SERVERS, **_CALLERS)
+
+    def _handler(self, name: str, fill: _Fill) -> Handler:
+        typed, seat = typed_method(SERVICE, name), self._seat
+
+        async def handle(request: Request) -> bytes:
+            message, response = parse_message(typed.request_type, request), typed.response_type()
+            try:
+                await fill(message, response, request)
+                if seat.keys is not None and name in _WITH_KEYS and seat.leader is not None:
+                    await seat.keys.fill(name, message, response, request)
+            except MasterRefusal as refusal:
+                response.Clear()
+                refusal.fill(response.error)
+            return bytes(response.SerializeToString())
+        return handle
+
+    async def _settled(self, request: Request) -> Seat:
+        seat = self._seat
+        if not seat.is_settled:
+            await seat.changed.until(lambda: seat.is_settled, _hold_s(request))
+        return seat
+
+    # -- tables --------------------------------------------------------------------------------------------------------
+    async def _question(self, lookup: _Lookup, message: Any, response: Any, request: Request) -> None:
+        lookup((await self._settled(request)).leading(), message, response)
+
+    async def _poll(self, lookup: _Lookup, message: Any, response: Any, request: Request) -> None:
+        leader = (await self._settled(request)).leading()
+
+        def is_done() -> bool:
+            lookup(leader, message, response)
+            return bool(response.done)
+
+        await leader.changed.until(is_done, _hold_s(request))
+
+    async def _change(self, change: Callable[..., Awaitable[None]], message: Any, response: Any,
+                      request: Request) -> None:
+        leader = (await self._settled(request)).leading()
+        try:
+            async with leader.lock:
+                await change(leader, message, response, request.peer.user)
+        except MasterRefusal as refusal:
+            if refusal.code is MasterError.NOT_THE_LEADER:
+                self._seat.check_disk()
+            raise
+
+    # -- tablet servers ------------------------------------------------------------------------------------------------
+    async def _heartbeat(self, message: Any, response: Any, request: Request) -> None:
+        if message.HasField("registration"):
+            _check_scheme(message.replica_management_info)
+            await self._tservers.register(message.common.ts_instance, message.registration)
+        server = self._tservers.find(message.common.ts_instance)
+        if server is not None:
+            server.heard(request.peer)
+        leader = (await self._settled(request)).leader
+        response.master_instance.CopyFrom(self._instance)
+        response.needs_reregister, response.leader_master = server is None, leader is not None and leader.leads
+        if leader is None or not leader.leads:
+            return
+        if server is not None and message.HasField("tablet_report"):
+            try:
+                await take_report(leader, server, message.tablet_report)
+            except MasterRefusal as refusal:
+                server.reported_term = 0
+                raise CallRefused(f"Service unavailable: Failed to process tablet report: {refusal}") from None
+        response.needs_full_tablet_report = server is None or server.reported_term != leader.term
+
+    async def _list_tservers(self, message: Any, response: Any, _: Request) -> None:
+        leader = self._seat.leader
+        in_maintenance = leader.catalog.in_maintenance if leader is not None and message.include_states else set()
+        for uuid, server in self._tservers.by_uuid.items():
+            response.servers.add(
+                instance_id=server.instance, registration=server.registration, location=server.location or None,
+                millis_since_heartbeat=min(int(server.silent_s * 1000), (1 << 31) - 1),
+                state="MAINTENANCE_MODE" if uuid in in_maintenance else "NONE")
+        for uuid in in_maintenance - self._tservers.by_uuid.keys():
+            response.servers.add(instance_id={"permanent_uuid": uuid, "instance_seqno": -1}, millis_since_heartbeat=-1,
+                                 state="MAINTENANCE_MODE")
+
+    async def _unregister(self, message: Any, _: Any, __: Request) -> None:
+        server = self._tservers.by_uuid.get(printable(message.uuid).encode())
+        if server is not None:
+            if not message.force_unregister_live_tserver and not self._tservers.is_dead(server):
+                raise MasterRefusal(f"TServer {message.uuid} is not presumed dead.", AppStatus.ILLEGAL_STATE)
+            del self._tservers.by_uuid[server.uuid]
+
+    # -- masters -------------------------------------------------------------------------------------------------------
+    async def _connect(self, _: Any, response: Any, request: Request) -> None:
+        if self._base.flags["master_client_location_assignment_enabled"]:
+            with contextlib.suppress(CallRefused):      # a client works without a location
+                response.client_location = await self._tservers.location_of(split_address(request.peer.peer_text)[0])
+        seat = await self._settled(request)
+        for address in seat.group.addresses(seat.running().member.raft.state.configs.committed, only_voters=True):
+            response.master_addrs.add(**host_port(address))
+        response.MergeFrom(type(response)(role="FOLLOWER" if seat.leader is None else "LEADER",
+                                          cluster_id=seat.cluster_id))
+
+    async def _registration(self, _: Any, response: Any, __: Request) -> None:
+        """A master that asks to join must answer without an error, though it has no catalog yet."""
+        response.instance_id.CopyFrom(self._instance)
+        try:
+            response.MergeFrom(type(response)(**self._own_entry()))
+        except MasterRefusal as refusal:
+            if not self._seat.group.is_joining:
+                refusal.fill(response.error)
+
+    def _own_entry(self) -> dict[str, Any]:
+        seat = self._seat
+        tablet = seat.running()
+        me = tablet.member.raft.state.configs.active.peer(self._base.uuid)
+        role = "NON_PARTICIPANT" if me is None else "LEADER" if tablet.is_leader or seat.leader else \
+            "FOLLOWER" if me.member_type else "LEARNER"
+        return {"instance_id": self._instance, "registration": self._base.registration(), "role": role,
+                "cluster_id": seat.cluster_id, "member_type": None if me is None else me.member_type}
+
+    async def _list_masters(self, _: Any, response: Any, request: Request) -> None:
+        seat = await self._settled(request)
+        peers = seat.running().member.raft.state.configs.committed.peers
+        others = iter(await asyncio.gather(*(seat.group.entry_of(peer.address) for peer in peers
+                                             if peer.peer_id != self._base.uuid)))
+        for peer in peers:
+            if peer.peer_id == self._base.uuid:
+                response.masters.add(**self._own_entry())
+            else:
+                response.masters.append(next(others))
+
+    async def _add_master(self, message: Any, _: Any, __: Request) -> None:
+        await self._seat.group.add(self._seat.leading().rows.tablet, _address(message))
+
+    async def _remove_master(self, message: Any, _: Any, __: Request) -> None:
+        await self._seat.group.remove(self._seat.leading().rows.tablet, _address(message), message.master_uuid)
+
+
+def _hold_s(request: Request) -> float:
+    if request.deadline is None:
+        return _HOLD_S
+    return min(_HOLD_S, (request.deadline - asyncio.get_running_loop().time()) / 4)
+
+
+def _address(message: Any) -> str:
+    if not message.HasField("rpc_addr"):
+        raise CallRefused("Invalid argument: RPC address of the master not supplied")
+    return join_address(printable(message.rpc_addr.host[:300]), message.rpc_addr.port)
+
+
+def _check_scheme(management: Any) -> None:
+    if management.replacement_scheme != management.PREPARE_REPLACEMENT_BEFORE_EVICTION:
+        raise MasterRefusal("the tablet server's replica replacement scheme differs from the master's; run it with "
+                            "--raft_prepare_replacement_before_eviction", AppStatus.CONFIGURATION_ERROR,
+                            MasterError.INCOMPATIBLE_REPLICA_MANAGEMENT)

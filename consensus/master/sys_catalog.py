@@ -1,0 +1,123 @@
+"""The catalog as rows of a replicated tablet, in Kudu's layout: (entry_type, entry_id) -> a serialized message.
+
+ C1  A write is one operation of the log, and none of its rows can fail: all of it is applied, or nothing.
+ C2  Rows of other types, and fields that this version does not know, stay as they are.
+Runs on one loop's thread; reading is an executor's work.
+"""
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+from enum import IntEnum
+from typing import Any, Final
+
+from google.protobuf.message import DecodeError
+
+from consensus.master.rules.refusals import MasterRefusal, not_leading
+from consensus.master.rules.schemas import schema_message
+from consensus.tablet.replicated import ReplicatedTablet
+from consensus.transport.codes import AppStatus, TabletRefusal
+from consensus.tserver.replicas.files import MASTERS_TABLET
+from kudu_storage.common.keys import encode_key
+from kudu_storage.common.row_codec import RowOp, encode_row_operations
+from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.common.types import BY_NAME
+from kudu_storage.errors import BadFormat
+from kudu_storage.fs.superblock import NOTHING_DURABLE, READY, TYPE
+from kudu_storage.protos import message_class
+from kudu_storage.replicated import Proposal
+from kudu_storage.tablet.scanner import scan_view
+
+
+class Entry(IntEnum):
+    TABLE = 1
+    TABLET = 2
+    CERT_AUTHORITY = 3
+    TSK = 4
+    TSERVER_STATE = 6
+    CLUSTER_ID = 7
+
+
+Change = tuple[Entry, bytes, Any]       # the id, and the new message or None to delete it
+CLUSTER_ID: Final = b"cluster_id"
+
+_MESSAGES: Final = {Entry.TABLE: "Tables", Entry.TABLET: "Tablets", Entry.CERT_AUTHORITY: "CertAuthority",
+                    Entry.TSK: "Tsk", Entry.TSERVER_STATE: "TServerState", Entry.CLUSTER_ID: "ClusterId"}
+_SCHEMA: Final = Schema((ColumnSchema("entry_type", BY_NAME["INT8"], is_key=True),
+                         ColumnSchema("entry_id", BY_NAME["STRING"], is_key=True),
+                         ColumnSchema("metadata", BY_NAME["STRING"])))
+_ROWS_IN_LOOP_MAX: Final = 200      # more are encoded by a thread
+
+
+def entry_class(kind: Entry) -> Any:
+    return message_class(f"kudu.master.Sys{_MESSAGES[kind]}EntryPB")
+
+
+def new_superblock() -> Any:
+    schema = Schema(tuple(replace(column, id=number) for number, column in enumerate(_SCHEMA)))
+    return message_class(TYPE)(
+        table_id=b"sys.catalog.id", table_name="sys.catalog", tablet_id=MASTERS_TABLET.encode(),
+        schema=schema_message(schema), schema_version=0, last_durable_mrs_id=NOTHING_DURABLE, tablet_data_state=READY,
+        partition={"partition_key_start": b"", "partition_key_end": b""}, supports_live_row_count=True,
+        partition_schema={"range_schema": {"columns": [{"id": 0}, {"id": 1}]}})
+
+
+class SysCatalog:
+    """cell_bytes_max: of the tablet's rows."""
+
+    def __init__(self, tablet: ReplicatedTablet, cell_bytes_max: int) -> None:
+        self.tablet, self._cell_bytes_max = tablet, cell_bytes_max
+
+    async def read(self, kind: Entry) -> dict[bytes, Any]:
+        """Messages by id, as far as this replica has applied its log. Raises KuduStorageError."""
+        reading = asyncio.ensure_future(asyncio.to_thread(self._read, kind))
+        try:
+            return await asyncio.shield(reading)
+        finally:
+            await asyncio.gather(reading, return_exceptions=True)       # the tablet must not close under the thread
+
+    def _read(self, kind: Entry) -> dict[bytes, Any]:
+        rows, parse, found = self.tablet.rows, entry_class(kind).FromString, {}
+        view = rows.view
+        if not view.schema.equals(_SCHEMA):
+            raise BadFormat(f"the catalog's columns are not those of a catalog: {', '.join(view.schema.names)}")
+        lower, upper = (encode_key(_SCHEMA, [bytes([number]), b""]) for number in (kind, kind + 1))
+        for block in scan_view(view, view.layout, rows.latest(), lower=lower, upper=upper):
+            for _, entry_id, data in block.to_tuples():
+                try:
+                    found[_raw(entry_id)] = parse(_raw(data))
+                except DecodeError as error:
+                    raise BadFormat(f"the catalog's entry {kind.name} {entry_id!r} is damaged: {error}") from None
+        return found
+
+    async def write(self, changes: Sequence[Change]) -> None:
+        """Until they are applied. Raises MasterRefusal: then they are not, unless this replica has stopped."""
+        term = self.tablet.member.raft.state.term
+        request = self._encode(changes) if len(changes) <= _ROWS_IN_LOOP_MAX else \
+            await asyncio.to_thread(self._encode, changes)
+        try:
+            await self.tablet.write_own(Proposal.write(request), term)
+        except TabletRefusal as refusal:
+            text = f"an error occurred while writing to the sys-catalog: {refusal.text}"
+            raise (MasterRefusal(text) if refusal.status is AppStatus.INVALID_ARGUMENT else not_leading(text)) from None
+
+    def _encode(self, changes: Sequence[Change]) -> bytes:
+        operations = []
+        for kind, entry_id, message in changes:
+            cells = {0: bytes([kind]), 1: entry_id}
+            if message is not None:
+                cells[2] = message.SerializeToString()
+                if len(cells[2]) > self._cell_bytes_max:        # C1
+                    raise MasterRefusal(f"the {kind.name.lower()}'s entry in the catalog would have {len(cells[2])} "
+                                        f"bytes; the masters' --max_cell_size_bytes is {self._cell_bytes_max}")
+            operations.append((RowOp.DELETE_IGNORE if message is None else RowOp.UPSERT, cells))
+        rows, indirect = encode_row_operations(operations, _SCHEMA)
+        return bytes(message_class("kudu.tserver.WriteRequestPB")(
+            tablet_id=MASTERS_TABLET.encode(), schema=schema_message(_SCHEMA),
+            row_operations={"rows": rows, "indirect_data": indirect}).SerializeToString())
+
+
+def _raw(cell: object) -> bytes:
+    """The columns are strings, and hold any bytes."""
+    return str(cell).encode("utf-8", "surrogateescape")

@@ -1,0 +1,44 @@
+"""The flags of replicated tablets, on tablet servers and masters alike, and the options that they stand for. Pure."""
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from consensus.raft.timing import MS, TABLET_TIMING
+from consensus.server.flags import Flag, Flags
+from consensus.tablet.shared import TabletOptions
+from kudu_storage.common.limits import CELL_BYTES_MAX, MIB
+from kudu_storage.tablet.history import HISTORY_SECONDS_DEFAULT
+from kudu_storage.tablet.limits import KEY_BYTES_STORED_MAX, RowLimits
+
+_ROWS = RowLimits()
+
+REPLICA_FLAGS: Final = (
+    Flag("enable_maintenance_manager", True, "Flush, compact, and collect logs."),
+    Flag("log_force_fsync_all", False, "Sync the log before a write is acknowledged."),
+    Flag("log_segment_size_mb", 8, "Of a log's files.", least=1, most=1024),
+    Flag("log_compression_codec", "lz4", "lz4, snappy, zlib or no_compression.",
+         choices=("lz4", "snappy", "zlib", "no_compression", "none")),
+    Flag("log_cache_size_limit_mb", 16, "Of each tablet's recent operations in memory.", least=1, most=1024),
+    Flag("log_max_segments_to_retain", 80, "Of each log, for replicas that lag.", least=1),
+    Flag("raft_heartbeat_interval_ms", 500, "Between a leader's heartbeats.", least=1),
+    Flag("leader_failure_max_missed_heartbeat_periods", 3.0, "Missed heartbeats before an election.", least=1),
+    Flag("follower_unavailable_considered_failed_sec", 300, "A silent follower is replaced after this time.", least=1),
+    Flag("tablet_history_max_age_sec", HISTORY_SECONDS_DEFAULT, "How far back snapshots can be read."),
+    Flag("max_cell_size_bytes", _ROWS.cell_bytes, "Of a value.", least=1, most=CELL_BYTES_MAX),
+    Flag("max_encoded_key_size_bytes", _ROWS.key_bytes, "Of a key.", least=1, most=KEY_BYTES_STORED_MAX),
+)
+
+
+def tablet_options(flags: Flags) -> TabletOptions:
+    heartbeat_us = flags["raft_heartbeat_interval_ms"] * MS
+    return TabletOptions(
+        log={"durability": "fsync" if flags["log_force_fsync_all"] else "os",
+             "segment_size": flags["log_segment_size_mb"] * MIB, "cache_size": flags["log_cache_size_limit_mb"] * MIB,
+             "compression": flags["log_compression_codec"].replace("no_compression", "none")},
+        timing=replace(TABLET_TIMING, heartbeat_us=heartbeat_us,
+                       election_timeout_us=int(heartbeat_us * flags["leader_failure_max_missed_heartbeat_periods"]),
+                       follower_failed_us=flags["follower_unavailable_considered_failed_sec"] * 1000 * MS),
+        history_seconds=flags["tablet_history_max_age_sec"],
+        limits=RowLimits(flags["max_cell_size_bytes"], flags["max_encoded_key_size_bytes"]),
+        retained_segments_max=flags["log_max_segments_to_retain"], maintenance=flags["enable_maintenance_manager"])
