@@ -1,6 +1,7 @@
-"""Who may call what, by the name that a caller gives: Kudu's users, superusers and service user.
+"""Who may call what: Kudu's users, superusers and service user.
 
-Names are not proved (SASL PLAIN), so this guards against mistakes, as it does in a Kudu without Kerberos.
+The name is the one that the connection's negotiation found. With --rpc_authentication=required it is always proved;
+otherwise a caller may claim any, and this guards only against mistakes.
 May not touch: files, sockets.
 """
 from __future__ import annotations
@@ -30,6 +31,9 @@ class Access:
                 raise InvalidArgument(f"--{flag} takes names of users, or * alone, not {','.join(names)!r:.80}")
         self._superusers = frozenset(superusers or [service_user])
         self._others = {Callers.USERS: users, Callers.SERVERS: [service_user]}
+
+    def is_superuser(self, user: str) -> bool:
+        return user in self._superusers or "*" in self._superusers
 
     def guarded(self, service: Service, callers: Callers, **exceptions: Callers) -> Service:
         """The service for these callers only. exceptions: the callers of single methods."""

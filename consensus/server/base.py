@@ -15,11 +15,13 @@ from dataclasses import replace
 from typing import Any, Final
 
 from consensus.replica.clock import elapsed_us
+from consensus.security.keyring import Keyring
 from consensus.server.access import Access, Callers
 from consensus.server.common_flags import addresses_of
 from consensus.server.flags import Flags
 from consensus.server.folders import open_folders
 from consensus.server.generic import GenericService
+from consensus.server.security_flags import mentions_tls, security_options
 from consensus.server.traces import Traces
 from consensus.server.web import WebPort
 from consensus.transport.addresses import check_callable, is_wildcard, join_address
@@ -34,8 +36,9 @@ from kudu_storage.fs import Disk
 from kudu_storage.fs.pb_container import replace_file
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.protos import message_class
+from kudu_storage.rpc.link import is_loopback
 from kudu_storage.rpc.negotiation import trusted_subnets
-from kudu_storage.rpc.options import ServerOptions, this_user
+from kudu_storage.rpc.options import ServerOptions
 from kudu_storage.rpc.services import Service
 from kudu_storage.tablet.maintenance_policy import Policy
 from kudu_storage.tablet.scheduler import Scheduler, default_budget_bytes
@@ -66,7 +69,8 @@ class ServerBase:
             check_callable(join_address(*address), "this server")
         self.bound: list[tuple[str, int]] = []
         self._subnets = trusted_subnets(flags["trusted_subnets"] if "trusted_subnets" in flags.given else None)
-        self._access = Access(this_user(), flags.items_of("superuser_acl"), flags.items_of("user_acl"))
+        self.keyring = Keyring(security_options(flags))
+        self.access = self._access_lists()
         self.clock = HybridClock(elapsed_us=elapsed_us)
         limit = flags["memory_limit_hard_bytes"]
         self.cache_bytes: int = min(flags["block_cache_capacity_mb"] * MIB, limit // 4 if limit > 0 else _NO_LIMIT)
@@ -79,6 +83,14 @@ class ServerBase:
         self.is_closed = False
         self._opened = AsyncExitStack()
 
+    def _access_lists(self) -> Access:
+        return Access(self.keyring.identity.user, self.flags.items_of("superuser_acl"), self.flags.items_of("user_acl"))
+
+    async def _open_keyring(self) -> None:
+        is_local = all(host == "localhost" or is_loopback(host) for host, _ in self._bind)
+        await asyncio.to_thread(self.keyring.open, may_wait=is_local and not mentions_tls(self.flags))
+        self.access = self._access_lists()      # a keytab names another service user
+
     def _tune_scheduler(self) -> None:
         flags, limit = self.flags, self.flags["memory_limit_hard_bytes"]
         self.scheduler.policy = Policy(MaintenancePolicy(
@@ -88,11 +100,12 @@ class ServerBase:
                                               else _NO_LIMIT if limit < 0 else self._default_budget_bytes)
 
     async def open(self, copier: TabletCopier) -> None:
-        """Raises as open_folders() does."""
+        """Raises as Keyring.open() and open_folders() do."""
         flags = self.flags
         for warning in flags.warnings:
             _log.warning("%s", warning)
         self.loop = asyncio.get_running_loop()
+        await self._open_keyring()
         self.uuid, self.tenant = await asyncio.to_thread(open_folders, self.roots, flags["block_manager"], self.disk)
         self._opened.push_async_callback(asyncio.to_thread, self.tenant.close)
         self._opened.push_async_callback(asyncio.to_thread, self.scheduler.stop)
@@ -102,11 +115,12 @@ class ServerBase:
         self.endpoint = Endpoint(
             self.uuid, join_address(*self._bind[0]), copier=copier,
             options=TransportOptions(update_timeout_s=_UPDATE_TIMEOUT_S, generic_service=False),
-            connection_options=replace(default_options(), frame_bytes_max=frame_bytes, calls_max=_CALLS_MAX),
+            connection_options=self.keyring.calling(
+                replace(default_options(), frame_bytes_max=frame_bytes, calls_max=_CALLS_MAX)),
             server_options=ServerOptions(
                 frame_bytes_max=frame_bytes, calls_max=_CALLS_MAX, trusted_subnets=self._subnets,
                 negotiation_s=flags["rpc_negotiation_timeout_ms"] / 1000, call_log=self.traces.calls,
-                idle_s=max(0, flags["rpc_default_keepalive_time_ms"]) / 1000))
+                idle_s=max(0, flags["rpc_default_keepalive_time_ms"]) / 1000, terms=self.keyring.terms))
         registry = self.endpoint.registry
         for service in filter(None, map(registry.find, registry.names())):      # the endpoint's own: consensus
             registry.remove(service.name)
@@ -116,7 +130,7 @@ class ServerBase:
 
     def serve(self, service: Service, callers: Callers, **exceptions: Callers) -> None:
         """Add a service for these callers. exceptions: the callers of single methods."""
-        self.endpoint.registry.add(self._access.guarded(service, callers, **exceptions))
+        self.endpoint.registry.add(self.access.guarded(service, callers, **exceptions))
 
     async def listen(self) -> None:
         """Raises ConnectionLost for an address that cannot be had, DiskError for --server_dump_info_path."""

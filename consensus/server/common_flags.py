@@ -4,11 +4,10 @@ from __future__ import annotations
 from typing import Final
 
 from consensus.server.flags import Flag, Flags
+from consensus.server.security_flags import SECURITY_FLAGS
 from consensus.transport.addresses import split_address
 from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.errors import InvalidArgument
-
-_NOT_REQUIRED: Final = ("optional", "disabled")
 
 _PAGE_FLAGS: Final = (
     Flag("webserver_enabled", True, "Serve pages and metrics, if the extra `pages` is installed."),
@@ -42,7 +41,8 @@ COMMON_FLAGS: Final = (
     Flag("rpc_max_message_size", RPC_FRAME_BYTES_MAX, "Bytes of the largest request or answer.", least=MIB),
     Flag("rpc_negotiation_timeout_ms", 3000, "Time for a caller to introduce itself.", least=1),
     Flag("rpc_default_keepalive_time_ms", 65_000, "Idle connections end after this time; -1: never.", least=-1),
-    Flag("trusted_subnets", "", "Whose calls are served, with commas. Default: private and local subnets."),
+    Flag("trusted_subnets", "", "Served without TLS or authentication, with commas. Default: private and local ones."),
+    *SECURITY_FLAGS,
     Flag("superuser_acl", "", "Users who may administer, with commas. Default: the server's own.", sensitive=True),
     Flag("user_acl", "*", "Users who may read and write, with commas.", sensitive=True),
     Flag("server_dump_info_path", "", "File that gets uuid and addresses once the server listens."),
@@ -62,14 +62,6 @@ COMMON_FLAGS: Final = (
     *_PAGE_FLAGS,
 
     # Refused.
-    Flag("rpc_authentication", "optional", choices=_NOT_REQUIRED, lacking="authentication"),
-    Flag("rpc_encryption", "optional", choices=_NOT_REQUIRED, lacking="TLS"),
-    Flag("rpc_encrypt_loopback_connections", False, lacking="TLS"),
-    Flag("rpc_certificate_file", "", lacking="TLS"),
-    Flag("rpc_private_key_file", "", lacking="TLS"),
-    Flag("rpc_ca_certificate_file", "", lacking="TLS"),
-    Flag("keytab_file", "", lacking="Kerberos"),
-    Flag("enable_jwt_token_auth", False, lacking="authentication by JWT"),
     Flag("encrypt_data_at_rest", False, lacking="encryption of files"),
     Flag("enable_multi_tenancy", False, lacking="encryption of files"),
     Flag("rpc_listen_on_unix_domain_socket", False, lacking="UNIX domain sockets"),

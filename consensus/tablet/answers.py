@@ -32,6 +32,8 @@ def unparsed(why: str) -> CallRefused:
 def unfit(why: Unfit) -> TabletRefusal | CallRefused:
     if why.kind == "unparsed":
         return unparsed(why.text)
+    if why.kind == "forbidden":
+        return CallRefused(f"Not authorized: {why.text}", code=RpcCode.FATAL_UNAUTHORIZED)
     return TabletRefusal(*_UNFIT.get(why.kind, (_MISMATCHED, AppStatus.INVALID_ARGUMENT)), why.text)
 
 

@@ -21,7 +21,6 @@ from kudu_storage.rpc.proxy import CallOptions, Proxy, typed_method
 
 _SERVICE: Final = "kudu.master.MasterService"
 _REPLICA_MANAGEMENT: Final = 4      # of MasterFeatures
-_NO_KEYS: Final = (1 << 63) - 1     # as latest_tsk_seq_num: this server checks no tokens, so it wants no keys
 _FULL_EVERY_S: Final = 1800.0
 _PAUSE_S: Final = 0.02              # between two heartbeats at least; doubled for each failure, up to the interval
 _log = logging.getLogger(__name__)
@@ -92,6 +91,7 @@ class Heartbeater:
         response, _ = await proxy.call("TSHeartbeat", self._request(is_full), options)
         if response.HasField("error"):
             return str(response.error.status.message)
+        self._base.keyring.take_heartbeat(response)
         if not self._is_registered and not response.needs_reregister:
             _log.info("registered with master %s", self._address)
         self._is_registered = not response.needs_reregister
@@ -105,7 +105,8 @@ class Heartbeater:
         return None
 
     def _request(self, is_full: bool) -> Any:
-        request = typed_method(_SERVICE, "TSHeartbeat").request_type(latest_tsk_seq_num=_NO_KEYS)
+        request = typed_method(_SERVICE, "TSHeartbeat").request_type()
+        self._base.keyring.fill_heartbeat(request)
         request.common.ts_instance.CopyFrom(self._base.status().node_instance)
         if not self._is_registered:
             request.registration.CopyFrom(self._base.registration())

@@ -27,6 +27,7 @@ from consensus.tablet_copy.service import SourceOptions, TabletCopyService
 from consensus.transport.addresses import join_address
 from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest
+from consensus.tserver.authorization import TableAccess
 from consensus.tserver.flags import FLAGS, MASTER_PORT, PORT, scan_options
 from consensus.tserver.heartbeats import Heartbeater
 from consensus.tserver.replicas.files import MASTERS_TABLET, ReplicaFiles
@@ -56,6 +57,7 @@ class TabletServer(Server):
 
     def __init__(self, *arguments: str, disk: Disk | None = None, **values: object) -> None:
         super().__init__(ServerBase(Flags(FLAGS, arguments, values), PORT, disk))
+        self.keyring = self._base.keyring
         self._masters = addresses_of(self.flags, "tserver_master_addrs", MASTER_PORT)
         self._tablet_options, self._scan_options = tablet_options(self.flags), scan_options(self.flags)
         self._heartbeaters: list[Heartbeater] = []
@@ -134,7 +136,12 @@ class TabletServer(Server):
         self._source = TabletCopyService(manager.find, base.uuid, options, on_damage=manager.note_damage)
         self._parts.push_async_callback(self._source.close)
         services = TabletServices(manager, self._reports, self._scans)
-        base.serve(services.data(), Callers.USERS, Ping=Callers.USERS | Callers.SERVERS)
+        access = None
+        if self.flags["tserver_enforce_access_control"]:
+            assert base.keyring.tokens is not None
+            access = TableAccess(base.keyring.tokens, base.access, manager.running)
+        base.serve(services.data(access), Callers.USERS, Ping=Callers.USERS | Callers.SERVERS,
+                   ListTablets=Callers.SUPERUSERS if access else Callers.USERS)
         base.serve(services.admin(), Callers.SERVERS)
         base.serve(self._source.service(), Callers.SERVERS)
 

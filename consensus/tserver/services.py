@@ -12,6 +12,7 @@ from consensus.raft.configuration import is_sound
 from consensus.server.generic import printable
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal, set_error
 from consensus.transport.configs import config_from
+from consensus.tserver.authorization import TableAccess
 from consensus.tserver.replicas.manager import TabletManager
 from consensus.tserver.reports import Reports, status_of
 from consensus.tserver.scans import ScanService
@@ -41,11 +42,12 @@ class TabletServices:
         self._manager, self._reports, self._scans = manager, reports, scans
         self._endpoint = manager.host.shared.endpoint
 
-    def data(self) -> Service:
-        """What clients call."""
-        return Service(DATA, {"Ping": lambda _: b"", "Write": write_handler(self._manager.running),
+    def data(self, access: TableAccess | None = None) -> Service:
+        """What clients call. access: checks their tokens."""
+        reads = self._scans.handlers()
+        return Service(DATA, {"Ping": lambda _: b"", "Write": write_handler(self._manager.running, access),
                               "ListTablets": self._handler(DATA, "ListTablets", self._list_tablets),
-                              **self._scans.handlers()}, _DATA_FEATURES)
+                              **(access.guarded(reads) if access else reads)}, _DATA_FEATURES)
 
     def admin(self) -> Service:
         """What masters and operators call."""

@@ -36,6 +36,7 @@ _TEXTS: Final = {
     "immutable_null": "row {row} updates an immutable column that is not nullable to NULL",
     "other_partition": "Row not in tablet partition: row {row} of this write belongs to another tablet",
     "too_many_rows": "a write has {row} rows at most",
+    "forbidden": "the token does not allow the operation of row {row}",
 }
 
 

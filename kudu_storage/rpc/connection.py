@@ -221,7 +221,7 @@ class ClientConnection:
         self._negotiation = ClientNegotiation(options.user, options.password, self.peer_text, Terms(
             encryption=EncryptionPolicy(options.encryption_policy), is_local=link.is_local, held=self.credentials_held,
             require_authentication=options.require_authentication, shows_token=options.show_token,
-            host=self._host, service=options.sasl_protocol_name))
+            host=self._host, service=options.sasl_protocol_name, offers_tls=options.offer_tls))
         link.resume_reading()
         self._send_bytes(self._negotiation.start())
 

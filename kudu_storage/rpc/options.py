@@ -9,6 +9,7 @@ from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.rpc.call_log import CallLog
 from kudu_storage.rpc.negotiation.credentials import Credentials
+from kudu_storage.rpc.negotiation.server_terms import ServerTerms
 from kudu_storage.rpc.negotiation.subnets import Subnet
 from kudu_storage.rpc.negotiation.terms import EncryptionPolicy
 
@@ -42,6 +43,7 @@ class ConnectionOptions:
         encryption_policy: which connections must be encrypted; kudu-python's numbers are taken, too.
         sasl_protocol_name: first part of the servers' Kerberos principal, before their host's name.
         show_token: False: come without the authentication token. A master gives a new one only then.
+        offer_tls: False: speak no TLS, as a server does whose encryption is disabled.
     """
 
     user: str = field(default_factory=this_user)
@@ -56,6 +58,7 @@ class ConnectionOptions:
     encryption_policy: EncryptionPolicy | int = EncryptionPolicy.OPTIONAL
     sasl_protocol_name: str = "kudu"
     show_token: bool = True
+    offer_tls: bool = True
 
     def __post_init__(self) -> None:
         try:
@@ -81,9 +84,10 @@ class ServerOptions:
         negotiation_s: a peer that has not introduced itself by then is cut off.
         idle_s: a connection without calls is closed after so long; 0 is never.
         connections_max: connections beyond it are closed at once.
-        trust_all: serve unencrypted connections from public addresses too.
+        trust_all: serve unencrypted and unauthenticated connections from public addresses too.
         trusted_subnets: serve them from these alone (negotiation.trusted_subnets); None: from all that are not public.
         call_log: is told of each call that ends. With one, connections also list the calls that run.
+        terms: TLS and authentication; None: no TLS, and every name is believed.
     """
 
     frame_bytes_max: int = RPC_FRAME_BYTES_MAX
@@ -96,6 +100,7 @@ class ServerOptions:
     trust_all: bool = False
     trusted_subnets: tuple[Subnet, ...] | None = None
     call_log: CallLog | None = None
+    terms: ServerTerms | None = None
 
     def __post_init__(self) -> None:
         if min(self.calls_max, self.pending_bytes_max, self.send_bytes_max, self.connections_max) < 1:

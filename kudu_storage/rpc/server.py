@@ -26,10 +26,10 @@ from typing import Final
 
 from kudu_storage.common.limits import RPC_NEGOTIATION_FRAME_BYTES_MAX
 from kudu_storage.errors import ConnectionLost, InternalError, KuduStorageError, NegotiationFailed, RpcError
+from kudu_storage.rpc.aside import run_aside
 from kudu_storage.rpc.codes import RpcCode
 from kudu_storage.rpc.framing import (
     Buffer,
-    Frame,
     FrameReader,
     RequestFrame,
     encode_error,
@@ -39,7 +39,7 @@ from kudu_storage.rpc.framing import (
     size_bytes,
 )
 from kudu_storage.rpc.link import Link, Outgoing, SocketLink, address_text, os_text
-from kudu_storage.rpc.negotiation import CONNECTION_HEADER, ServerNegotiation, is_trusted
+from kudu_storage.rpc.negotiation import CONNECTION_HEADER, Identity, ServerNegotiation, Work, is_trusted
 from kudu_storage.rpc.negotiation import State as NegotiationState
 from kudu_storage.rpc.options import ServerOptions
 from kudu_storage.rpc.services import (
@@ -52,12 +52,14 @@ from kudu_storage.rpc.services import (
     Response,
     ServiceRegistry,
 )
+from kudu_storage.rpc.tls_link import TlsLink
 
 _log = logging.getLogger(__name__)
 _BACKLOG: Final = 1024
 _ACCEPTS_AT_ONCE: Final = 64
 # Out of descriptors: the listening socket stays readable, so it is left alone for so long.
 _ACCEPT_PAUSE_S: Final = 0.5
+_REFUSALS_EVERY_S: Final = 1.0      # in the log, which strangers must not be able to fill
 _OUT_OF_DESCRIPTORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
@@ -99,8 +101,18 @@ class ServerConnection:
 
     @property
     def user(self) -> str:
-        """Who the peer says it is."""
-        return self._negotiation.user
+        """The name of `identity`."""
+        return self._negotiation.identity.user
+
+    @property
+    def identity(self) -> Identity:
+        """Who the peer is, and what proves it."""
+        return self._negotiation.identity
+
+    @property
+    def is_confidential(self) -> bool:
+        """Whether a secret may be sent to it."""
+        return self._negotiation.is_confidential
 
     @property
     def pending_calls(self) -> int:
@@ -127,7 +139,7 @@ class ServerConnection:
         self._link = link
         self.peer_text = link.peer_text
         trusted = self.options.trust_all or is_trusted(link.peer_host, self.options.trusted_subnets)
-        self._negotiation = ServerNegotiation(trusted=trusted)
+        self._negotiation = ServerNegotiation(self.options.terms, trusted=trusted, is_local=link.is_local)
         self._timer = self._loop.call_later(self.options.negotiation_s, self._negotiation_expired)
         link.resume_reading()
 
@@ -182,7 +194,7 @@ class ServerConnection:
                 if self.state is State.OPEN or self.state is State.DRAINING:
                     self._handle(parse_request(frame))
                 elif self.state is State.NEGOTIATING:
-                    self._negotiate(frame)
+                    self._negotiate(partial(self._negotiation.receive, frame))
                 else:
                     return
                 del frame       # so that the reader finds its memory free
@@ -197,20 +209,30 @@ class ServerConnection:
         self.state = State.NEGOTIATING
         return True
 
-    def _negotiate(self, frame: Frame) -> None:
+    def _negotiate(self, step: Callable[[], bytes]) -> None:
         assert self._link is not None
         try:
-            reply = self._negotiation.receive(frame)
+            reply = step()
         except RpcError as error:
             if farewell := self._negotiation.farewell:
                 self._link.send(Outgoing((farewell,), len(farewell)), now=True)
             self.error = error
             self.state = State.CLOSED
             self._link.close()
+            if self._server is not None:
+                self._server.note_refusal(self)
             return
         if reply:
             self._link.send(Outgoing((reply,), len(reply)), now=True)
-        if self._negotiation.state is NegotiationState.DONE:
+        due = self._negotiation.due
+        if isinstance(due, Work):
+            run_aside(self._loop, due.run, self._worked)
+        elif due is not None:
+            self._link = link = TlsLink(self._loop, self._link, due, self)
+            # In TLS 1.3 a client goes on without an answer. What it sent since counts only if it can be decrypted.
+            link.received_before(self._reader.take(self._reader.pending_bytes) or b"")
+            self._negotiation.go_on()
+        elif self._negotiation.state is NegotiationState.DONE:
             self.state = State.OPEN
             self._reader.frame_bytes_max = self.options.frame_bytes_max
             if self._timer is not None:
@@ -218,6 +240,11 @@ class ServerConnection:
                 self._timer = None
             if self.options.idle_s:
                 self._timer = self._loop.call_later(self.options.idle_s, self._check_idle)
+
+    def _worked(self) -> None:
+        """A step of the negotiation that was taken aside is done. After a bug in it the timer ends the connection."""
+        if self.state is State.NEGOTIATING:
+            self._negotiate(self._negotiation.go_on)
 
     def _negotiation_expired(self) -> None:
         self._fail(NegotiationFailed(f"{self.peer_text} did not introduce itself in {self.options.negotiation_s:g} s"))
@@ -490,6 +517,7 @@ class Server:
         self._loop = asyncio.get_running_loop()
         self._listening: list[socket.socket] = []
         self._stopping = False
+        self._quiet_until = 0.0
         self._all_gone: asyncio.Future[None] | None = None
 
     @property
@@ -555,6 +583,12 @@ class Server:
         self.connections.add(connection)
         connection.attach(link)
         return connection
+
+    def note_refusal(self, connection: ServerConnection) -> None:
+        """A connection has failed its negotiation."""
+        if self._loop.time() >= self._quiet_until:
+            self._quiet_until = self._loop.time() + _REFUSALS_EVERY_S
+            _log.info("refused a connection from %s: %.300r", connection.peer_text, str(connection.error))
 
     def forget(self, connection: ServerConnection) -> None:
         """A connection has ended."""

@@ -28,6 +28,7 @@ from google.protobuf.message import DecodeError
 from kudu_storage.errors import InternalError, InvalidArgument, KuduStorageError
 from kudu_storage.rpc.codes import RpcCode
 from kudu_storage.rpc.framing import Buffer, Payload, RequestFrame, RequestsFrame
+from kudu_storage.rpc.negotiation import Identity
 
 
 class Later:
@@ -72,7 +73,15 @@ class Peer(Protocol):
 
     @property
     def user(self) -> str:
-        """Who the peer says it is (PLAIN: nothing proves it)."""
+        """The name of `identity`."""
+
+    @property
+    def identity(self) -> Identity:
+        """Who the peer is, and what proves it."""
+
+    @property
+    def is_confidential(self) -> bool:
+        """Whether a secret may be sent to it."""
 
     @property
     def peer_text(self) -> str:

@@ -84,6 +84,11 @@ class TlsLink:
         if self._queue:
             self._flush()
 
+    def received_before(self, data: bytes) -> None:
+        """Bytes of the stream that came before this link took over. The owner is told from the loop."""
+        self._session.received(data)
+        self._loop.call_soon(self._deliver)
+
     def _deliver(self) -> None:
         """Give the owner what has come, for as long as it wants it."""
         session, owner = self._session, self._owner

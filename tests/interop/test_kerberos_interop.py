@@ -10,8 +10,9 @@ from pathlib import Path
 import oracle
 import pytest
 from conversation import talk
-from kdc import REALM, Kdc
+from kdc import REALM
 from master_answers import told_by
+from secured import SERVICE, Realm, running_realm
 
 import kudu_storage.client as kudu
 from kudu_storage.errors import (
@@ -22,32 +23,13 @@ from kudu_storage.errors import (
 )
 from kudu_storage.rpc import ConnectionOptions, Credentials, EncryptionPolicy, connect
 
-SERVICE = "kudu/127.0.0.1"
 SECURED = ("--rpc_authentication=required", "--rpc_encryption=required", f"--principal={SERVICE}")
-
-
-class Realm:
-    """A KDC, the servers' keytab and one user's."""
-
-    def __init__(self, kdc: Kdc) -> None:
-        self.kdc = kdc
-        self.servers, self._alice = kdc.keytab(SERVICE), kdc.keytab("alice")
-
-    def log_in(self, lifetime: str = "1h") -> None:
-        self.kdc.log_in("alice", self._alice, lifetime)
 
 
 @pytest.fixture(scope="module")
 def realm(kudu: oracle.KuduBinaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Realm]:
-    pytest.importorskip("gssapi", reason="needs the package gssapi; run .ci/fetch-kerberos")
-    kdc = Kdc(tmp_path_factory.mktemp("kerberos") / "kdc")
-    with pytest.MonkeyPatch.context() as patch:
-        for name, value in kdc.environment.items():
-            patch.setenv(name, value)
-        try:
-            yield Realm(kdc)
-        finally:
-            kdc.stop()
+    with running_realm(tmp_path_factory.mktemp("kerberos")) as realm:
+        yield realm
 
 
 @pytest.fixture(scope="module")

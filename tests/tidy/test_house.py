@@ -160,10 +160,11 @@ def test_consensus_takes_from_native_modules_only_what_is_listed() -> None:
 
 
 CONSENSUS_ROOMS = {"raft": set(), "transport": {"raft"}, "replica": {"raft", "transport"}, "tablet_copy": {"transport"},
-                   "tablet": {"raft", "transport", "replica"}, "server": {"raft", "transport", "replica", "tablet"},
+                   "tablet": {"raft", "transport", "replica"}, "security": set(),
+                   "server": {"security", "raft", "transport", "replica", "tablet"},
                    "pages": {"raft", "transport", "replica", "tablet", "server"},
-                   "master": {"raft", "transport", "tablet_copy", "tablet", "server", "tserver"},
-                   "tserver": {"raft", "transport", "replica", "tablet_copy", "tablet", "server", "pages"}}
+                   "master": {"security", "raft", "transport", "tablet_copy", "tablet", "server", "tserver"},
+                   "tserver": {"security", "raft", "transport", "replica", "tablet_copy", "tablet", "server", "pages"}}
 
 
 @pytest.mark.parametrize("path", sorted(ROOT.glob("consensus/*/**/*.py")), ids=lambda p: str(p.relative_to(ROOT)))

@@ -12,6 +12,7 @@ class Proposal:
     """An operation that a leader is asked for."""
 
     request_id: bytes | None        # a RequestIdPB
+    forbidden: int                  # a bit for each RowOperationsPB.Type that fails the check
 
     @staticmethod
     def write(message: Buffer) -> Proposal:

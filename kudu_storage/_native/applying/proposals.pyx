@@ -47,10 +47,11 @@ cdef enum Fault:
     FAULT_IMMUTABLE_NULL = 8
     FAULT_OTHER_PARTITION = 9
     FAULT_TOO_MANY_ROWS = 10
-    FAULT_MEMORY = 11
+    FAULT_FORBIDDEN = 11
+    FAULT_MEMORY = 12
 
 cdef tuple FAULT_NAMES = (None, "cut_off", "bad_indirect", "unknown_type", "no_write", "number_set", "number_missing",
-                          "numbers_used_up", "immutable_null", "other_partition", "too_many_rows")
+                          "numbers_used_up", "immutable_null", "other_partition", "too_many_rows", "forbidden")
 
 cdef enum:
     TABLET_ID_BYTES_MAX = 256
@@ -69,6 +70,7 @@ cdef class Proposal:
     cdef bytes head                 # None: not checked yet
     cdef bint is_numbered
     cdef public bytes request_id
+    cdef public uint32_t forbidden
     cdef readonly uint64_t timestamp
 
     def __dealloc__(self):
@@ -164,10 +166,10 @@ cdef class WriteCheck:
         if projection.layout is not self.layout:
             raise InternalError("a projection to another layout")
         if write.request.rows.size <= SHORT_BYTES_MAX:
-            fault = self._rows(&write.request, &projection.info, &counter)
+            fault = self._rows(&write.request, &projection.info, &counter, write.forbidden)
         else:
             with nogil:
-                fault = self._rows(&write.request, &projection.info, &counter)
+                fault = self._rows(&write.request, &projection.info, &counter, write.forbidden)
         if fault == FAULT_MEMORY or self.key.failed:
             self.key.failed = False
             raise MemoryError()
@@ -176,7 +178,8 @@ cdef class WriteCheck:
             write.request.auto_counter, self.auto_counter = self.auto_counter, counter
         return FAULT_NAMES[<int> fault]
 
-    cdef Fault _rows(self, const WriteRequest* request, const ProjectionInfo* projection, int64_t* counter) noexcept nogil:
+    cdef Fault _rows(self, const WriteRequest* request, const ProjectionInfo* projection, int64_t* counter,
+                     uint32_t forbidden) noexcept nogil:
         cdef const LayoutInfo* info = &self.layout.info
         cdef DecodedRow* row = &self.scratch.row
         cdef Cursor rows = cursor_of(request.rows.data, request.rows.size)
@@ -192,6 +195,8 @@ cdef class WriteCheck:
                 return FAULT_NONE if stranger < 0 else FAULT_OTHER_PARTITION
             if status != DECODE_OK:
                 return _not_decoded(status, row)
+            if forbidden >> row.op & 1:
+                return FAULT_FORBIDDEN
             if self.row == self.rows_max:
                 return FAULT_TOO_MANY_ROWS
             if row.fault != ROW_VALID:

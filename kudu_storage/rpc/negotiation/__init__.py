@@ -11,21 +11,25 @@
     connection context, first calls     ->
 
 N1  A client sends nothing secret, and no call, before everything that it requires is met (terms.py decides that).
-N2  Our server offers no TLS, takes any user name and any password (that is what PLAIN is for in Kudu), but only from
-    trusted addresses.
+N2  A server names a user only when the negotiation is done (server_terms.py decides by what). It takes a name on the
+    client's word (PLAIN) only if it requires no authentication, and only from trusted addresses.
 N3  After an error the machine takes nothing more. A server's `farewell` is what to send before it closes.
 May not touch: sockets. Kerberos alone reads files and asks other machines, in steps that are handed out as such.
 """
-from kudu_storage.rpc.negotiation.client import Agreed, ClientNegotiation, Due, Work
+from kudu_storage.rpc.negotiation.client import Agreed, ClientNegotiation
 from kudu_storage.rpc.negotiation.credentials import Credentials
+from kudu_storage.rpc.negotiation.keytab import Keytab
 from kudu_storage.rpc.negotiation.server import ServerNegotiation
+from kudu_storage.rpc.negotiation.server_terms import Identity, ServerTerms, ServerTls
 from kudu_storage.rpc.negotiation.steps import (
     APPLICATION_FEATURE_FLAGS,
     CONNECTION_HEADER,
     MAGIC,
     RPC_VERSION,
     TLS,
+    Due,
     State,
+    Work,
 )
 from kudu_storage.rpc.negotiation.subnets import is_trusted, trusted_subnets
 from kudu_storage.rpc.negotiation.terms import EncryptionPolicy, Terms
@@ -42,7 +46,11 @@ __all__ = [
     "Credentials",
     "Due",
     "EncryptionPolicy",
+    "Identity",
+    "Keytab",
     "ServerNegotiation",
+    "ServerTerms",
+    "ServerTls",
     "State",
     "Terms",
     "TlsSession",

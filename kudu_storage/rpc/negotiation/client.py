@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from kudu_storage.errors import (
     AuthenticationRefused,
@@ -34,7 +34,9 @@ from kudu_storage.rpc.negotiation.steps import (
     GSSAPI,
     NEGOTIATE,
     TLS_HANDSHAKE,
+    Due,
     State,
+    Work,
     context_pb,
     expect,
     mechanisms_of,
@@ -43,14 +45,14 @@ from kudu_storage.rpc.negotiation.steps import (
 )
 from kudu_storage.rpc.negotiation.terms import PLAIN_ONLY, Terms
 from kudu_storage.rpc.negotiation.tls import TlsSession, client_context
-from kudu_storage.rpc.negotiation.ways import ByName, ByToken, Way
+from kudu_storage.rpc.negotiation.ways import ByCertificate, ByName, ByToken, Way
 
 
 class Agreed(NamedTuple):
     """What a negotiation came to.
 
     Args:
-        authentication: "plain" (a name that nobody checked), "token", "jwt" or "kerberos".
+        authentication: "plain" (a name that nobody checked), "token", "jwt", "kerberos" or "certificate".
         tls_version: of the handshake; None: there was none.
         is_encrypted: whether calls stay inside of TLS.
     """
@@ -58,31 +60,6 @@ class Agreed(NamedTuple):
     authentication: str
     tls_version: str | None
     is_encrypted: bool
-
-
-class Work:
-    """A step that may wait for other machines. Call `run` in a thread that may, then the negotiation's `go_on`."""
-
-    def __init__(self, step: Callable[[], Any]) -> None:
-        self._step = step
-        self._outcome: Any = None
-        self._error: Exception | None = None
-
-    def run(self) -> None:
-        """Take the step. Raises nothing: `outcome` does."""
-        try:
-            self._outcome = self._step()
-        except Exception as error:
-            self._error = error
-
-    def outcome(self) -> Any:
-        """What the step gave, or raise what it raised."""
-        if self._error is not None:
-            raise self._error
-        return self._outcome
-
-
-Due: TypeAlias = TlsSession | Work | None
 
 
 class ClientNegotiation:
@@ -168,7 +145,8 @@ class ClientNegotiation:
             return self._authenticate()
         # With SASL the certificate proves nothing: servers have one of their own making until a master signs theirs.
         trusted = {"token": terms.held.trusted_for_token, "jwt": terms.held.trusted_certificates}.get(self._kind)
-        self._tls = TlsSession(client_context(trusted))
+        own = terms.held.certified if self._kind == "certificate" else None
+        self._tls = TlsSession(own or client_context(trusted))
         return self._shake_hands(b"")
 
     def _shake_hands(self, data: bytes) -> bytes:
@@ -197,13 +175,15 @@ class ClientNegotiation:
     # -- authentication ------------------------------------------------------------------------------------------------
     def _authenticate(self) -> bytes:
         held = self.terms.held
-        if self._kind == "token":
+        if self._kind == "certificate":
+            self._way = ByCertificate()
+        elif self._kind == "token":
             self._way = ByToken("token", authn_token=held.authn_token)
         elif self._kind == "jwt":
             self._way = ByToken("jwt", jwt=held.jwt)
         elif self._mechanisms.pop(0) == GSSAPI:
             certificate = self._tls.peer_certificate if self._tls is not None else b""
-            self._way = ByKerberos(self.terms.service, self.terms.host, certificate, self.peer_text)
+            self._way = ByKerberos(self.terms.service, self.terms.host, certificate, self.peer_text, held.keytab)
         else:
             self._way = ByName(self.user, self.password)
         return self._step(self._way.begin)

@@ -1,6 +1,7 @@
 """What a client has to show, and whom it trusts. It may change while channels live: each negotiation takes one view."""
 from __future__ import annotations
 
+import ssl
 import threading
 from collections.abc import Iterable
 from typing import Any, NamedTuple
@@ -8,6 +9,7 @@ from typing import Any, NamedTuple
 from kudu_storage.errors import BadFrame, InvalidArgument
 from kudu_storage.protos import message_class
 from kudu_storage.rpc.negotiation.certificates import certificates_of
+from kudu_storage.rpc.negotiation.keytab import Keytab
 from kudu_storage.rpc.negotiation.steps import parse
 from kudu_storage.rpc.negotiation.tls import is_certificate
 
@@ -22,6 +24,8 @@ class Held(NamedTuple):
     ca_certificates: tuple[bytes, ...] = ()         # DER, from the master's answer that the token came in
     jwt: bytes = b""
     trusted_certificates: tuple[bytes, ...] = ()    # DER, given by the user
+    keytab: Keytab | None = None                    # of a server; None: the ticket of the process's user
+    certified: ssl.SSLContext | None = None         # of a server: shows its certificate, and checks the other's
 
     @property
     def trusted_for_token(self) -> tuple[bytes, ...]:
@@ -77,6 +81,11 @@ class Credentials:
         data = _jwt_bytes(jwt)
         with self._lock:
             self._held = self._held._replace(jwt=data)
+
+    def set_server(self, keytab: Keytab | None, certified: ssl.SSLContext | None) -> None:
+        """For a server that calls others: what it proves itself by from now on."""
+        with self._lock:
+            self._held = self._held._replace(keytab=keytab, certified=certified)
 
     def forget_token(self) -> None:
         """Show no authentication token until a master has given another one."""

@@ -10,13 +10,17 @@
     connection context: the nonce, signed
 
 G1  The package gssapi is imported when a server wants Kerberos, and not before.
-G2  Each step may read files and wait for a KDC: none may run on a loop's thread.
+G2  A client's steps may read files and wait for a KDC, and a server's first one reads its keytab: none of them may run
+    on a loop's thread.
 G3  Inside of TLS the server signs its own certificate's binding. If that is not the certificate which the handshake
     showed, someone stands in between.
 """
 from __future__ import annotations
 
-import re
+import hmac
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
 from kudu_storage.errors import (
@@ -26,6 +30,7 @@ from kudu_storage.errors import (
     ServerNotTrusted,
 )
 from kudu_storage.rpc.negotiation.certificates import end_point_binding
+from kudu_storage.rpc.negotiation.keytab import Keytab, kerberos_package, kerberos_text
 from kudu_storage.rpc.negotiation.steps import (
     GSSAPI,
     SASL_CHALLENGE,
@@ -41,7 +46,8 @@ _INTEGRITY: Final = 2
 # The largest signed message that we take; there are two, and both are short.
 _MESSAGE_BYTES_MAX: Final = 64 * 1024
 _LENGTH_BYTES: Final = 4
-_MINOR: Final = re.compile(r"Minor \(\d+\): (.+)", re.DOTALL)
+_NONCE_BYTES: Final = 8
+_LAYER: Final = bytes((_INTEGRITY,)) + (_MESSAGE_BYTES_MAX - 1).to_bytes(3, "big")
 
 
 class ByKerberos:
@@ -50,22 +56,24 @@ class ByKerberos:
     name = "kerberos"
     may_block = True
 
-    def __init__(self, service: str, host: str, certificate: bytes, peer_text: str) -> None:
+    def __init__(self, service: str, host: str, certificate: bytes, peer_text: str, keytab: Keytab | None = None
+                 ) -> None:
+        self._keytab = keytab
         self._principal, self._certificate, self._peer_text = f"{service}@{host}", certificate, peer_text
         self._context: Any = None
         self._has_layer = False     # the server knows that messages are signed
         self._nonce = b""
 
     def begin(self) -> Any:
-        gssapi = _package()
+        gssapi = kerberos_package()
         kerberos = gssapi.MechType.kerberos
         try:
-            ticket = gssapi.Credentials(usage="initiate", mechs=[kerberos])
+            ticket = self._keytab.ticket() if self._keytab else gssapi.Credentials(usage="initiate", mechs=[kerberos])
             if not ticket.lifetime:
                 raise KerberosUnavailable("the Kerberos ticket has expired", advice="kinit")
         except gssapi.exceptions.GSSError as error:
             raise KerberosUnavailable(f"{self._peer_text} wants Kerberos, and this process has no valid ticket: "
-                                      f"{_text(error)}", advice="kinit") from None
+                                      f"{kerberos_text(error)}", advice="kinit") from None
         try:
             flags = gssapi.RequirementFlag
             self._context = gssapi.SecurityContext(
@@ -74,7 +82,7 @@ class ByKerberos:
             message = negotiate_pb(step=SASL_INITIATE, token=self._context.step())
         except gssapi.exceptions.GSSError as error:
             raise AuthenticationRefused(
-                f"Kerberos gives no ticket for {self._principal} at {self._peer_text}: {_text(error)}",
+                f"Kerberos gives no ticket for {self._principal} at {self._peer_text}: {kerberos_text(error)}",
                 advice="call the server by the name in its principal, and set sasl_protocol_name if that does not "
                        "begin with kudu/") from None
         message.sasl_mechanisms.add(mechanism=GSSAPI)
@@ -89,9 +97,9 @@ class ByKerberos:
             if self._context.complete:
                 return negotiate_pb(step=SASL_RESPONSE, token=self._choose_layer(self._open(message.token)))
             return negotiate_pb(step=SASL_RESPONSE, token=self._context.step(message.token) or b"")
-        except _package().exceptions.GSSError as error:
+        except kerberos_package().exceptions.GSSError as error:
             raise ServerNotTrusted(f"{self._peer_text} did not prove by Kerberos that it is {self._principal}: "
-                                   f"{_text(error)}") from None
+                                   f"{kerberos_text(error)}") from None
 
     def sealed_nonce(self) -> bytes:
         return self._nonce
@@ -100,15 +108,14 @@ class ByKerberos:
         if len(offer) != _LENGTH_BYTES or not offer[0] & _INTEGRITY:
             raise NegotiationFailed(f"{self._peer_text} cannot sign messages by Kerberos")
         self._has_layer = True
-        return self._sign(bytes((_INTEGRITY,)) + (_MESSAGE_BYTES_MAX - 1).to_bytes(3, "big"))
+        return self._sign(_LAYER)
 
     def _finish(self, success: Any) -> None:
         if self._certificate and self._read(success.channel_bindings) != end_point_binding(self._certificate):
             raise ServerNotTrusted(f"{self._peer_text} showed another certificate than it has: someone stands between "
                                    "it and this client")
         if success.nonce:
-            data = self._sign(success.nonce)
-            self._nonce = len(data).to_bytes(_LENGTH_BYTES, "big") + data
+            self._nonce = _with_length(self._sign(success.nonce))
 
     def _read(self, data: bytes) -> bytes:
         """A signed message behind its length."""
@@ -123,16 +130,62 @@ class ByKerberos:
         return bytes(self._context.wrap(data, False).message)
 
 
-def _package() -> Any:
+class TicketCheck:
+    """The server's side. `certificate` is what its TLS handshake showed; empty: there was none.
+
+    `user` and `principal` are proved only when `check_nonce` has passed. All steps raise NegotiationFailed.
+    """
+
+    def __init__(self, keytab: Keytab, certificate: bytes) -> None:
+        self._keytab, self._certificate = keytab, certificate
+        self._context = kerberos_package().SecurityContext(creds=keytab.keys, usage="accept")
+        self._has_offered = False
+        self._nonce = os.urandom(_NONCE_BYTES)
+        self.user = self.principal = ""
+
+    def begin(self, ticket: bytes) -> Any:
+        """Take the token of SASL_INITIATE, and give the first challenge. May block."""
+        with _refusing():
+            proof = self._context.step(ticket) if ticket else None
+            if not self._context.complete:
+                raise AuthenticationRefused("Kerberos: no whole ticket")
+            self.principal = str(self._context.initiator_name).rstrip("\0")
+            self.user = self._keytab.user_of(self.principal)
+            return negotiate_pb(step=SASL_CHALLENGE, token=proof) if proof else self._offer()
+
+    def receive(self, message: Any) -> Any:
+        """Take a response; give the next challenge, or SASL_SUCCESS."""
+        expect(message, SASL_RESPONSE)
+        with _refusing():
+            if not self._has_offered:
+                return self._offer()
+            # Behind its choice a client may name a user to act for. Only the ticket counts.
+            if self._context.unwrap(message.token).message[:1] != _LAYER[:1]:
+                raise AuthenticationRefused("Kerberos: the client does not sign its messages")
+            success = negotiate_pb(step=SASL_SUCCESS, nonce=self._nonce)
+            if self._certificate:
+                binding = end_point_binding(self._certificate)
+                success.channel_bindings = _with_length(self._context.wrap(binding, False).message)
+            return success
+
+    def check_nonce(self, sealed: bytes) -> None:
+        """Of the connection context. A recorded negotiation that is played again fails here at the latest."""
+        with _refusing():
+            if not sealed or not hmac.compare_digest(self._context.unwrap(sealed[_LENGTH_BYTES:]).message, self._nonce):
+                raise AuthenticationRefused("nonce mismatch")
+
+    def _offer(self) -> Any:
+        self._has_offered = True
+        return negotiate_pb(step=SASL_CHALLENGE, token=self._context.wrap(_LAYER, False).message)
+
+
+@contextmanager
+def _refusing() -> Iterator[None]:
     try:
-        import gssapi
-    except ImportError as error:
-        raise KerberosUnavailable(f"the server wants Kerberos, which needs the package gssapi: {error}",
-                                  advice="pip install 'kudu-storage[kerberos]'") from None
-    return gssapi
+        yield
+    except (kerberos_package().exceptions.GSSError, UnicodeError) as error:
+        raise AuthenticationRefused(f"Kerberos: {kerberos_text(error)}") from None
 
 
-def _text(error: Any) -> str:
-    """What Kerberos says, without the general words and the numbers around it."""
-    found = _MINOR.search(str(error))
-    return found[1] if found else str(error)
+def _with_length(data: bytes) -> bytes:
+    return len(data).to_bytes(_LENGTH_BYTES, "big") + data

@@ -1,7 +1,15 @@
-"""The server's side of a negotiation. Pure: messages in, bytes out. It offers no TLS and knows SASL PLAIN only."""
+"""The server's side of a negotiation. Pure: messages in, bytes out; what is no message is handed out as `due`.
+
+    START --NEGOTIATE--> [TLS --TLS_HANDSHAKE...-->] AUTHENTICATE --SASL..., a token--> CONTEXT --context--> DONE
+
+A certificate is checked by the handshake, which then leads straight to CONTEXT.
+"""
 from __future__ import annotations
 
-from typing import Any, Final
+import ssl
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, TypeAlias
 
 from kudu_storage.errors import AuthenticationRefused, BadFrame, NegotiationFailed, TlsRequired
 from kudu_storage.protos import message_class
@@ -14,36 +22,74 @@ from kudu_storage.rpc.framing import (
     encode_error,
     encode_response,
 )
+from kudu_storage.rpc.negotiation.kerberos import TicketCheck
+from kudu_storage.rpc.negotiation.server_terms import UNKNOWN, Identity, ServerTerms
 from kudu_storage.rpc.negotiation.steps import (
     APPLICATION_FEATURE_FLAGS,
+    JWT_EXCHANGE,
     MAGIC,
     NEGOTIATE,
     PLAIN,
     RPC_VERSION,
     SASL_INITIATE,
     SASL_SUCCESS,
+    TLS,
+    TLS_AUTHENTICATION_ONLY,
     TLS_HANDSHAKE,
+    TOKEN_EXCHANGE,
+    Due,
     State,
+    Work,
     context_pb,
     expect,
     mechanisms_of,
     negotiate_pb,
     parse,
 )
+from kudu_storage.rpc.negotiation.tls import TlsSession
 
 _HTTP_VERBS: Final = (b"GET ", b"HEAD", b"POST", b"PUT ", b"OPTI", b"DELE", b"CONN", b"PATC", b"TRAC")
 _request_header: Any = message_class("kudu.rpc.RequestHeader")
+_USER_BYTES_MAX: Final = 1024
+_Next: TypeAlias = tuple[State, Any]        # and the NegotiatePB to send, or None
 
 
 class ServerNegotiation:
-    """The server's side. Give it the connection header, then each frame, and send what it gives, until DONE."""
+    """The server's side. Give it the connection header, then each frame, and send what it gives, until DONE.
 
-    def __init__(self, *, trusted: bool = True) -> None:
+    After each frame see to `due` and call `go_on`, as with ClientNegotiation.
+    trusted: the client's address is in a trusted subnet. is_local: it is on this machine.
+    """
+
+    def __init__(self, terms: ServerTerms | None = None, *, trusted: bool = True, is_local: bool = False) -> None:
+        self._terms = terms or ServerTerms()
         self.trusted = trusted
+        self._may_go_plain = is_local and not self._terms.encrypt_loopback
         self.state = State.START
-        self.user = ""
+        self.identity = UNKNOWN     # until it is DONE
         self.client_features: frozenset[int] = frozenset()
         self.farewell = b""
+        self.due: Due = None
+        self._after_work: Callable[[Any], _Next] | None = None
+        self._kind = "sasl"
+        self._tls: TlsSession | None = None
+        self._certificate = b""     # that the handshake shows; the server may get another one meanwhile
+        self._ticket: TicketCheck | None = None
+        self._found = UNKNOWN
+
+    @property
+    def user(self) -> str:
+        """Empty until it is DONE."""
+        return self.identity.user
+
+    @property
+    def is_confidential(self) -> bool:
+        """Whether a secret may be sent: the stream is encrypted, or stays on this machine."""
+        return self._tls is not None or self._may_go_plain
+
+    @property
+    def _goes_plain(self) -> bool:
+        return self._may_go_plain and TLS_AUTHENTICATION_ONLY in self.client_features
 
     def check_connection_header(self, header: bytes) -> None:
         """The first seven bytes. Raises BadFrame; no answer is due to a peer that speaks something else."""
@@ -56,66 +102,156 @@ class ServerNegotiation:
 
     def receive(self, frame: Frame) -> bytes:
         """Take the client's next frame. After an exception send `farewell`, if there is one, and close."""
-        before, self.state = self.state, State.FAILED
+        return self._advance(partial(self._take, self.state, frame))
+
+    def go_on(self) -> bytes:
+        """After what was `due` is done. Raises as `receive`."""
+        due, after, self.due = self.due, self._after_work, None
+        if not isinstance(due, Work) or after is None or self.state is State.FAILED:
+            return b""
+        return self._advance(lambda: after(due.outcome()))
+
+    def _advance(self, step: Callable[[], _Next]) -> bytes:
+        self.state = State.FAILED
         try:
-            header = parse(_request_header, frame.header)
-            if before is State.CONTEXT:
-                self._take_context(header.call_id, frame.main)
-                self.state = State.DONE
-                return b""
-            if header.call_id != NEGOTIATE_CALL_ID:
-                raise BadFrame(f"call id {header.call_id} during the negotiation")
-            message = parse(negotiate_pb, frame.main)
-            if before is State.START:
-                reply, self.state = self._choose(message), State.AUTHENTICATE
-            elif before is State.AUTHENTICATE:
-                reply, self.state = self._authenticate(message), State.CONTEXT
-            else:
-                raise BadFrame(f"a negotiation step when it was {before.value}")
+            self.state, reply = step()
         except BadFrame as error:
             self._refuse(RpcCode.FATAL_DESERIALIZING_REQUEST, f"Invalid argument: {error}")
             raise
         except NegotiationFailed as error:
-            self._refuse(RpcCode.FATAL_UNAUTHORIZED, f"Not authorized: {error}")
+            self._refuse(error.code or RpcCode.FATAL_UNAUTHORIZED, f"Not authorized: {error}")
             raise
-        return reply
+        return b"" if reply is None else b"".join(encode_response(NEGOTIATE_CALL_ID, reply.SerializeToString()))
 
-    def _refuse(self, code: RpcCode, text: str) -> None:
+    def _refuse(self, code: int, text: str) -> None:
         self.farewell = b"".join(encode_error(NEGOTIATE_CALL_ID, code, text))
 
-    def _choose(self, message: Any) -> bytes:
+    def _aside(self, state: State, work: Callable[[], Any], after: Callable[[Any], _Next]) -> _Next:
+        self.due, self._after_work = Work(work), after
+        return state, None
+
+    def _take(self, state: State, frame: Frame) -> _Next:
+        header = parse(_request_header, frame.header)
+        if self.due is not None:
+            raise BadFrame("a negotiation step that is not the client's turn")
+        if state is State.CONTEXT:
+            return self._take_context(header.call_id, frame.main)
+        if header.call_id != NEGOTIATE_CALL_ID:
+            raise BadFrame(f"call id {header.call_id} during the negotiation")
+        steps = {State.START: self._begin, State.TLS: self._shake_hands, State.AUTHENTICATE: self._authenticate}
+        if state not in steps:
+            raise BadFrame(f"a negotiation step when it was {state.value}")
+        return steps[state](parse(negotiate_pb, frame.main))
+
+    # -- terms and TLS -------------------------------------------------------------------------------------------------
+    def _begin(self, message: Any) -> _Next:
         expect(message, NEGOTIATE)
         self.client_features = frozenset(message.supported_features)
-        kinds = {authn.WhichOneof("type") for authn in message.authn_types}
-        if kinds and "sasl" not in kinds:
-            raise AuthenticationRefused("no authentication type in common; this server knows SASL PLAIN only")
-        reply = negotiate_pb(step=NEGOTIATE, supported_features=[APPLICATION_FEATURE_FLAGS])
-        reply.authn_types.add().sasl.SetInParent()
-        reply.sasl_mechanisms.add(mechanism=PLAIN)
-        return self._encode(reply)
+        kinds = {str(authn.WhichOneof("type")) for authn in message.authn_types}
+        make_tls = self._terms.make_tls
+        if self._terms.tls is None and make_tls and TLS in self.client_features and not self._goes_plain:
+            return self._aside(State.START, make_tls, lambda _: self._choose(kinds))
+        return self._choose(kinds)
 
-    def _authenticate(self, message: Any) -> bytes:
-        if not self.trusted:
+    def _choose(self, kinds: set[str]) -> _Next:
+        terms = self._terms
+        tls = terms.tls if TLS in self.client_features else None
+        if tls is None and terms.require_encryption:
+            raise TlsRequired("client does not support required TLS encryption")
+        self._kind = terms.choose_kind(kinds, tls)
+        reply = negotiate_pb(step=NEGOTIATE, supported_features=[APPLICATION_FEATURE_FLAGS])
+        getattr(reply.authn_types.add(), self._kind).SetInParent()
+        for mechanism in terms.mechanisms if self._kind == "sasl" else ():
+            reply.sasl_mechanisms.add(mechanism=mechanism)
+        if tls is None:
+            return State.AUTHENTICATE, reply
+        reply.supported_features.extend([TLS, TLS_AUTHENTICATION_ONLY] if self._may_go_plain else [TLS])
+        context = tls.mutual_context if self._kind == "certificate" else tls.context
+        assert context is not None
+        self._tls, self._certificate = TlsSession(context, server_side=True), tls.certificate
+        return State.TLS, reply
+
+    def _shake_hands(self, message: Any) -> _Next:
+        expect(message, TLS_HANDSHAKE)
+        tls = self._tls
+        assert tls is not None
+        try:
+            answer = tls.shake_hands(message.tls_handshake)
+        except ssl.SSLCertVerificationError as error:
+            raise AuthenticationRefused(f"the client's certificate is not trusted: {error.verify_message}") from None
+        except ssl.SSLError as error:
+            raise NegotiationFailed(f"the TLS handshake failed: {error.reason or error}") from None
+        reply = negotiate_pb(step=TLS_HANDSHAKE, tls_handshake=answer) if answer else None
+        if not tls.is_ready:
+            if reply is None:
+                raise NegotiationFailed("a part of the TLS handshake that leads nowhere")
+            return State.TLS, reply
+        self.due = None if self._goes_plain else tls
+        if self._kind != "certificate":
+            return State.AUTHENTICATE, reply
+        assert self._terms.check_certificate is not None
+        return self._admit(self._terms.check_certificate(tls.peer_certificate), reply)
+
+    # -- authentication ------------------------------------------------------------------------------------------------
+    def _authenticate(self, message: Any) -> _Next:
+        if self._tls is None and not self.trusted:
             raise AuthenticationRefused("unencrypted connections from public addresses are not served")
-        if message.step == TLS_HANDSHAKE:
-            raise TlsRequired("this server does not speak TLS")
+        if self._tls is None and message.step == TLS_HANDSHAKE:
+            raise TlsRequired("TLS was not agreed on")
+        if self._ticket is not None:
+            reply = self._ticket.receive(message)
+            if reply.step != SASL_SUCCESS:
+                return State.AUTHENTICATE, reply
+            return self._admit(Identity(self._ticket.user, "kerberos", self._ticket.principal), reply)
+        return {"token": self._by_token, "jwt": self._by_jwt, "sasl": self._by_sasl}[self._kind](message)
+
+    def _by_token(self, message: Any) -> _Next:
+        expect(message, TOKEN_EXCHANGE)
+        assert self._terms.check_token is not None
+        user = self._terms.check_token(message.authn_token)
+        return self._admit(Identity(user, "token"), negotiate_pb(step=TOKEN_EXCHANGE))
+
+    def _by_jwt(self, message: Any) -> _Next:
+        expect(message, JWT_EXCHANGE)
+        assert self._terms.check_jwt is not None
+        return self._aside(State.AUTHENTICATE, partial(self._terms.check_jwt, message.jwt_raw.jwt_data),
+                           lambda user: self._admit(Identity(user, "jwt"), negotiate_pb(step=JWT_EXCHANGE)))
+
+    def _by_sasl(self, message: Any) -> _Next:
         expect(message, SASL_INITIATE)
-        mechanisms = mechanisms_of(message)
-        if mechanisms != [PLAIN]:
-            raise AuthenticationRefused(f"expected the mechanism PLAIN, not {', '.join(mechanisms) or 'none'}")
-        parts = message.token.split(b"\0")
+        named, offered = mechanisms_of(message), self._terms.mechanisms
+        if len(named) != 1 or named[0] not in offered:
+            raise AuthenticationRefused(f"expected the mechanism {' or '.join(offered)}, not "
+                                        f"{', '.join(named) or 'none':.80}")
+        if named == [PLAIN]:
+            return self._by_name(message.token)
+        assert self._terms.keytab is not None
+        self._ticket = TicketCheck(self._terms.keytab, self._certificate)
+        return self._aside(State.AUTHENTICATE, partial(self._ticket.begin, message.token),
+                           lambda challenge: (State.AUTHENTICATE, challenge))
+
+    def _by_name(self, token: bytes) -> _Next:
+        if not self.trusted:
+            raise AuthenticationRefused("unauthenticated connections from public addresses are not served")
+        parts = token.split(b"\0")
         if len(parts) != 3 or not parts[1]:
             raise AuthenticationRefused("a PLAIN token that is not: identity, NUL, user, NUL, password")
         try:
-            self.user = parts[1].decode()
+            return self._admit(Identity(parts[1].decode(), "plain"), negotiate_pb(step=SASL_SUCCESS))
         except UnicodeDecodeError:
             raise AuthenticationRefused("a user name that is not UTF-8") from None
-        return self._encode(negotiate_pb(step=SASL_SUCCESS))
 
-    def _take_context(self, call_id: int, main: Buffer) -> None:
+    def _admit(self, identity: Identity, reply: Any) -> _Next:
+        if not 0 < len(identity.user.encode(errors="replace")) <= _USER_BYTES_MAX:
+            raise AuthenticationRefused(f"a user's name has from 1 to {_USER_BYTES_MAX} bytes")
+        self._found = identity
+        return State.CONTEXT, reply
+
+    def _take_context(self, call_id: int, main: Buffer) -> _Next:
         if call_id != CONNECTION_CONTEXT_CALL_ID:
             raise BadFrame(f"call id {call_id} in place of the connection context")
-        parse(context_pb, main)    # who it names was told already, by SASL
-
-    def _encode(self, message: Any) -> bytes:
-        return b"".join(encode_response(NEGOTIATE_CALL_ID, message.SerializeToString()))
+        context = parse(context_pb, main)       # the user that it names counts for nothing
+        if self._ticket is not None:
+            self._ticket.check_nonce(context.encoded_nonce)
+        self.identity = self._found
+        return State.DONE, None

@@ -1,14 +1,16 @@
 """What both sides of a negotiation know: its steps and features, and how a message of it is read. Pure."""
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import Enum
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from google.protobuf.message import DecodeError
 
 from kudu_storage.errors import BadFrame, NegotiationFailed
 from kudu_storage.protos import enum_name, message_class
 from kudu_storage.rpc.framing import Buffer
+from kudu_storage.rpc.negotiation.tls import TlsSession
 
 MAGIC: Final = b"hrpc"
 RPC_VERSION: Final = 9
@@ -37,6 +39,31 @@ class State(Enum):
     CONTEXT = "before the connection context"
     DONE = "done"
     FAILED = "failed"
+
+
+class Work:
+    """A step that may wait for other machines. Call `run` in a thread that may, then the negotiation's `go_on`."""
+
+    def __init__(self, step: Callable[[], Any]) -> None:
+        self._step = step
+        self._outcome: Any = None
+        self._error: Exception | None = None
+
+    def run(self) -> None:
+        """Take the step. Raises nothing: `outcome` does."""
+        try:
+            self._outcome = self._step()
+        except Exception as error:
+            self._error = error
+
+    def outcome(self) -> Any:
+        """What the step gave, or raise what it raised."""
+        if self._error is not None:
+            raise self._error
+        return self._outcome
+
+
+Due: TypeAlias = TlsSession | Work | None
 
 
 def parse(message_type: Any, data: Buffer) -> Any:

@@ -68,6 +68,8 @@ class Terms:
     def kinds(self) -> list[str]:
         """Ways of authentication to offer: fields of AuthenticationTypePB."""
         result = ["sasl"]
+        if self.offers_tls and self.held.certified is not None:
+            result.append("certificate")
         if self.offers_tls and self.shows_token and self.held.authn_token and self.held.trusted_for_token:
             result.append("token")
         if self.offers_tls and self.held.jwt and self.held.trusted_certificates:
@@ -91,7 +93,7 @@ class Terms:
 
     def choose_kind(self, kinds: Sequence[str], uses_tls: bool, peer_text: str) -> str:
         """The way of authentication that the server wants; one that says none is so old that it knows SASL only."""
-        kind = next((kind for kind in ("token", "jwt", "sasl") if kind in kinds), None) if kinds else "sasl"
+        kind = next((kind for kind in ("certificate", "token", "jwt", "sasl") if kind in (kinds or ["sasl"])), None)
         if kind is None or kind not in self.kinds:
             raise AuthenticationRefused(
                 f"{peer_text} wants authentication by {', '.join(kinds)}, which this client did not offer",

@@ -43,11 +43,11 @@ def client_context(trusted: tuple[bytes, ...] | None) -> ssl.SSLContext:
 
 
 class TlsSession:
-    """The client's end of a session."""
+    """One end of a session."""
 
-    def __init__(self, context: ssl.SSLContext) -> None:
+    def __init__(self, context: ssl.SSLContext, *, server_side: bool = False) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._object = context.wrap_bio(self._incoming, self._outgoing, server_side=False)
+        self._object = context.wrap_bio(self._incoming, self._outgoing, server_side=server_side)
         self.is_ready = False       # the handshake is done
         self.has_ended = False      # the peer said that nothing more will come
 
@@ -62,7 +62,7 @@ class TlsSession:
         return self._object.getpeercert(binary_form=True) or b""
 
     def shake_hands(self, data: bytes = b"") -> bytes:
-        """Take the server's part of the handshake and give ours; nothing if none is due. Raises ssl.SSLError."""
+        """Take the peer's part of the handshake and give ours; nothing if none is due. Raises ssl.SSLError."""
         self._incoming.write(data)
         try:
             self._object.do_handshake()

@@ -1,8 +1,9 @@
-"""How a client says who it is: by a name, by the master's token, by a JWT. Pure: messages in, messages out."""
+"""How a client says who it is: by a name, by the master's token, by a JWT, by a certificate. Pure."""
 from __future__ import annotations
 
 from typing import Any, Protocol
 
+from kudu_storage.errors import BadFrame
 from kudu_storage.rpc.negotiation.steps import (
     JWT_EXCHANGE,
     PLAIN,
@@ -22,7 +23,7 @@ class Way(Protocol):
     may_block: bool
 
     def begin(self) -> Any:
-        """The first NegotiatePB."""
+        """The first NegotiatePB; None: the server knows enough."""
 
     def receive(self, message: Any) -> Any | None:
         """Take the server's NegotiatePB; gives the next one, or None when the server is satisfied."""
@@ -48,6 +49,22 @@ class ByName:
     def receive(self, message: Any) -> Any | None:
         expect(message, SASL_SUCCESS)
         return None
+
+    def sealed_nonce(self) -> bytes:
+        return b""
+
+
+class ByCertificate:
+    """The certificate that the TLS handshake has shown. Servers call each other so."""
+
+    name = "certificate"
+    may_block = False
+
+    def begin(self) -> None:
+        return None
+
+    def receive(self, message: Any) -> Any | None:
+        raise BadFrame("a negotiation step after the certificate")
 
     def sealed_nonce(self) -> bytes:
         return b""

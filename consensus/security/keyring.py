@@ -1,0 +1,151 @@
+"""All that one server proves itself by and checks others with.
+
+    without keys --make_keys()--> self-signed --certify()--> signed          add_signing_keys(): tokens are taken
+
+R1  A server whose flags demand security has its keys before it listens, or does not start.
+R2  Other servers may wait until a peer needs keys. Until then `cryptography` is not even imported.
+From the loop's thread, but for what is said to block.
+"""
+from __future__ import annotations
+
+import importlib.util
+import logging
+import socket
+import threading
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+from consensus.security.options import SecurityOptions
+from consensus.security.secrets import read_file
+from kudu_storage.errors import BadFormat, Unsupported
+from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, Keytab, ServerTerms
+from kudu_storage.rpc.options import ConnectionOptions, this_user
+
+if TYPE_CHECKING:
+    from consensus.security.own_certificate import OwnCertificate
+    from consensus.security.tokens import TokenVerifier
+
+NO_KEYS_WANTED: Final = (1 << 63) - 1       # as a heartbeat's latest_tsk_seq_num
+INSTALL: Final = "pip install 'kudu-storage[security]'"
+_log = logging.getLogger(__name__)
+
+
+class Keyring:
+    """Raises Unsupported (R1).
+
+    Attributes:
+        terms: for the server's RPC options.
+        identity: of the service user, from open() on.
+        tokens, certificate: None without keys; the certificate also if encryption is disabled.
+    """
+
+    def __init__(self, options: SecurityOptions) -> None:
+        self.options = options
+        self.can_make_keys = importlib.util.find_spec("cryptography") is not None
+        if options.demands and not self.can_make_keys:
+            raise Unsupported(f"--{options.demands[0]} needs the package cryptography", advice=INSTALL)
+        if options.enable_jwt_token_auth and importlib.util.find_spec("jwt") is None:
+            raise Unsupported("--enable_jwt_token_auth needs the package PyJWT", advice=INSTALL)
+        self._speaks_tls = options.rpc_encryption != "disabled"
+        self.terms = ServerTerms(
+            require_authentication=options.rpc_authentication == "required",
+            require_encryption=options.rpc_encryption == "required",
+            encrypt_loopback=options.rpc_encrypt_loopback_connections,
+            make_tls=self.make_keys if self.can_make_keys and self._speaks_tls else None)
+        self.identity = Identity(this_user(), "plain")
+        self.tokens: TokenVerifier | None = None
+        self.certificate: OwnCertificate | None = None
+        self._credentials = Credentials()
+        self._making = threading.Lock()
+        self._trouble = ""
+
+    def open(self, *, may_wait: bool = False) -> None:
+        """Blocks. may_wait: see R2. Raises InvalidArgument, BadFormat, KerberosUnavailable."""
+        options = self.options
+        if options.keytab_file:
+            self._log_in()
+        if options.enable_jwt_token_auth:
+            from consensus.security.web_tokens import JwtVerifier
+            self.terms.check_jwt = JwtVerifier(options).user_of
+        if not options.demands and (may_wait or not self._speaks_tls):
+            return
+        if self.can_make_keys:
+            self.make_keys()
+        else:
+            _log.warning("connections to this server are not encrypted, for want of a package; try: %s", INSTALL)
+
+    def _log_in(self) -> None:
+        options = self.options
+        read_file("keytab_file", options.keytab_file, private=not options.allow_world_readable_credentials)
+        principal = options.principal
+        if "_HOST" in principal:
+            principal = principal.replace("_HOST", socket.getfqdn().lower())
+        keytab = Keytab(options.keytab_file, principal, auth_to_local=options.use_system_auth_to_local)
+        self.terms.keytab, self.identity = keytab, Identity(keytab.user, "kerberos", keytab.principal)
+        self._credentials.set_server(keytab, None)
+        _log.info("logged in as %s, the user %s", keytab.principal, keytab.user)
+        if not self.terms.require_authentication:
+            _log.warning("callers may still claim any name; try: --rpc_authentication=required")
+
+    def make_keys(self) -> None:
+        """Unless it has them. Blocks; from any thread."""
+        with self._making:
+            if self.tokens is not None:
+                return
+            from consensus.security.certificates import identity_in
+            from consensus.security.own_certificate import OwnCertificate
+            from consensus.security.tokens import TokenVerifier
+            if self._speaks_tls:
+                certificate = OwnCertificate(self.options, self.identity)
+                self.terms.tls, self.terms.check_certificate = certificate.tls, identity_in
+                self.certificate = certificate
+            self.tokens = TokenVerifier()
+
+    def calling(self, options: ConnectionOptions) -> ConnectionOptions:
+        """These options, for this server's calls to others: it asks of them what it asks of its own callers."""
+        terms, policy = self.terms, EncryptionPolicy.OPTIONAL
+        if terms.encrypt_loopback:
+            policy = EncryptionPolicy.REQUIRED
+        elif terms.require_encryption or terms.require_authentication:      # keys must not come over a bare stream
+            policy = EncryptionPolicy.REQUIRED_REMOTE
+        return replace(options, credentials=self._credentials, encryption_policy=policy, offer_tls=self._speaks_tls,
+                       require_authentication=terms.require_authentication,
+                       sasl_protocol_name=terms.keytab.service if terms.keytab else options.sasl_protocol_name)
+
+    # -- what masters give ---------------------------------------------------------------------------------------------
+    @property
+    def request(self) -> bytes:
+        """The CSR that a master should sign; empty: none."""
+        return self.certificate.request if self.certificate is not None else b""
+
+    def certify(self, signed: bytes, cas: Sequence[bytes]) -> None:
+        """Take the answer to `request`; others are passed over. Raises BadFormat."""
+        if self.certificate is not None and self.request:
+            self.certificate.adopt(signed, cas)
+            self.terms.tls = self.certificate.tls
+            self._credentials.set_server(self.terms.keytab, self.certificate.calling)
+
+    def add_signing_keys(self, published: Iterable[Any]) -> None:
+        """TokenSigningPublicKeyPBs. Raises BadFormat."""
+        if self.tokens is not None:
+            self.tokens.add(published)
+            if self.tokens.latest >= 0:
+                self.terms.check_token = self.tokens.user_of
+
+    def fill_heartbeat(self, request: Any) -> None:
+        """Ask for what is missing, in a TSHeartbeatRequestPB."""
+        request.latest_tsk_seq_num = NO_KEYS_WANTED if self.tokens is None else self.tokens.latest
+        if csr := self.request:
+            request.csr_der = csr
+
+    def take_heartbeat(self, response: Any) -> None:
+        """What cannot be used is asked for again: a certificate is not valid yet, say, if this clock is behind."""
+        try:
+            self.add_signing_keys(response.tsks)
+            if response.signed_cert_der:
+                self.certify(response.signed_cert_der, response.ca_cert_der)
+        except BadFormat as error:
+            if error.detail != self._trouble:
+                _log.warning("%s", error)
+            self._trouble = error.detail

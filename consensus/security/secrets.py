@@ -1,0 +1,43 @@
+"""Files and commands that flags name for keys and passwords. All of it blocks."""
+from __future__ import annotations
+
+import os
+import shlex
+import stat
+import subprocess
+from typing import Final
+
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import InvalidArgument
+
+FILE_BYTES_MAX: Final = 1 * MIB
+_COMMAND_S: Final = 60.0
+
+
+def read_file(flag: str, path: str, *, private: bool = False) -> bytes:
+    """private: a file that every user may read is refused. Raises InvalidArgument."""
+    try:
+        with open(path, "rb") as file:
+            mode, data = os.fstat(file.fileno()).st_mode, file.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise InvalidArgument(f"cannot read --{flag}: {error.strerror}", path=path) from None
+    if len(data) > FILE_BYTES_MAX:
+        raise InvalidArgument(f"--{flag} has at most {FILE_BYTES_MAX} bytes", path=path)
+    if private and mode & stat.S_IROTH:
+        raise InvalidArgument(f"--{flag} is world-readable", path=path,
+                              advice="chmod o-r, or --allow_world_readable_credentials")
+    return data
+
+
+def password_from(flag: str, command: str) -> bytes:
+    """What the command prints; empty without one. Raises InvalidArgument, which shows neither command nor output."""
+    if not command.strip():
+        return b""
+    try:
+        done = subprocess.run(shlex.split(command), stdin=subprocess.DEVNULL, capture_output=True, timeout=_COMMAND_S,
+                              check=False)
+    except (OSError, ValueError, subprocess.TimeoutExpired) as error:
+        raise InvalidArgument(f"cannot run --{flag}: {getattr(error, 'strerror', type(error).__name__)}") from None
+    if done.returncode or not done.stdout.rstrip():
+        raise InvalidArgument(f"--{flag} gave no password; its exit status was {done.returncode}")
+    return done.stdout.rstrip()

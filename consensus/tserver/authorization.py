@@ -1,0 +1,123 @@
+"""--tserver_enforce_access_control: rows are read and written only with a master's token for that user and table.
+
+ A1  A token that is missing, expired or meant for another user or table is answered so that the client gets a new one.
+     A privilege that the token lacks is final.
+ A2  A column counts as read if it is projected, filtered by or ordered by. A count of rows reads all columns.
+ A3  Only a scan's first call is checked; its scanner belongs to that user.
+May not touch: files. Runs on one loop's thread.
+"""
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+
+from consensus.server.access import Access
+from consensus.tablet.replicated import ReplicatedTablet
+from consensus.transport.codes import TabletRefusal
+from kudu_storage.common.limits import KIB
+from kudu_storage.errors import AuthenticationRefused
+from kudu_storage.protos import message_class
+from kudu_storage.replicated import Proposal
+from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.services import CallRefused, Handler, Request, parse_message
+
+if TYPE_CHECKING:
+    from consensus.security.tokens import TokenVerifier
+
+_RENEW: Final = RpcCode.ERROR_INVALID_AUTHORIZATION_TOKEN
+_ORDERED: Final = 2         # of kudu.OrderMode
+_IS_DELETED: Final = 18     # of kudu.DataType
+# The field of each method's request that begins to read; empty: the request itself.
+_READS: Final = {"Scan": "new_scan_request", "Checksum": "new_request", "SplitKeyRange": ""}
+_write_request: Any = message_class("kudu.tserver.WriteRequestPB")
+_operations: Any = message_class("kudu.RowOperationsPB")
+# As bits by their numbers: the operations that need each privilege.
+_INSERTS, _UPDATES, _DELETES = (
+    sum(1 << number for name, number in _operations.Type.items() if name.startswith(verbs))
+    for verbs in (("INSERT", "UPSERT"), ("UPDATE", "UPSERT"), ("DELETE",)))
+
+
+class TableAccess:
+    """running: the tablet of an id; raises TabletRefusal."""
+
+    def __init__(self, tokens: TokenVerifier, access: Access, running: Callable[[str], ReplicatedTablet]) -> None:
+        self._tokens, self._access, self._running = tokens, access, running
+
+    def check_write(self, request: Request, write: Proposal, tablet: ReplicatedTablet) -> None:
+        """Raises CallRefused. The operations are judged later, when the rows are decoded anyway."""
+        may = self._privilege(request, parse_message(_write_request, request), tablet)
+        if not (may.insert_privilege or may.update_privilege or may.delete_privilege):
+            raise _refused("not authorized to write", RpcCode.FATAL_UNAUTHORIZED)
+        write.forbidden = ((0 if may.insert_privilege else _INSERTS) | (0 if may.update_privilege else _UPDATES)
+                           | (0 if may.delete_privilege else _DELETES))
+
+    def guarded(self, handlers: dict[str, Handler]) -> dict[str, Handler]:
+        """Of the scan service."""
+        return {**handlers, **{method: self._guard(method, handlers[method]) for method in _READS}}
+
+    def _guard(self, method: str, handler: Handler) -> Handler:
+        request_type, field = message_class(f"kudu.tserver.{method}RequestPB"), _READS[method]
+
+        def checked(request: Request) -> Any:
+            message = parse_message(request_type, request)
+            is_ksck = method == "Checksum" and self._access.is_superuser(request.peer.user)
+            if not is_ksck and (not field or message.HasField(field)):
+                try:
+                    self._check_read(request, getattr(message, field) if field else message)
+                except TabletRefusal as refusal:    # not left to the handler: the tablet may run by then
+                    response: Any = message_class(f"kudu.tserver.{method}ResponsePB")()
+                    refusal.fill(response.error)
+                    return response.SerializeToString()
+            return handler(request)
+
+        return checked
+
+    def _check_read(self, request: Request, asked: Any) -> None:
+        tablet = self._running(asked.tablet_id[:KIB].decode(errors="replace"))
+        may = self._privilege(request, asked, tablet)
+        if may.scan_privilege:
+            return
+        columns = tablet.superblock.schema.columns
+        ids = {column_id for column_id, column in may.column_privileges.items() if column.scan_privilege}
+        read = (_split_by if request.method == "SplitKeyRange" else _scanned)(asked, columns)
+        if not ids or not read <= {column.name for column in columns if column.id in ids}:
+            raise _refused(f"not authorized to {request.method}", RpcCode.FATAL_UNAUTHORIZED)
+
+    def _privilege(self, request: Request, message: Any, tablet: ReplicatedTablet) -> Any:
+        """A TablePrivilegePB."""
+        if not message.HasField("authz_token"):
+            raise _refused("no authorization token presented")
+        try:
+            granted = self._tokens.read(message.authz_token, _RENEW).authz
+        except AuthenticationRefused as error:
+            raise _refused(f"authz token verification failure: {error.detail}", error.code or _RENEW) from None
+        if granted.username != request.peer.user:
+            raise _refused("invalid authorization token presented")
+        if granted.table_privilege.table_id.encode() != tablet.superblock.table_id:
+            raise _refused("authorization token is for the wrong table ID")
+        return granted.table_privilege
+
+
+def _scanned(asked: Any, columns: Any) -> set[str]:
+    """Of a NewScanRequestPB (A2)."""
+    projected = asked.projected_columns
+    if not projected or any(column.type == _IS_DELETED or column.HasField("id") for column in projected):
+        return {column.name for column in columns}
+    by_key = asked.order_mode == _ORDERED or asked.HasField("last_primary_key") or _has_bounds(asked)
+    return {*(column.name for column in projected), *(column.name for column in columns if by_key and column.is_key),
+            *(predicate.column for predicate in asked.column_predicates),
+            *(predicate.column.name for predicate in asked.DEPRECATED_range_predicates)}
+
+
+def _split_by(asked: Any, columns: Any) -> set[str]:
+    """Of a SplitKeyRangeRequestPB."""
+    return {*(column.name for column in asked.columns),
+            *(column.name for column in columns if column.is_key and _has_bounds(asked))}
+
+
+def _has_bounds(asked: Any) -> bool:
+    return bool(asked.HasField("start_primary_key") or asked.HasField("stop_primary_key"))
+
+
+def _refused(text: str, code: int = _RENEW) -> CallRefused:
+    return CallRefused(f"Not authorized: {text}", code=code)

@@ -1,0 +1,99 @@
+"""A server's Kerberos keys: it reads clients' tickets with them, and gets tickets of its own. All of it may block.
+
+Y1  The process's environment and ticket cache are left alone, so servers and clients can share a process.
+Y2  No replay cache is kept: a client signs a fresh nonce before it may call.
+Y3  A principal of another realm becomes a plain user name only by a rule of krb5.conf. Otherwise kudu/x@OTHER, of any
+    realm that ours trusts, would be the service user.
+"""
+from __future__ import annotations
+
+import ctypes
+import os
+import re
+from contextlib import ExitStack
+from typing import Any, Final
+
+from kudu_storage.errors import AuthenticationRefused, KerberosUnavailable
+
+_MINOR: Final = re.compile(r"Minor \(\d+\): (.+)", re.DOTALL)
+_FIRST_PART: Final = re.compile(r"(?:\\.|[^/@\\])*")
+_REALM: Final = re.compile(r"(?:\\.|[^@\\])*@")
+_NO_RULE: Final = (-1765328208, -1765328135)        # KRB5_LNAME_NOTRANS, KRB5_PLUGIN_NO_HANDLE
+_NAME_BYTES_MAX: Final = 1024
+
+
+class Keytab:
+    """Logs in at once. Raises KerberosUnavailable. auth_to_local: whether the rules of krb5.conf name users."""
+
+    def __init__(self, path: str, principal: str, *, auth_to_local: bool = True) -> None:
+        gssapi = kerberos_package()
+        self._auth_to_local = auth_to_local
+        self._store = {"client_keytab": f"FILE:{path}", "ccache": f"MEMORY:{os.urandom(16).hex()}"}
+        self.service = _first_part(principal)
+        try:
+            self._name = gssapi.Name(principal, gssapi.NameType.kerberos_principal)
+            self.principal = str(self.ticket().name).rstrip("\0")
+            self.keys = gssapi.Credentials(
+                usage="accept", name=gssapi.Name(self.service, gssapi.NameType.hostbased_service),
+                mechs=[gssapi.MechType.kerberos], store={"keytab": f"FILE:{path}", "rcache": "none:"})
+        except gssapi.exceptions.GSSError as error:
+            raise KerberosUnavailable(f"cannot log in as {principal}: {kerberos_text(error)}", path=path,
+                                      advice="a principal that `klist -k` shows, and a KDC that answers") from None
+        self.user = self.user_of(self.principal)
+
+    def ticket(self) -> Any:
+        """gssapi.Credentials for calling others. Kerberos gets a new ticket when half of the old one's time is over."""
+        gssapi = kerberos_package()
+        return gssapi.Credentials(usage="initiate", name=self._name, mechs=[gssapi.MechType.kerberos],
+                                  store=self._store)
+
+    def user_of(self, principal: str) -> str:
+        """The name that access lists know it by (Y3). Raises AuthenticationRefused."""
+        if principal.startswith("WELLKNOWN/ANONYMOUS@"):
+            raise AuthenticationRefused("an anonymous Kerberos ticket")
+        by_rule = _local_name(principal) if self._auth_to_local else None
+        if by_rule is not None:
+            return by_rule
+        is_ours = _REALM.sub("", principal, count=1) == _REALM.sub("", self.principal, count=1)
+        return _first_part(principal) if is_ours else principal
+
+
+def _first_part(principal: str) -> str:
+    return str(_FIRST_PART.findall(principal)[0])
+
+
+def _local_name(principal: str) -> str | None:
+    """None: no rule applies. gssapi has no call for this, so the library that it is linked to is asked."""
+    krb5 = ctypes.CDLL(kerberos_package().raw.names.__file__)
+    context, parsed, name = ctypes.c_void_p(), ctypes.c_void_p(), ctypes.create_string_buffer(_NAME_BYTES_MAX)
+
+    def check(code: int) -> None:
+        if code:
+            raise AuthenticationRefused(f"could not map the principal {principal} to a user: Kerberos error {code}")
+
+    with ExitStack() as made:
+        check(krb5.krb5_init_context(ctypes.byref(context)))
+        made.callback(krb5.krb5_free_context, context)
+        check(krb5.krb5_parse_name(context, principal.encode(), ctypes.byref(parsed)))
+        made.callback(krb5.krb5_free_principal, context, parsed)
+        code = krb5.krb5_aname_to_localname(context, parsed, len(name), name)
+    if code in _NO_RULE:
+        return None
+    check(code)
+    return name.value.decode(errors="backslashreplace")
+
+
+def kerberos_package() -> Any:
+    """The module gssapi. Raises KerberosUnavailable."""
+    try:
+        import gssapi
+    except ImportError as error:
+        raise KerberosUnavailable(f"the server wants Kerberos, which needs the package gssapi: {error}",
+                                  advice="pip install 'kudu-storage[kerberos]'") from None
+    return gssapi
+
+
+def kerberos_text(error: Any) -> str:
+    """What Kerberos says, without the general words and the numbers around it."""
+    found = _MINOR.search(str(error))
+    return found[1] if found else str(error)

@@ -1,0 +1,72 @@
+"""Clusters that require Kerberos, encryption and tables' tokens, of our servers and real ones, with a real KDC."""
+from __future__ import annotations
+
+import oracle
+import pytest
+from conversation import talk
+from master_answers import told_by
+from secured import SERVICE, running_realm
+
+from kudu_storage.errors import RpcError
+from kudu_storage.rpc import Credentials
+
+ENFORCING = "--tserver_enforce_access_control"
+
+
+@pytest.fixture(scope="module")
+def realm(kudu, tmp_path_factory):
+    with running_realm(tmp_path_factory.mktemp("realm")) as realm:
+        yield realm
+
+
+@pytest.fixture
+def flags(realm):
+    realm.log_in(user="admin")
+    return ["--rpc_authentication=required", "--rpc_encryption=required", f"--principal={SERVICE}",
+            f"--keytab_file={realm.servers}", "--superuser_acl=admin", "--user_acl=alice"]
+
+
+def token_of(master):
+    credentials = Credentials()
+    assert credentials.adopt(talk(master, told_by))
+    return credentials
+
+
+def until_token_opens(servers, credentials):
+    def opens(server):
+        try:
+            return talk(server, credentials=credentials).authentication == "token"
+        except RpcError:
+            return False
+
+    oracle.wait_for("servers to take the token", lambda: all(map(opens, servers)))
+
+
+def load(cluster, replicas):
+    said = cluster.loadgen(f"--table_num_replicas={replicas}", "--table_num_hash_partitions=2", "--num_threads=1",
+                           "--num_rows_per_thread=2000", "--keep_auto_table", "--run_scan", timeout_s=120)
+    assert "actual rows  : 2000" in said
+
+
+def test_our_tablet_server_replicates_and_copies_in_a_secured_real_cluster(kudu, realm, flags, tmp_path):
+    flags.append("--rpc_encrypt_loopback_connections")
+    with oracle.MiniCluster(kudu, tmp_path, 1, ours=1, master_flags=flags,
+                            tserver_flags=[*flags, ENFORCING]) as cluster:
+        until_token_opens(cluster.servers, token_of(cluster.master))
+        load(cluster, 1)
+        master, (table,) = cluster.master_address, cluster.table_names()
+        for tablet in cluster.tablet_ids(table):       # each server leads one, and copies it to the other
+            to = next(server for server in cluster.tservers if not (server.root / "tablet-meta" / tablet).exists())
+            kudu.run("tablet", "change_config", "move_replica", master, tablet,
+                     next(server.uuid for server in cluster.tservers if server is not to), to.uuid, check=True)
+        assert "Total count 2000" in kudu.run("perf", "table_scan", master, table, check=True).stdout
+
+        ours = cluster.ours[0].address
+        assert kudu.run("tserver", "get_flags", ours).returncode == 0
+        realm.log_in()
+        assert kudu.run("tserver", "status", ours).returncode == 0
+        assert "unauthorized access" in kudu.run("tserver", "get_flags", ours).stderr
+        realm.log_in(user="mallory")
+        assert "unauthorized access" in kudu.run("tserver", "status", ours).stderr
+        realm.kdc.log_out()
+        assert "requires authentication" in kudu.run("tserver", "status", ours).stderr
