@@ -38,6 +38,7 @@ from consensus.raft.inputs import (
     Tick,
     Transfer,
     UnsafeChangeConfig,
+    Vouched,
     Wake,
 )
 from consensus.raft.messages import (
@@ -80,6 +81,7 @@ _HANDLERS: Final[dict[type, Callable[[State, Any], None]]] = {
     AdvanceSafeTime: declaring.on_advance_safe_time,
     SafeTimeRequest: declaring.on_safe_time_request,
     Wake: resting.on_wake,
+    Vouched: following.on_vouched,
 }
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from consensus.raft import founding, resting
 from consensus.raft.configuration import is_sound
 from consensus.raft.effects import Alert, Alerted, Reply, SafeTime
-from consensus.raft.inputs import LogCut, LogDurable
+from consensus.raft.inputs import LogCut, LogDurable, Vouched
 from consensus.raft.leading import advance_commit
 from consensus.raft.messages import Kind, Run, UpdateRequest, UpdateResponse
 from consensus.raft.refusals import UpdateError
@@ -128,12 +128,20 @@ def _hear_leader(s: State, leader_id: str) -> None:
         s.failures = 0
         s.become_follower()
     s.failures = 0
-    s.excused = False
+    s.excused = 0
     s.resting_since_us = None
+    s.was_told_to_rest = False
     timing = s.timing
     s.withhold_until_us = s.now_us + timing.election_timeout_us
     if s.election_at_us is not None:
         s.election_at_us = s.withhold_until_us + int(s.luck * timing.heartbeat_us / 2)
+
+
+def on_vouched(s: State, event: Vouched) -> None:
+    """As if the last heartbeat came again. A server that was only slow need not send one for each of its groups."""
+    if s.was_told_to_rest and s.leader_id == event.leader_id and s.leadership is None:
+        _hear_leader(s, event.leader_id)
+        resting.follow(s)
 
 
 def _take(s: State, request: UpdateRequest) -> int:

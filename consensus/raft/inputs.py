@@ -159,6 +159,13 @@ class Wake:
     silent_us: int
 
 
+@value
+class Vouched:
+    """The server of `leader_id` says that it leads and rests, which this follower no longer does (resting.py)."""
+
+    leader_id: str
+
+
 Input = (Start | Tick | LogDurable | LogCut | Propose | Sent | SendFailed | LeaderLost | CopyDone | ReadBarrier |
          ChangeConfig | UnsafeChangeConfig | FirstStart | Transfer | StepDown | Quiesce | AdvanceSafeTime | Wake |
-         Message)
+         Vouched | Message)

@@ -37,6 +37,7 @@ def is_level(s: State, p: Progress) -> bool:
 
 def follow(s: State) -> None:
     """The leader's request said that it rests."""
+    s.was_told_to_rest = True
     if s.wanted_time > s.times.safe:
         ask_leader(s)
     elif s.timing.rest_us:

@@ -84,7 +84,7 @@ class State:
                  "election", "election_at_us", "excused", "failures", "leader_commit", "leader_id", "leader_is_ours",
                  "leadership", "luck", "matched_index", "me", "now_us", "origin", "quiescing", "resting_since_us",
                  "role", "scheduled_us", "seq", "term", "terms", "times", "timing", "told", "tombstone", "unsure_until",
-                 "voted_for", "waiting", "wanted_time", "withhold_until_us")
+                 "voted_for", "waiting", "wanted_time", "was_told_to_rest", "withhold_until_us")
 
     def __init__(self, me: str, recovered: Recovered, timing: Timing) -> None:
         self.me = me
@@ -112,13 +112,14 @@ class State:
         self.failures = 0                         # elections that failed since a leader was last heard
         self.election_at_us: int | None = None    # when to stand; None: never
         self.withhold_until_us = 0
-        self.excused = False                      # a late tick was forgiven since a leader was last heard
+        self.excused = 0                          # late ticks that were forgiven since a leader was last heard
         self.scheduled_us: int | None = None      # the tick that the driver owes
         self.matched_index = 0                    # the log agrees with the current leader's up to here, durable or not
         self.leader_commit = 0
         self.leader_is_ours = False               # its requests tell a floor, which Kudu's do not
         self.all_replicated_index = 0             # as a leader said last
         self.resting_since_us: int | None = None  # when the leader said that it rests (resting.py)
+        self.was_told_to_rest = False             # by the last request, whose connection still stands
         self.quiescing = False
         self.wanted_time = 0                      # a reader here waits, or waited, until this is safe
         self.waiting: deque[tuple[int, UpdateRequest]] = deque()  # answers that wait for durability, and of what index

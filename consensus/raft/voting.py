@@ -16,8 +16,11 @@ from consensus.raft.leading import become_leader, lead_tick
 from consensus.raft.messages import RunElection, VoteRequest, VoteResponse
 from consensus.raft.refusals import VoteDenial
 from consensus.raft.state import State
+from consensus.raft.timing import election_wait_us
 
 _WITHHELD: Final = frozenset({VoteDenial.LEADER_IS_ALIVE, VoteDenial.BUSY})
+# Late ticks in a row that a tablet's replica forgives. Elections of all its groups would overload a server further.
+_TABLET_EXCUSES: Final = 8
 
 
 def on_start(s: State, _: Start) -> None:
@@ -59,11 +62,11 @@ def on_tick(s: State, _: Tick) -> None:
         if not s.origin.admitted:
             founding.ask(s)
             return
-        if (late and not s.excused) or s.waiting:
+        excuses = _TABLET_EXCUSES if s.timing.kudu_rules else 1
+        if (late and s.excused < excuses) or s.waiting:
             # This process slept, or its disk is at work on what the leader sent: neither is the leader's silence. A
-            # late tick is
-            # forgiven once: messages that came meanwhile are behind it in the queue.
-            s.excused = True
+            # late tick is forgiven: messages that came meanwhile are behind it in the queue.
+            s.excused += 1
             s.election_at_us = s.now_us + s.timing.heartbeat_us
             return
         s.wake(0)
@@ -82,9 +85,14 @@ def on_leader_lost(s: State, event: LeaderLost) -> None:
     """Ends withholding for this leader alone, and waits no longer for it."""
     if s.leadership is None and s.leader_id == event.leader_id:
         s.wake(0)
+        s.was_told_to_rest = False
+        if s.timing.kudu_rules:
+            s.excused = _TABLET_EXCUSES     # no message of it is in the queue
         s.withhold_until_us = 0
         if s.election_at_us is not None and s.election is None:
             s.election_at_us = min(s.election_at_us, s.now_us + int(s.luck * s.timing.leader_lost_spread_us))
+    elif s.timing.kudu_rules and s.leader_id is None and s.voted_for == event.leader_id:
+        s.await_election()      # its candidate is gone, not slow
 
 
 def on_run_election(s: State, _: RunElection) -> None:
@@ -102,13 +110,18 @@ def stand(s: State, mode: Mode) -> None:
         s.advance_term(s.term + 1, s.me)
     s.election = Election(mode, s.term + 1 if mode is Mode.PRE else s.term, s.me)
     s.role = Role.FOLLOWER
-    s.await_election()
+    s.await_election(0 if mode is Mode.PRE else _votes_written_us(s))
     s.role = Role.PRE_CANDIDATE if mode is Mode.PRE else Role.CANDIDATE
     s.announce()
     request = VoteRequest(s.me, s.election.term, s.last_received, mode is Mode.PRE, mode is Mode.FORCED,
                           time_floor=s.clock, safe_time=s.times.safe, founders=s.origin.founders)
     s.effects.extend(Send(voter, request) for voter in s.configs.active.voters if voter != s.me)
     _count(s, s.election)
+
+
+def _votes_written_us(s: State) -> int:
+    """So much longer an election may take on a tablet server, where its votes wait for the disk behind hundreds."""
+    return 2 * s.timing.election_timeout_us if s.timing.kudu_rules else 0
 
 
 def on_vote_response(s: State, response: VoteResponse) -> None:
@@ -133,6 +146,9 @@ def on_vote_response(s: State, response: VoteResponse) -> None:
         return
     s.times.raise_floor(response.time_floor)
     election.votes[response.voter_id] = response.granted
+    if not response.granted and s.timing.kudu_rules and s.election_at_us is not None:
+        # The votes may be split, which no waiting mends.
+        s.election_at_us = min(s.election_at_us, s.now_us + election_wait_us(s.timing, s.failures, s.luck))
     election.withheld |= response.denial in _WITHHELD
     _count(s, election)
 
@@ -180,6 +196,8 @@ def on_vote_request(s: State, request: VoteRequest) -> None:
             s.voted_for = vote
             s.become_follower()
             s.effects.append(PersistVote(s.term, vote))
+        if vote is not None:
+            s.await_election(_votes_written_us(s))
     if behind and s.election_at_us is not None and (s.election is None or s.election.mode is Mode.PRE):
         # There is no leader, and this log is the better one: the candidate cannot win before we do. A pre-election of
         # ours is asked again, since its question to this candidate may have been lost.

@@ -26,7 +26,7 @@ from consensus.server.traces import Traces
 from consensus.server.web import WebPort
 from consensus.transport.addresses import check_callable, is_wildcard, join_address
 from consensus.transport.krpc import Endpoint, TransportOptions
-from consensus.transport.peers import default_options
+from consensus.transport.peers import SERVER_QUEUE_BYTES_MAX, default_options
 from consensus.transport.ports import TabletCopier
 from kudu_storage import __version__
 from kudu_storage.common.hybrid_clock import HybridClock
@@ -114,9 +114,11 @@ class ServerBase:
         frame_bytes = flags["rpc_max_message_size"]
         self.endpoint = Endpoint(
             self.uuid, join_address(*self._bind[0]), copier=copier,
-            options=TransportOptions(update_timeout_s=_UPDATE_TIMEOUT_S, generic_service=False),
+            options=TransportOptions(update_timeout_s=_UPDATE_TIMEOUT_S, vote_timeout_s=_UPDATE_TIMEOUT_S,
+                                     generic_service=False),
             connection_options=self.keyring.calling(
-                replace(default_options(), frame_bytes_max=frame_bytes, calls_max=_CALLS_MAX)),
+                replace(default_options(), queue_bytes_max=SERVER_QUEUE_BYTES_MAX,
+                        frame_bytes_max=frame_bytes, calls_max=_CALLS_MAX)),
             server_options=ServerOptions(
                 frame_bytes_max=frame_bytes, calls_max=_CALLS_MAX, trusted_subnets=self._subnets,
                 negotiation_s=flags["rpc_negotiation_timeout_ms"] / 1000, call_log=self.traces.calls,

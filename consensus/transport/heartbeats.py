@@ -8,6 +8,7 @@ Kudu has no such service, and is never called so: a group rests only with peers 
 B1  Each call names all tablets, and both sides ask their cores each time: there is no list that could be out of date.
 B2  A follower is woken when a call does not name it, or none came for two heartbeats. A leader is woken when the answer
     names it, or none comes. Both are told how long the silence has lasted, so they notice a failure no later for it.
+B3  A follower that was woken by silence alone rests again with the next call, at no cost to its leader.
 May not touch: files. Runs on one loop's thread.
 """
 from __future__ import annotations
@@ -19,7 +20,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from consensus.raft.inputs import Wake
+from consensus.raft.inputs import Vouched, Wake
 from consensus.raft.messages import SafeTimeRequest
 from consensus.raft.timing import TABLET_TIMING
 from consensus.transport.peers import Peers
@@ -104,8 +105,9 @@ class Heartbeats:
 
     def _call(self, to: str, method: Method, on_done: OnDone, **fields: object) -> None:
         request = _request_pb(caller_uuid=self._uuid, dest_uuid=self._names.wire(to), **fields).SerializeToString()
+        timeout_us = min(self._timing.slow_answer_us, self._timing.follower_failed_us)
         try:
-            self._peers.start_call(to, method, request, on_done, self._timing.election_timeout_us / 1e6)
+            self._peers.start_call(to, method, request, on_done, timeout_us / 1e6)
         except RpcError as error:
             on_done(error)
 
@@ -127,6 +129,11 @@ class Heartbeats:
         leader, named, _ = self._parsed(request)
         resting = {tablet_id for tablet_id, replica in self._replicas.items()
                    if replica.raft.resting_leader() == leader and replica.failure is None}
+        for tablet_id in named - resting:
+            if (replica := self._replicas.get(tablet_id)) is not None and replica.failure is None:
+                replica.feed(Vouched(leader))
+                if replica.raft.resting_leader() == leader:
+                    resting.add(tablet_id)
         if resting:
             self._wake(resting - named, leader, self._heard_s.get(leader, _now_s()))
             self._heard_s[leader] = _now_s()

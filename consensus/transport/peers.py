@@ -21,6 +21,8 @@ from kudu_storage.rpc.options import ConnectionOptions
 EARLY_BYTES_MAX: Final = 256 * KIB
 # What one peer that does not read may hold: the core's window of requests, and some heartbeats.
 QUEUE_BYTES_MAX: Final = 16 * MIB
+# The same for a tablet server, where the windows of all busy tablets share the connection.
+SERVER_QUEUE_BYTES_MAX: Final = 64 * MIB
 CONNECT_S: Final = 3.0
 
 

@@ -32,6 +32,7 @@ from consensus.raft.inputs import (
     Tick,
     Transfer,
     UnsafeChangeConfig,
+    Vouched,
     Wake,
 )
 from consensus.raft.messages import Kind, RunElection, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
@@ -537,6 +538,11 @@ def _reader_waits(stage: Stage, name: str) -> None:
 @_command(r"(\w+) has missed the server of (\w+) for (\d+) ms")
 def _has_missed(stage: Stage, name: str, peer: str, ms: str) -> None:
     stage.step(name, Wake(peer, _ms(ms)))
+
+
+@_command(r"(\w+) hears the server of (\w+) again")
+def _hears_again(stage: Stage, name: str, leader: str) -> None:
+    stage.step(name, Vouched(leader))
 
 
 @_command(r"Kudu's (\w+) -> (\w+): after (\S+) committed (\d+) safe (\d+) ms")

@@ -10,7 +10,7 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
-from consensus.raft.inputs import AdvanceSafeTime, Input, Quiesce, SendFailed, Wake
+from consensus.raft.inputs import AdvanceSafeTime, Input, Quiesce, SendFailed, Vouched, Wake
 from consensus.raft.messages import UpdateRequest, UpdateResponse
 from consensus.raft.progress import Health
 from consensus.raft.timing import MS
@@ -23,7 +23,7 @@ _CALL = -1      # an event that calls a function
 class TabletWorld(World):
     timing = replace(TIMING, kudu_rules=True, slow_answer_us=600 * MS, rest_us=3000 * MS, follower_failed_us=1000 * MS)
     has_births = False
-    leader_within_us = World.leader_within_us + CALL_TIMEOUT_US
+    leader_within_us = World.leader_within_us + 2 * TIMING.election_timeout_us      # K8
     option = " --tablets"
 
     def __init__(self, seed: int, voter_count: int | None = None, tell: Callable[[str], None] | None = None,
@@ -88,6 +88,9 @@ class TabletWorld(World):
         cores = {name: node.replica.raft for name, node in self.nodes.items()
                  if node.replica is not None and node.paused_until_us <= self.now_us}
         leading = {(name, peer) for name, core in cores.items() for peer in core.resting_peers()}
+        for leader, follower in sorted(leading - self.blocked):
+            if follower in cores and cores[follower].resting_leader() is None:
+                self._step(self.nodes[follower], Vouched(leader))
         following = {(leader, name) for name, core in cores.items() if (leader := core.resting_leader())}
         for pair in sorted(leading | following):
             leader, follower = pair
