@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from typing import Any
 
 from consensus.master.flags import FLAGS, PORT, check_flags
 from consensus.master.leading.leader import Leader
@@ -67,6 +68,12 @@ class Master(Server):
         running = asyncio.create_task(self._run())
         parts.push_async_callback(asyncio.wait, [running])
         parts.callback(running.cancel)
+        base.web.serve(self.pages)
+
+    def _make_pages(self) -> Any:
+        from consensus.master.pages import MasterPages
+
+        return MasterPages(self.seat).app()
 
     async def _run(self) -> None:
         try:

@@ -17,6 +17,11 @@ from prometheus_client.samples import Sample
 from consensus.pages.site import Query, Row, paced
 from kudu_storage.common.durations import BOUNDS_S, Durations
 
+_TABLET_COUNTS: Final = {
+    "tablets": "Tablets that are not deleted.",
+    "under_replicated": "Tablets that work with fewer sound voters than their table asks for.",
+    "unavailable": "Tablets without a sound leader or majority.",
+}
 # By type of entity and name. Prometheus has them as kudu_TYPE_NAME; one that ends in _total is a counter.
 HELP: Final = {
     "server": {
@@ -71,6 +76,14 @@ HELP: Final = {
         "lag_seconds": "Age of the oldest of them.",
         "silent_seconds": "Since the peer last answered.",
     },
+    "master": {
+        "leads": "1 if this master leads. Only then it tells of tables and tablets.",
+        "live_tablet_servers": "Registered tablet servers that send heartbeats.",
+        "dead_tablet_servers": "Those that are presumed dead.",
+        "tables": "Tables, also those that can still be recalled.",
+        **_TABLET_COUNTS,
+    },
+    "table": {**_TABLET_COUNTS, "rows": "As its leaders last reported.", "on_disk_bytes": "Of its leading replicas."},
 }
 _UPPER: Final = (*map(repr, BOUNDS_S), "+Inf")
 

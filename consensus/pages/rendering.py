@@ -21,7 +21,7 @@ from kudu_storage.wal.holders import duration_text
 
 ROWS_MAX: Final = 2000      # of a section in HTML; a browser takes seconds for more
 _UNIT: Final = re.compile(r"_(bytes|seconds|at)\Z")
-_CODE: Final = re.compile(r"(_id|uuid|leader|peer|voted_for|address|url|caller|flag|segment)\Z")
+_CODE: Final = re.compile(r"(_id|tablet|uuid|leader|peer|voted_for|address|url|caller|flag|segment)\Z")
 _STATES: Final = frozenset({"state", "role", "health", "outcome"})
 _TONES: Final = {**dict.fromkeys(("RUNNING", "LEADER", "HEALTHY", "LIVE", "done"), "good"),
                  **dict.fromkeys(("FAILED", "FAILED_UNRECOVERABLE", "DEAD", "UNAVAILABLE", "failed"), "bad"),
@@ -104,7 +104,7 @@ def _cell(name: str, value: Any, paths: Collection[str]) -> Cell:
     if name.endswith("_id") and (path := name.removesuffix("_id")) in paths:
         return Cell(text, "code", f"{path}?id={quote(value, safe='')}")
     if name.endswith("url") and text.startswith(("http://", "https://")):
-        return Cell(text, "code", value)
+        return Cell(text.split("/")[2], "code", value)
     return Cell(text, "bad" if name.endswith("error") else "code" if _CODE.search(name)
                 else "lines" if isinstance(value, list) else "")
 

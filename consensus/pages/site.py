@@ -8,9 +8,10 @@
 """
 from __future__ import annotations
 
+import asyncio
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from concurrent.futures import Future
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from concurrent.futures import CancelledError
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar
@@ -48,19 +49,20 @@ class Site:
 
     def ask(self, question: Callable[[], _Result]) -> _Result:
         """What it gives or raises in the server's loop. Raises Timeout if the server hangs or has stopped."""
-        future: Future[_Result] = Future()
+        async def answer() -> _Result:
+            return question()
 
-        def answer() -> None:
-            try:
-                future.set_result(question())
-            except Exception as error:
-                future.set_exception(error)
+        return self.wait_for(answer)
 
+    def wait_for(self, question: Callable[[], Coroutine[Any, Any, _Result]]) -> _Result:
+        """As ask(), for a question that takes several turns of the loop."""
         if self.base.is_closed or self.base.loop.is_closed():
             raise Timeout("the server has stopped")
-        self.base.loop.call_soon_threadsafe(answer)
+        future = asyncio.run_coroutine_threadsafe(question(), self.base.loop)
         try:
             return future.result(ANSWER_S)
+        except CancelledError:
+            raise Timeout("the server has stopped") from None
         except TimeoutError:
             raise Timeout(f"the server's event loop has not answered for {ANSWER_S:g} s",
                           advice="the page `stacks` shows what it does") from None

@@ -4,7 +4,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from contextlib import AsyncExitStack
-from typing import Self
+from typing import Any, Self
 
 from consensus.server.base import ServerBase
 from consensus.transport.addresses import join_address
@@ -31,6 +31,20 @@ class Server(ABC):
     def address(self) -> str:
         """host:port where others reach it; from start() on."""
         return join_address(*self._base.advertised[0])
+
+    @property
+    def pages_url(self) -> str | None:
+        """From start() on; None if it serves no pages."""
+        return self._base.web.url
+
+    def pages(self) -> Any:
+        """Its pages and metrics as an ASGI app for a host to mount; after start(). Raises MissingExtra."""
+        self._base.web.require_app_possible()
+        return self._make_pages()
+
+    @abstractmethod
+    def _make_pages(self) -> Any:
+        """Imports what they need. From any thread."""
 
     async def __aenter__(self) -> Self:
         await self.start()

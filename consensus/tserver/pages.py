@@ -19,24 +19,28 @@ from consensus.tserver.scans import ScanService
 from consensus.tserver.scans.scanners import Scanner
 
 
+def replica_pages(site: Site, manager: TabletManager) -> ReplicaPages:
+    def find(tablet_id: str) -> Sighting | None:
+        replica = manager.replicas.get(tablet_id)
+        if replica is None:
+            return None
+        return Sighting(tablet_id, replica.state.name, replica.text, replica.superblock, replica.sizes, replica.tablet)
+
+    return ReplicaPages(site, manager.host.shared, lambda: manager.replicas, find)
+
+
 class TabletServerPages:
     def __init__(self, base: ServerBase, manager: TabletManager, scans: ScanService,
                  heartbeaters: Sequence[Heartbeater]) -> None:
         self._manager, self._scans, self._heartbeaters = manager, scans, heartbeaters
         self._site = Site("Tablet server", base)
         self._process = ProcessPages(self._site)
-        self._replicas = ReplicaPages(self._site, manager.host.shared, lambda: manager.replicas, self._find)
+        self._replicas = replica_pages(self._site, manager)
         self._metrics = ReplicaMetrics(manager.host.shared.cache)
 
     def app(self) -> Starlette:
         return make_app(self._site, [Page("", "Overview", self._overview), *self._replicas.pages("Tablets"),
                                      Page("scans", "Scans", self._scanners), *self._process.pages()], self._measure)
-
-    def _find(self, tablet_id: str) -> Sighting | None:
-        replica = self._manager.replicas.get(tablet_id)
-        if replica is None:
-            return None
-        return Sighting(tablet_id, replica.state.name, replica.text, replica.superblock, replica.sizes, replica.tablet)
 
     def _overview(self, _: Query) -> Sections:
         return {"server": {**self._process.identity(), "quiescing": self._manager.host.quiescing},

@@ -63,14 +63,7 @@ class TabletServer(Server):
         self._heartbeaters: list[Heartbeater] = []
         self._joined = asyncio.Event()
 
-    @property
-    def pages_url(self) -> str | None:
-        """From start() on; None if it serves no pages."""
-        return self._base.web.url
-
-    def pages(self) -> Any:
-        """Its pages and metrics as an ASGI app for a host to mount; after start(). Raises MissingExtra."""
-        self._base.web.require_app_possible()
+    def _make_pages(self) -> Any:
         from consensus.tserver.pages import TabletServerPages
 
         return TabletServerPages(self._base, self.manager, self._scans, self._heartbeaters).app()

@@ -163,7 +163,7 @@ CONSENSUS_ROOMS = {"raft": set(), "transport": {"raft"}, "replica": {"raft", "tr
                    "tablet": {"raft", "transport", "replica"}, "security": set(),
                    "server": {"security", "raft", "transport", "replica", "tablet"},
                    "pages": {"raft", "transport", "replica", "tablet", "server"},
-                   "master": {"security", "raft", "transport", "tablet_copy", "tablet", "server", "tserver"},
+                   "master": {"security", "raft", "transport", "tablet_copy", "tablet", "server", "tserver", "pages"},
                    "tserver": {"security", "raft", "transport", "replica", "tablet_copy", "tablet", "server", "pages"}}
 
 

@@ -18,6 +18,7 @@ from urllib.parse import quote
 import pytest
 import uvicorn
 from authority import Authority
+from ports import reserve_address, reserve_port
 from starlette.applications import Starlette
 from starlette.routing import Mount
 from tablet_calls import COLUMNS, Caller, code, tablet_id, until
@@ -116,7 +117,7 @@ async def test_a_write_without_a_majority_shows_where_it_waits_and_which_peer_la
     async with AsyncExitStack() as stack:
         leader, caller = await stack.enter_async_context(served(
             tmp_path / "a", raft_heartbeat_interval_ms=50, rpc_duration_too_long_ms=0))
-        patient = {"leader_failure_max_missed_heartbeat_periods": 1000}
+        patient = {"leader_failure_max_missed_heartbeat_periods": 1000, "rpc_bind_addresses": reserve_address()}
         follower, other = await stack.enter_async_context(served(tmp_path / "b", **patient))
         for one in (other, caller):
             await one.create(1, [caller, other])
@@ -136,7 +137,7 @@ async def test_a_write_without_a_majority_shows_where_it_waits_and_which_peer_la
         assert follower.uuid in (await json_at(leader, ""))["trouble"][0]["error"]
         assert value_of(await samples_at(leader), "kudu_peer_lag_ops", tablet_id=ONE, peer=follower.uuid) == 1
 
-        await stack.enter_async_context(served(tmp_path / "b", rpc_bind_addresses=follower.address, **patient))
+        await stack.enter_async_context(served(tmp_path / "b", **patient))
         assert code(await write) is None
         page = await json_at(leader, "rpcz?q=write")
         assert not page["running"] and steps(page["slow"])[0] == ["proposed", "logged", "committed"]
@@ -216,7 +217,7 @@ async def test_a_page_that_waits_for_a_lock_holds_up_neither_the_server_nor_othe
         writer.close()
         return int(answer.split()[1])
 
-    async with served(tmp_path) as (server, caller):
+    async with served(tmp_path, webserver_port=reserve_port()) as (server, caller):
         for number in (1, 2):
             await caller.create(number)
             await caller.write(number, range(3))

@@ -1,0 +1,77 @@
+"""A master's pages and metrics, of a cluster in this process."""
+from __future__ import annotations
+
+import asyncio
+import json
+from contextlib import AsyncExitStack
+
+from ports import reserve_address
+from tablet_calls import until
+from tablet_group import in_loop
+from web_pages import MARKUP, MARKUP_SHOWN, Document, crawl, fetch, json_at, samples_at, text_at, value_of
+
+import kudu_storage.client as kudu
+from consensus.master import Master
+from consensus.tserver.server import TabletServer
+from kudu_storage.client import aio
+
+ANY_PORT = "--rpc_bind_addresses=127.0.0.1:0"
+
+
+async def create_table(master):
+    builder = kudu.schema_builder()
+    builder.add_column(MARKUP, kudu.int64, nullable=False)
+    builder.add_column("value", kudu.string, default="a secret")
+    builder.set_primary_keys([MARKUP])
+    async with aio.connect(master.address) as client:
+        await client.create_table(MARKUP, builder.build(), kudu.Partitioning().add_hash_partitions(MARKUP, 2),
+                                  n_replicas=3, owner=MARKUP, comment=MARKUP)
+
+
+@in_loop
+async def test_tables_link_to_their_leaders_and_their_health_follows_the_servers(tmp_path):
+    async with AsyncExitStack() as stack:
+        master = await stack.enter_async_context(Master(ANY_PORT, fs_wal_dir=tmp_path / "m"))
+        servers = [await stack.enter_async_context(TabletServer(
+            ANY_PORT, fs_wal_dir=tmp_path / name, tserver_master_addrs=master.address, heartbeat_interval_ms=50))
+            for name in "abc"]
+        await asyncio.gather(*(server.ready() for server in servers))
+        await create_table(master)
+
+        pages = await crawl(master.pages_url)
+        assert not [path for path, text in pages.items() if "a secret" in text]
+        (table,) = json.loads(pages["tables?format=json"])["tables"]
+        assert (table["table_name"], table["tablets"]) == (MARKUP, 2)
+        assert Document(pages[f"table?id={table['table_id']}"]).texts.count(MARKUP_SHOWN) == 4
+        assert {(row["url"], row["replicas"]) for row in (await json_at(master, "tablet-servers"))["tablet_servers"]
+                } == {(server.pages_url, 2) for server in servers}
+        page = await until(lambda: json_at(master, f"table?id={table['table_id']}"),
+                           lambda page: page["table"]["health"] == "HEALTHY")
+        for tablet in page["tablets"]:
+            assert sorted(replica["role"] for replica in tablet["replicas"]) == ["FOLLOWER", "FOLLOWER", "LEADER"]
+            assert tablet["tablet"] in await text_at(tablet["leader_url"])
+        assert (await fetch(master.pages_url + "table?id=%ff"))[0] == 404
+
+        master.flags.change("tserver_unresponsive_timeout_ms", "500")
+        for name in ("under_replicated", "unavailable"):
+            await servers.pop().stop()
+            await until(lambda: samples_at(master, "types=table,master"), lambda samples, name=name: (
+                value_of(samples, f"kudu_table_{name}", table_name=MARKUP),
+                value_of(samples, "kudu_master_live_tablet_servers")) == (2, len(servers)))
+
+
+@in_loop
+async def test_a_master_that_does_not_lead_says_so_and_links_to_the_others(tmp_path):
+    addresses = [reserve_address() for _ in range(2)]
+    first, second = (Master(fs_wal_dir=tmp_path / str(at), rpc_bind_addresses=address, master_addresses=addresses)
+                     for at, address in enumerate(addresses))
+    async with first:
+        assert not (await json_at(first, ""))["cluster"]["leads"]
+        assert (await json_at(first, "masters"))["masters"][1]["error"]
+        assert value_of(await samples_at(first), "kudu_master_leads") == 0
+        status, text, _ = await fetch(first.pages_url + "tables")
+        assert status == 503 and "only the leading master" in text
+        async with second:
+            page = await until(lambda: json_at(first, "masters"),
+                               lambda page: {row["role"] for row in page["masters"]} == {"LEADER", "FOLLOWER"})
+            assert {row["url"] for row in page["masters"]} == {first.pages_url, second.pages_url}
