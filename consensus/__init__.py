@@ -1,6 +1,7 @@
 """Replication and servers above kudu_storage: the Raft core, replicas, tablet servers and masters.
 
 Public names are loaded when first used: asyncio with RaftReplica.
+PYTEST_DONT_REWRITE keeps pytest from warning when a package that comes with a plugin was imported before it.
 """
 from __future__ import annotations
 

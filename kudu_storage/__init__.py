@@ -1,6 +1,7 @@
 """Apache Kudu's replicated tablet storage as a Python package.
 
 Nothing heavy is imported here: no pyarrow, pandas, asyncio or ssl. Public names are loaded when first used.
+PYTEST_DONT_REWRITE keeps pytest from warning when a package that comes with a plugin was imported before it.
 """
 from __future__ import annotations
 

@@ -934,6 +934,13 @@ class WithinStateMachine(ReplicaError, RuntimeError):
 
 
 # -- our fault ---------------------------------------------------------------------------------------------------------
+class ServerFailed(KuduStorageError):
+    """A server of a local cluster did not start, or has ended unasked. The text has the end of its log."""
+
+    kind = "server_failed"
+    fault = "peer"
+
+
 class InternalError(KuduStorageError):
     """A bug in this package. Never caught inside it."""
 

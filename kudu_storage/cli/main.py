@@ -29,15 +29,25 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
     "tserver": ("kudu_storage.cli.online.servers", "tserver", "Run a tablet server; list them, look into one."),
     "wal": ("kudu_storage.cli.wal", "wal", "Look into write-ahead log segments."),
 }
+# name -> one-line help, of commands that come by entry point (plugged.py)
+PLUGGED: dict[str, str] = {
+    "quickstart": "See a cluster lose its leader and keep its rows, in a few seconds.",
+    "test": "Run a cluster for Kudu's test harnesses.",
+    "up": "Run a cluster on this machine.",
+}
 
 
 class LazyGroup(click.Group):
     """A group that knows its sub-commands' help texts and imports their modules only to run them."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return sorted(COMMANDS)
+        return sorted([*COMMANDS, *PLUGGED])
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name in PLUGGED:
+            from kudu_storage.cli.plugged import plugged_command
+
+            return plugged_command(cmd_name)
         if cmd_name not in COMMANDS:
             return None
         module, attribute, _ = COMMANDS[cmd_name]
@@ -47,7 +57,7 @@ class LazyGroup(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
-            formatter.write_dl([(name, COMMANDS[name][2]) for name in self.list_commands(ctx)])
+            formatter.write_dl([(name, PLUGGED.get(name) or COMMANDS[name][2]) for name in self.list_commands(ctx)])
 
 
 @click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120})

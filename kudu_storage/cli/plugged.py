@@ -5,7 +5,7 @@
 """
 from __future__ import annotations
 
-from importlib.metadata import EntryPoint, entry_points
+from importlib.metadata import entry_points
 from typing import Final
 
 import click
@@ -19,20 +19,18 @@ class PluggedGroup(FlagGroup):
     """A group with commands of its own, and those that were plugged in as `<name of the group>.<name>`."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return sorted({*super().list_commands(ctx), *self._plugged()})
+        prefix, names = f"{self.name}.", entry_points(group=ENTRY_POINTS).names
+        plugged = (name.removeprefix(prefix) for name in names if name.startswith(prefix))
+        return sorted({*super().list_commands(ctx), *plugged})
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        own = super().get_command(ctx, cmd_name)
-        if own is not None:
-            return own
-        found = self._plugged().get(cmd_name)
-        if found is None:
-            return None
-        command = found.load()
+        return super().get_command(ctx, cmd_name) or plugged_command(f"{self.name}.{cmd_name}")
+
+
+def plugged_command(name: str) -> click.Command | None:
+    """By the whole name of its entry point."""
+    for point in entry_points(group=ENTRY_POINTS, name=name):
+        command = point.load()
         assert isinstance(command, click.Command)
         return command
-
-    def _plugged(self) -> dict[str, EntryPoint]:
-        prefix = f"{self.name}."
-        return {point.name.removeprefix(prefix): point for point in entry_points(group=ENTRY_POINTS)
-                if point.name.startswith(prefix)}
+    return None

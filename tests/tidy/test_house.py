@@ -162,6 +162,7 @@ def test_consensus_takes_from_native_modules_only_what_is_listed() -> None:
 CONSENSUS_ROOMS = {"raft": set(), "transport": {"raft"}, "replica": {"raft", "transport"}, "tablet_copy": {"transport"},
                    "tablet": {"raft", "transport", "replica"}, "security": set(),
                    "server": {"security", "raft", "transport", "replica", "tablet"},
+                   "local": {"server", "master", "tserver"},
                    "pages": {"raft", "transport", "replica", "tablet", "server"},
                    "master": {"security", "raft", "transport", "tablet_copy", "tablet", "server", "tserver", "pages"},
                    "tserver": {"security", "raft", "transport", "replica", "tablet_copy", "tablet", "server", "pages"}}

@@ -1,0 +1,22 @@
+"""A whole cluster on this machine: `LocalCluster`, and the commands and pytest fixtures that are made of it.
+
+Public names are loaded when first used, so that the keeper's process and `--help` do without them.
+"""
+from __future__ import annotations
+
+import importlib
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from consensus.local.cluster import LocalCluster
+    from consensus.local.layout import LocalServer
+
+__all__ = ["LocalCluster", "LocalServer"]
+
+_LAZY = {"LocalCluster": "consensus.local.cluster", "LocalServer": "consensus.local.layout"}
+
+
+def __getattr__(name: str) -> Any:
+    if name in _LAZY:
+        return getattr(importlib.import_module(_LAZY[name]), name)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

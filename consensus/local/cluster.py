@@ -1,0 +1,306 @@
+"""Masters and tablet servers on the loopback, each a process, and the faults that tests bring on them.
+
+The client is imported where it is used, so that it loads while the keeper loads the servers.
+"""
+from __future__ import annotations
+
+import os
+import signal
+import tempfile
+import time
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import ExitStack
+from importlib import import_module
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+
+from consensus.local.engines import GivenFlags, arguments_of, find_engine
+from consensus.local.keeper.handle import Keeper
+from consensus.local.layout import LocalServer, lay_out, server_names
+from consensus.server.flags import text_of
+from kudu_storage.errors import InvalidArgument, ServerFailed, Timeout
+
+if TYPE_CHECKING:
+    from consensus.local.probes import Probe
+    from kudu_storage.client.client import Client
+    from kudu_storage.client.open_table import OpenTable
+
+_Result = TypeVar("_Result")
+_STOP_S: Final = 20.0       # from SIGTERM to SIGKILL
+_LOG_TAIL_BYTES: Final = 2000
+
+
+class LocalCluster:
+    """A cluster that runs within `with`, or from start() to close(). It never outlives this process.
+
+    Args:
+        folder: keeps the data, and a later cluster goes on with it. Default: a temporary one, below `temp_root`.
+        engine: "ours", or "real" for Apache Kudu's programs in KUDU_BIN_DIR or on the PATH.
+        flags, master_flags, tserver_flags: for all servers, and for one kind: a dict, or texts like "--name=value".
+        base_port: the first master's; the other servers follow. 0: any free ports.
+        partitions: relay all connections, so that partition() works.
+        web: let the servers serve their pages.
+        log_to_stderr: in place of a file for each server.
+        client_options: arguments of connect() that a secured cluster needs.
+        timeout: seconds that any wait may take.
+    Raises:
+        InvalidArgument; NotFound: the real programs are missing.
+    """
+
+    folder: Path        # from start() on
+
+    def __init__(self, tservers: int = 3, *, masters: int = 1, folder: str | os.PathLike[str] | None = None,
+                 temp_root: str | os.PathLike[str] | None = None, engine: str = "ours", flags: GivenFlags = (),
+                 master_flags: GivenFlags = (), tserver_flags: GivenFlags = (), base_port: int = 0,
+                 partitions: bool = False, web: bool = False, log_to_stderr: bool = False,
+                 client_options: Mapping[str, Any] | None = None, timeout: float = 120.0) -> None:
+        self._names = server_names(masters, tservers)
+        self.engine, self._engine, self.timeout = engine, find_engine(engine), timeout
+        self._kept, self._temp_root, self._base_port = folder, temp_root, base_port
+        self._is_relayed, self._has_web, self._logs_to_stderr = partitions, web, log_to_stderr
+        self._client_options = dict(client_options or {})
+        common, few = arguments_of(flags), ["--default_num_replicas=1"] if tservers < 3 else []
+        self._flags = {"master": [*few, *common, *arguments_of(master_flags)],
+                       "tserver": [*common, *arguments_of(tserver_flags)]}
+        self.servers: list[LocalServer] = []
+        self._sides: dict[str, int] = {}
+        self._keeper: Keeper | None = None
+        self._held = ExitStack()
+
+    @property
+    def masters(self) -> list[LocalServer]:
+        return [server for server in self.servers if server.kind == "master"]
+
+    @property
+    def tservers(self) -> list[LocalServer]:
+        return [server for server in self.servers if server.kind == "tserver"]
+
+    @property
+    def master_addresses(self) -> str:
+        """`host:port,host:port`, as Kudu's clients and tools take them."""
+        return ",".join(master.address for master in self.masters)
+
+    def connect(self, **options: Any) -> Client:
+        """A new client. options: those of kudu_storage.client.Client."""
+        from kudu_storage.client.client import Client
+
+        self._running()
+        return Client([master.address for master in self.masters], **(self._client_options | options))
+
+    def __repr__(self) -> str:
+        where = f"masters={self.master_addresses} in {self.folder}" if self._keeper else "not running"
+        return f"<LocalCluster of {len(self._names)} servers, {where}>"
+
+    # -- the whole -----------------------------------------------------------------------------------------------------
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def start(self) -> Self:
+        """Start each server that does not run; returns when tables can be made.
+
+        Raises ServerFailed with the end of that server's log, Timeout, InvalidArgument for the folder or a port.
+        """
+        is_first = self._keeper is None
+        try:
+            if is_first:
+                self._prepare()
+            self.crashed()
+            self._start([server for server in self.servers if server.pid is None])
+        except BaseException:
+            if is_first:
+                self._release()
+            raise
+        return self
+
+    def close(self) -> None:
+        """End all servers: in order if the folder is kept, else at once, and the folder is removed."""
+        try:
+            if self._keeper is not None and self._kept is not None:
+                self.stop(*self.servers)
+        finally:
+            self._release()
+
+    def restore(self) -> None:
+        """Undo all faults and changes of flags. Tables stay."""
+        self.heal()
+        self.resume(*self.servers)
+        self.kill(*(server for server in self.servers if server.changed_flags))
+        self.crashed()
+        if any(server.pid is None for server in self.servers):
+            self.start()
+
+    def crashed(self) -> list[ServerFailed]:
+        """An error for each server that has ended unasked. Each end is told once."""
+        codes, found = self._running().ask("ended"), []
+        for server in self.servers:
+            if server.pid is not None and (code := codes.get(server.name)) is not None:
+                server.pid, server.is_paused = None, False
+                how = f"by signal {-code}" if code < 0 else f"with exit code {code}"
+                found.append(ServerFailed(f"{server.name} has ended {how}\n{_log_tail(server)}".rstrip()))
+        return found
+
+    # -- single servers ------------------------------------------------------------------------------------------------
+    def kill(self, *servers: LocalServer) -> None:
+        """SIGKILL. Returns when they are gone."""
+        for server in self._own(servers):
+            server.pid, server.is_paused = None, False
+            self._running().ask("kill", name=server.name)
+
+    def stop(self, *servers: LocalServer) -> None:
+        """SIGTERM. Returns when they are gone."""
+        names = {server.name for server in self._own(servers) if server.pid is not None}
+        self._send(servers, signal.SIGTERM)
+        self.resume(*servers)
+        end = time.monotonic() + _STOP_S
+        while not names <= self._running().ask("ended").keys() and time.monotonic() < end:
+            time.sleep(0.01)
+        self.kill(*servers)
+
+    def restart(self, *servers: LocalServer, flags: GivenFlags = (), wait: bool = True) -> None:
+        """Start them on their folders and ports; those that run are killed first.
+
+        flags: more, for this start. wait: False returns when they listen, before their replicas are open.
+        """
+        self.kill(*servers)
+        self._start(list(servers), flags, wait=wait)
+
+    def pause(self, *servers: LocalServer) -> None:
+        """SIGSTOP: their connections stay open, and nothing answers."""
+        self._send(servers, signal.SIGSTOP)
+        for server in servers:
+            server.is_paused = server.pid is not None
+
+    def resume(self, *servers: LocalServer) -> None:
+        self._send(servers, signal.SIGCONT)
+        for server in servers:
+            server.is_paused = False
+
+    def set_flag(self, server: LocalServer, name: str, value: object) -> None:
+        """Until the server is started again. Raises ClusterError where it refuses."""
+        self._own([server])
+        self._until(lambda probe: probe.server(server).set_flag(name, text_of(value), force=True))
+        server.changed_flags += arguments_of({name: value})
+
+    # -- leaders -------------------------------------------------------------------------------------------------------
+    def leader(self, table: OpenTable | str | None = None, tablet: int = 0) -> LocalServer:
+        """The leader of a table's tablet, counted in the order of partitions; without a table, the leading master.
+
+        Waits for an election. Raises Timeout, KuduNotFound.
+        """
+        from consensus.local.probes import CATALOG_TABLET
+
+        tablet_id, servers = CATALOG_TABLET, self.masters
+        if table is not None:
+            name, table_id = (table, None) if isinstance(table, str) else (table.name, table.id)
+            ids = self._until(lambda probe: probe.tablet_ids(name, table_id))
+            if not 0 <= tablet < len(ids):
+                raise InvalidArgument(f"table {name} has {len(ids)} tablet(s), counted from 0; there is no {tablet}")
+            tablet_id, servers = ids[tablet], self.tservers
+        return self._until(lambda probe: probe.leader(tablet_id, _answering(servers), self._sides))
+
+    def kill_leader(self, table: OpenTable | str | None = None, tablet: int = 0) -> LocalServer:
+        """Kill what leader() finds, and return it."""
+        leader = self.leader(table, tablet)
+        self.kill(leader)
+        return leader
+
+    # -- the network ---------------------------------------------------------------------------------------------------
+    def partition(self, *sides: LocalServer | Iterable[LocalServer]) -> None:
+        """Let nothing pass between servers on different sides, in place of an earlier partition.
+
+        A single side is cut off from all other servers. Clients reach every server, and so do servers on no side.
+        """
+        if not self._is_relayed:
+            raise InvalidArgument("this cluster's servers are connected directly", advice="partitions=True")
+        named = [(server.name, number) for number, side in enumerate(sides)
+                 for server in self._own(side if isinstance(side, Iterable) else [side])]
+        if len(dict(named)) < len(set(named)):
+            raise InvalidArgument("a server can be on one side of a partition only")
+        self._sides = dict.fromkeys(self._names if len(sides) == 1 else (), 1) | dict(named)
+        self._running().ask("partition", sides=self._sides)
+
+    def heal(self) -> None:
+        """End the partition. What it has held back arrives now."""
+        if self._sides:
+            self.partition()
+
+    # -- how -----------------------------------------------------------------------------------------------------------
+    def _prepare(self) -> None:
+        self.folder = Path(tempfile.mkdtemp(prefix="kudu-cluster-", dir=self._temp_root) if self._kept is None
+                           else self._kept).absolute()
+        self._keeper = Keeper(self.folder if self._kept is None else None, preload=self.engine == "ours")
+        self.servers = lay_out(self.folder, self._names, self._base_port, self._held, relayed=self._is_relayed,
+                               web=self._has_web)
+        if self.engine == "ours":
+            import_module("consensus.local.probes")
+
+    def _release(self) -> None:
+        keeper, self._keeper, self._sides = self._keeper, None, {}
+        with self._held:
+            if keeper is not None:
+                keeper.close()
+        for server in self.servers:
+            server.pid, server.is_paused = None, False
+
+    def _start(self, servers: list[LocalServer], flags: GivenFlags = (), *, wait: bool = True) -> None:
+        more = arguments_of(flags)
+        for server in servers:
+            server.info_path.unlink(missing_ok=True)
+            server.changed_flags, server.log_start = list(more), server.log_bytes()
+            server.pid = self._running().ask(
+                "start", name=server.name, port=server.port, bound_port=server.bound_port,
+                command=self._engine.command(server, self.masters, [*self._flags[server.kind], *more]),
+                environment=self._engine.environment, log=None if self._logs_to_stderr else str(server.log_path))
+        try:
+            self._until(lambda probe: self._ready(probe, servers) if wait else probe.listening(servers))
+        except Timeout as error:
+            for server in servers:      # a temporary folder takes the logs with it
+                error.add_note(f"{server.name}:\n{_log_tail(server)}")
+            raise
+
+    async def _ready(self, probe: Probe, started: list[LocalServer]) -> None:
+        await probe.listening(started)
+        masters = _answering(self.masters)
+        if 2 * len(masters) > len(self.masters) and not self._sides:
+            await probe.joined(masters, _answering(self.tservers))
+        for server in started:
+            if server.kind == "tserver":
+                await probe.opened(server)
+
+    def _until(self, question: Callable[[Probe], Awaitable[_Result]]) -> _Result:
+        from consensus.local.probes import Probe, until
+
+        def check() -> None:
+            if crashes := self.crashed():
+                raise crashes[0]
+
+        self._running()
+        return until(question, lambda: Probe(self.masters, self._client_options, self.timeout), check, self.timeout)
+
+    def _send(self, servers: Iterable[LocalServer], number: signal.Signals) -> None:
+        for server in self._own(servers):
+            self._running().ask("send", name=server.name, number=number)
+
+    def _own(self, servers: Iterable[LocalServer]) -> list[LocalServer]:
+        servers = list(servers)
+        for server in servers:
+            if server not in self.servers:
+                raise InvalidArgument(f"{server!r:.80} is no server of this cluster",
+                                      advice="one of its `masters` or `tservers`, or what leader() returns")
+        return servers
+
+    def _running(self) -> Keeper:
+        if self._keeper is None:
+            raise InvalidArgument("the cluster is not running", advice="with LocalCluster() as cluster")
+        return self._keeper
+
+
+def _answering(servers: list[LocalServer]) -> list[LocalServer]:
+    return [server for server in servers if server.pid is not None and not server.is_paused]
+
+
+def _log_tail(server: LocalServer) -> str:
+    return server.log(server.log_start, _LOG_TAIL_BYTES)

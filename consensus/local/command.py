@@ -1,0 +1,121 @@
+"""`kudu-storage up`, `quickstart` and `test mini_cluster`: plugged into the command by entry points."""
+from __future__ import annotations
+
+import contextlib
+import signal
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+import click
+
+from consensus.local.cluster import LocalCluster
+from consensus.local.layout import count_of, kept_ports
+
+_MASTER_PORT: Final = 7051
+_LOOK_S: Final = 0.5
+_SNIPPET: Final = """\
+import kudu_storage.client as kudu
+client = kudu.connect("{masters}")
+builder = kudu.schema_builder()
+builder.add_column("id", kudu.int64, nullable=False, primary_key=True)
+builder.add_column("name", kudu.string)
+client.create_table("people", builder.build(), kudu.Partitioning().add_hash_partitions("id", 2))
+people = client.table("people")
+client.new_session("sync").apply(people.new_insert({{"id": 1, "name": "Ada"}}))
+print(people.scanner().read_all_tuples())
+"""
+_with_engine = click.option("--engine", type=click.Choice(["ours", "real"]), default="ours", show_default=True,
+                            help="real: Apache Kudu's own servers, from KUDU_BIN_DIR or the PATH.")
+
+
+@click.command()
+@click.argument("tservers", type=int, required=False)
+@click.option("--dir", "folder", type=click.Path(file_okay=False, path_type=Path),
+              help="Keep the data here, and go on with what is here. Default: a temporary folder, removed in the end.")
+@click.option("--masters", type=int, metavar="NUMBER", help="Default: 1, or as many as --dir has.")
+@click.option("--rpc-base-port", "--rpc_base_port", type=int, metavar="PORT",
+              help=f"The first master's port; the other servers follow. 0: any free ports. Default: {_MASTER_PORT}, or "
+                   "those that --dir has.")
+@click.option("--flag", multiple=True, metavar="NAME=VALUE", help="A flag for all servers. May be repeated.")
+@click.option("--master-flag", multiple=True, metavar="NAME=VALUE", help="One for the masters.")
+@click.option("--tserver-flag", multiple=True, metavar="NAME=VALUE", help="One for the tablet servers.")
+@_with_engine
+def up(tservers: int | None, folder: Path | None, masters: int | None, rpc_base_port: int | None, flag: tuple[str, ...],
+       master_flag: tuple[str, ...], tserver_flag: tuple[str, ...], engine: str) -> None:
+    """Run a cluster of TSERVERS tablet servers (default: 3, or as many as --dir has) on 127.0.0.1, until Ctrl-C.
+
+    Scripts wait for the last line: `ready masters=HOST:PORT[,...]`.
+    """
+    kept = {} if folder is None else kept_ports(folder)
+    if tservers is None:
+        tservers = count_of("tserver", kept) or 3
+    if masters is None:
+        masters = count_of("master", kept) or 1
+    if rpc_base_port is None:
+        rpc_base_port = 0 if kept else _MASTER_PORT
+    with _until_signal(), LocalCluster(
+            tservers, masters=masters, folder=folder, base_port=rpc_base_port, engine=engine, flags=flag,
+            master_flags=master_flag, tserver_flags=tserver_flag, web=True) as cluster:
+        click.echo(_greeting(cluster, is_kept=folder is not None))
+        while any(server.pid for server in cluster.servers):
+            time.sleep(_LOOK_S)
+            for crash in cluster.crashed():
+                click.echo(crash, err=True)
+        raise click.ClickException("all servers have ended")
+
+
+@contextlib.contextmanager
+def _until_signal() -> Iterator[None]:
+    """SIGINT is set as well, since a script's background job starts with it ignored."""
+    with contextlib.suppress(KeyboardInterrupt), contextlib.ExitStack() as handlers:
+        for number in (signal.SIGINT, signal.SIGTERM):
+            handlers.callback(signal.signal, number, signal.signal(number, signal.default_int_handler))
+        yield
+
+
+def _greeting(cluster: LocalCluster, *, is_kept: bool) -> str:
+    return "\n".join([
+        *(f"{one.name:11} {one.address:16} pid {one.pid:<8} {one.url or ''}".rstrip() for one in cluster.servers),
+        f"\nData and logs are in {click.format_filename(cluster.folder)}. Ctrl-C stops the servers"
+        + ("." if is_kept else " and removes it; --dir keeps data."),
+        "To try the cluster, paste this into Python:\n", _SNIPPET.format(masters=cluster.master_addresses),
+        f"ready masters={cluster.master_addresses}"])
+
+
+@click.command()
+@_with_engine
+def quickstart(engine: str) -> None:
+    """Start a cluster, write rows, kill the leader, and find every row again. Leaves nothing behind."""
+    last = time.monotonic()
+    from consensus.local.quickstart import steps
+
+    with contextlib.closing(steps(engine)) as done:
+        for step in done:
+            click.echo(f"{time.monotonic() - last:6.2f} s  {step}")
+            last = time.monotonic()
+    click.echo("\nFor a cluster that keeps running: kudu-storage up 3")
+
+
+@click.group()
+def test() -> None:
+    """Clusters for the tests of other programs."""
+
+
+@test.command("mini_cluster")
+@click.option("--serialization", type=click.Choice(["json", "pb"], case_sensitive=False), default="json",
+              show_default=True, help="A line of JSON a message, or protobuf behind its length.")
+@_with_engine
+def mini_cluster(serialization: str, engine: str) -> None:
+    """Run a cluster by requests on standard input, as `kudu test mini_cluster` does for Kudu's test harnesses.
+
+    \b
+    {"createCluster": {"numTservers": 3}}
+    {"startCluster": {}}
+    {"getMasters": {}}
+    """
+    from consensus.local.control_shell import serve
+
+    serve(sys.stdin.buffer, sys.stdout.buffer, is_json=serialization == "json", engine=engine)

@@ -1,0 +1,178 @@
+"""Kudu's control protocol for test clusters, which its Java and Python harnesses speak on standard input and output.
+
+A message is one line of JSON, or a 32-bit big-endian length and that many bytes of protobuf. Each request has one
+response. The end of the input ends the cluster.
+"""
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from collections.abc import Iterator
+from typing import IO, Any, Final
+
+from google.protobuf import json_format
+
+from consensus.local.cluster import LocalCluster
+from consensus.local.keeper import HOST
+from consensus.local.layout import LocalServer
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import ClusterError, InvalidArgument, KuduStorageError, NotFound, Unsupported
+from kudu_storage.protos import enum_name, message_class
+
+MESSAGE_BYTES_MAX: Final = 1 * MIB
+_CODES: Final = ((NotFound, "NOT_FOUND"), (Unsupported, "NOT_SUPPORTED"), (InvalidArgument, "INVALID_ARGUMENT"),
+                 (TimeoutError, "TIMED_OUT"), (OSError, "IO_ERROR"), (KuduStorageError, "RUNTIME_ERROR"))
+
+
+def serve(requests: IO[bytes], responses: IO[bytes], *, is_json: bool, engine: str) -> None:
+    """Until the input ends. Raises InvalidArgument for a message that is too long to be skipped."""
+    with contextlib.closing(_Shell(engine)) as shell, contextlib.suppress(BrokenPipeError):
+        for data in _lines(requests) if is_json else _frames(requests):
+            try:
+                fields = shell.answer(_parse(data, is_json))
+            except (KuduStorageError, OSError) as error:
+                fields = {"error": _status(error)}
+            response = message_class("kudu.tools.ControlShellResponsePB")(**fields)
+            if is_json:
+                responses.write(json_format.MessageToJson(response, indent=None).encode() + b"\n")
+            else:
+                responses.write(response.ByteSize().to_bytes(4, "big") + response.SerializeToString())
+            responses.flush()
+
+
+class _Shell:
+    def __init__(self, engine: str) -> None:
+        self._engine = engine
+        self._cluster: LocalCluster | None = None
+        self._root = ""
+
+    def answer(self, request: Any) -> dict[str, Any]:
+        """The fields of the response."""
+        verb = request.WhichOneof("request")
+        if verb is None:
+            raise InvalidArgument("unknown cluster control request")
+        asked, cluster = getattr(request, verb), self._cluster
+        if verb == "create_cluster":
+            self._create(asked)
+            return {}
+        if cluster is None:
+            raise NotFound("cluster not found")
+        match verb:
+            case "get_masters":
+                return {verb: {"masters": _described(cluster.masters)}}
+            case "get_tservers":
+                return {verb: {"tservers": _described(cluster.tservers)}}
+            case "start_cluster":
+                cluster.start()
+            case "stop_cluster":
+                cluster.kill(*cluster.servers)
+            case "destroy_cluster":
+                self.close()
+            case "start_daemon":
+                cluster.restart(_daemon(cluster, asked), wait=False)
+            case "stop_daemon":
+                cluster.kill(_daemon(cluster, asked))
+            case "pause_daemon":
+                cluster.pause(_daemon(cluster, asked))
+            case "resume_daemon":
+                cluster.resume(_daemon(cluster, asked))
+            case "set_daemon_flag":
+                cluster.set_flag(_daemon(cluster, asked), _text(asked.flag), _text(asked.value))
+            case "create_jwt":
+                raise Unsupported("this test cluster has no provider of JSON Web Tokens")
+            case _:
+                raise NotFound("kdc not found")
+        return {}
+
+    def _create(self, asked: Any) -> None:
+        """The options for a KDC and for tokens are passed over: harnesses send them with every cluster."""
+        if self._cluster is not None:
+            raise InvalidArgument("cluster already created")
+        for wanted, service in ((asked.enable_kerberos, "Kerberos"), (asked.enable_ranger, "Ranger"),
+                                (asked.hms_mode, "Hive Metastore")):
+            if wanted:
+                raise Unsupported(f"this test cluster starts no {service}", advice="Kudu's own `test mini_cluster`")
+        root = _text(asked.cluster_root) or os.environ.get("TEST_TMPDIR") or None
+        cluster = LocalCluster(
+            asked.num_tservers if asked.HasField("num_tservers") else 1,
+            masters=asked.num_masters if asked.HasField("num_masters") else 1, temp_root=root, engine=self._engine,
+            master_flags=["--default_num_replicas=3", *map(_text, asked.extra_master_flags)],   # however few servers
+            tserver_flags=map(_text, asked.extra_tserver_flags), web=True, log_to_stderr=True)
+        if root is not None:
+            os.makedirs(root, exist_ok=True)
+        self._cluster, self._root = cluster, asked.cluster_root
+
+    def close(self) -> None:
+        cluster, self._cluster = self._cluster, None
+        if cluster is not None:
+            cluster.close()
+            with contextlib.suppress(OSError):      # it stays if it holds files of the caller's
+                os.rmdir(self._root)
+
+
+def _daemon(cluster: LocalCluster, asked: Any) -> LocalServer:
+    kind = enum_name("kudu.tools.DaemonType", asked.id.type).lower()
+    if kind == "kdc":
+        raise NotFound("kdc not found")
+    if kind not in ("master", "tserver") or not asked.id.HasField("index"):
+        raise InvalidArgument("a daemon's id has the type MASTER or TSERVER, and an index")
+    servers, index = cluster.masters if kind == "master" else cluster.tservers, int(asked.id.index)
+    if index >= len(servers):
+        raise NotFound(f"no {kind} with index {index}")
+    return servers[index]
+
+
+def _described(servers: list[LocalServer]) -> list[dict[str, Any]]:
+    return [{"id": {"type": server.kind.upper(), "index": index},
+             "bound_rpc_address": {"host": HOST, "port": server.port},
+             "bound_http_address": {"host": HOST, "port": server.web_port}} for index, server in enumerate(servers)]
+
+
+def _status(error: Exception) -> dict[str, Any]:
+    code = error.code if isinstance(error, ClusterError) else next(c for kind, c in _CODES if isinstance(error, kind))
+    return {"code": code, "message": str(error).encode(errors="backslashreplace").decode()}
+
+
+def _text(value: str | bytes) -> str:
+    """Protobuf gives bytes for a string that is not UTF-8."""
+    if isinstance(value, bytes) or "\0" in value:
+        raise InvalidArgument(f"{value!r:.80} is not UTF-8 without NUL")
+    return value
+
+
+# -- messages ----------------------------------------------------------------------------------------------------------
+def _lines(requests: IO[bytes]) -> Iterator[bytes]:
+    while line := requests.readline(MESSAGE_BYTES_MAX + 1):
+        _check_size(len(line))
+        yield line
+
+
+def _frames(requests: IO[bytes]) -> Iterator[bytes]:
+    while len(prefix := requests.read(4)) == 4:
+        _check_size(size := int.from_bytes(prefix, "big"))
+        if len(data := requests.read(size)) == size:
+            yield data
+
+
+def _check_size(size: int) -> None:
+    if size > MESSAGE_BYTES_MAX:
+        raise InvalidArgument(f"a request has at most {MESSAGE_BYTES_MAX} bytes", advice="the other --serialization")
+
+
+def _parse(data: bytes, is_json: bool) -> Any:
+    request = message_class("kudu.tools.ControlShellRequestPB")()
+    try:
+        if is_json:
+            json_format.ParseDict(json.loads(data, object_hook=_with_booleans), request)
+        else:
+            request.ParseFromString(data)
+    except Exception as error:      # for odd JSON, protobuf raises anything from TypeError to SystemError
+        raise InvalidArgument(f"unable to parse {'JSON' if is_json else 'PB'}: {error!s:.300}") from None
+    return request
+
+
+def _with_booleans(fields: dict[str, Any]) -> dict[str, Any]:
+    """C++ reads "true" in quotes as a boolean, and Kudu's Python harness relies on that."""
+    return {name: value == "true" if name.startswith(("enable", "is")) and value in ("true", "false") else value
+            for name, value in fields.items()}

@@ -1,0 +1,13 @@
+"""The keeper: a process between a cluster's owner and its servers.
+
+    owner (handle.py)  --requests-->  keeper (process.py, relay.py)  --fork-->  servers (child.py)
+
+ K1  It imports the servers' code once and forks, so they start at once and share that memory. It has no threads.
+ K2  When the owner ends in any way, the keeper kills the servers and removes a temporary folder. It has a session of
+     its own, so a signal to the owner's process group spares it.
+ K3  When the keeper is killed, the kernel kills the servers.
+"""
+from typing import Final
+
+HOST: Final = "127.0.0.1"
+PACKET_BYTES_MAX: Final = 128 * 1024     # of a request or an answer, as JSON

@@ -1,0 +1,77 @@
+"""What a fork of the keeper does to become a server."""
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import gc
+import importlib
+import os
+import signal
+import sys
+import traceback
+from typing import Final, NoReturn
+
+from kudu_storage.errors import KuduStorageError
+
+SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)      # that the keeper handles
+_OURS: Final = {"master": ("consensus.master", "Master"), "tserver": ("consensus.tserver.server", "TabletServer")}
+_PR_SET_PDEATHSIG, _PR_SET_NAME = 1, 15
+_prctl: Final = ctypes.CDLL(None).prctl
+
+
+def preload() -> None:
+    """In the keeper: do once what each server would do first (K1)."""
+    gc.disable()        # a collection leaves holes in pages, which forks would fill and so copy
+    for module, name in _OURS.values():
+        getattr(importlib.import_module(module), name)
+    for module in ("consensus.server.process", "encodings.idna"):
+        importlib.import_module(module)
+    importlib.import_module("kudu_storage.protos").pool()
+    gc.freeze()
+    gc.enable()
+
+
+def become(keeper: int, name: str, command: list[str], environment: dict[str, str], log: str | None) -> NoReturn:
+    """command: "master", "tserver" or a program's path, and flags. SIGNALS are blocked when this is called."""
+    code = 1
+    try:
+        _leave(keeper, log)
+        os.environ.update(environment)
+        if command[0] not in _OURS:
+            os.execv(command[0], command)
+        _prctl(_PR_SET_NAME, f"kudu-{name}".encode())
+        _serve(command[0], command[1:])
+        code = 0
+    except (KuduStorageError, OSError) as error:
+        print(f"{type(error).__name__}: {error}", file=sys.stderr, flush=True)
+    except BaseException:
+        traceback.print_exc()
+    finally:
+        os._exit(code)      # returning would run the keeper's cleanup
+
+
+def _leave(keeper: int, log: str | None) -> None:
+    """Drop what is the keeper's. Its socket objects stay referenced from the stack, so none is closed twice."""
+    _prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+    if os.getppid() != keeper:
+        os._exit(1)
+    signal.set_wakeup_fd(-1)
+    for number in SIGNALS:
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    if log is not None:
+        os.dup2(os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644), 2)
+    os.dup2(2, 1)
+    for descriptor in map(int, os.listdir("/proc/self/fd")):
+        if descriptor > 2:
+            with contextlib.suppress(OSError):      # one was the listing's own
+                os.close(descriptor)
+
+
+def _serve(kind: str, flags: list[str]) -> None:
+    from consensus.server.process import run_until_signal
+
+    module, name = _OURS[kind]
+    server = getattr(importlib.import_module(module), name)(*flags)
+    run_until_signal(server, server.flags, kind)
