@@ -1,16 +1,17 @@
-"""Runs the tests of Kudu's own Python client on this package, with a real cluster.
+"""Runs the tests of Kudu's own Python client on this package: our client, and our servers.
 
-    KUDU_SRC=/path/to/kudu python tests/upstream/python_client.py [ARGUMENTS OF PYTEST]
+    KUDU_SRC=/path/to/kudu python tests/upstream/python_client.py [--real] [--faults] [ARGUMENTS OF PYTEST]
 
 KUDU_SRC is a checkout of Kudu at the tag of the release that .ci/fetch-kudu fetches: the tests are read from there, and
-`import kudu` in them is `import kudu_storage.client as kudu`. They need pytz and six, as theirs do. With `--faults` as
-first argument tables get three replicas, and a server is killed or paused every few seconds while the tests run.
+`import kudu` in them is `import kudu_storage.client as kudu`. They need pytz and six, as theirs do. With `--real` the
+servers are Kudu's. With `--faults` tables get three replicas, and a server is killed or paused every few seconds.
 """
 from __future__ import annotations
 
 import importlib
 import os
 import sys
+import tempfile
 import types
 from collections import Counter
 from pathlib import Path
@@ -21,19 +22,9 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "tests/support")]
 
 from faults import with_faults  # noqa: E402
-from oracle import find_kudu  # noqa: E402
+from harness import sources, write_kudu_tool  # noqa: E402
 
 from kudu_storage.client import install_as_kudu  # noqa: E402
-
-
-def tests_folder() -> Path:
-    source = os.environ.get("KUDU_SRC")
-    if not source:
-        sys.exit("KUDU_SRC is not set: a checkout of Kudu, whose python/kudu/tests will be run")
-    found = Path(source) / "python/kudu/tests"
-    if not (found / "test_client.py").is_file():
-        sys.exit(f"KUDU_SRC is {source}, where python/kudu/tests/test_client.py is missing")
-    return found
 
 
 def stand_in(folder: Path) -> None:
@@ -44,12 +35,11 @@ def stand_in(folder: Path) -> None:
     sys.modules["kudu.tests"] = tests
 
 
-def main(arguments: list[str]) -> int:
-    kudu = find_kudu()
-    if kudu is None:
-        sys.exit("the real Kudu is not here: .ci/fetch-kudu")
-    folder = tests_folder()
-    os.environ.update(kudu.environment(), KUDU_BUILD=str(kudu.home))
+def main(arguments: list[str], home: Path) -> int:
+    folder = sources("python/kudu/tests")
+    write_kudu_tool(home, "real" if "--real" in arguments else "ours")
+    arguments = [argument for argument in arguments if argument != "--real"]
+    os.environ["KUDU_BUILD"] = str(home)
     stand_in(folder)
     done: list[str] = []
     if arguments[:1] == ["--faults"]:
@@ -67,4 +57,5 @@ def main(arguments: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    with tempfile.TemporaryDirectory() as temporary:
+        sys.exit(main(sys.argv[1:], Path(temporary)))

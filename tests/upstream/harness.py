@@ -1,0 +1,34 @@
+"""What upstream's test suites need: their sources, and a program named `kudu` that starts clusters."""
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from pathlib import Path
+
+from oracle import HOW_TO_GET, find_kudu
+
+import kudu_storage
+
+
+def sources(folder: str) -> Path:
+    """This folder of the checkout that KUDU_SRC names."""
+    checkout = os.environ.get("KUDU_SRC")
+    if not checkout:
+        sys.exit(f"KUDU_SRC is not set: a checkout of Kudu, whose {folder} will be run")
+    if not Path(checkout, folder).is_dir():
+        sys.exit(f"KUDU_SRC is {checkout}, where {folder} is missing")
+    return Path(checkout, folder).resolve()
+
+
+def write_kudu_tool(home: Path, engine: str) -> Path:
+    """Write `bin/kudu`, whose `test mini_cluster` is ours and starts servers of this engine. Returns `bin`."""
+    environment = {"PYTHONPATH": Path(kudu_storage.__file__).parents[1]}
+    if engine == "real":
+        environment["KUDU_BIN_DIR"] = (find_kudu() or sys.exit(f"the real Kudu is not here: {HOW_TO_GET}")).home
+    command = ["env", *(f"{name}={value}" for name, value in environment.items()), sys.executable, "-m", "kudu_storage"]
+    tool = home / "bin" / "kudu"
+    tool.parent.mkdir()
+    tool.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@" --engine={engine}\n')
+    tool.chmod(0o755)
+    return tool.parent
