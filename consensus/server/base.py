@@ -95,7 +95,7 @@ class ServerBase:
         flags, limit = self.flags, self.flags["memory_limit_hard_bytes"]
         self.scheduler.policy = Policy(MaintenancePolicy(
             log_bytes_max=flags["log_target_replay_size_mb"] * MIB, flush_after_s=flags["flush_threshold_secs"],
-            flush_bytes=max(1, flags["flush_threshold_mb"] * MIB)))
+            flush_bytes=max(1, flags["flush_threshold_mb"] * MIB)), merges=flags["enable_rowset_compaction"])
         self.scheduler.memory_budget_bytes = (max(MIB, limit - self.cache_bytes) if limit > 0
                                               else _NO_LIMIT if limit < 0 else self._default_budget_bytes)
 

@@ -52,6 +52,7 @@ COMMON_FLAGS: Final = (
     Flag("block_cache_capacity_mb", 512, "Of the block cache; at most a quarter of the memory limit.", least=1),
     Flag("maintenance_manager_num_threads", 1, "Threads that flush and compact.", least=1, most=256),
     Flag("maintenance_manager_polling_interval_ms", 250, "How often they look for work.", least=1),
+    Flag("enable_rowset_compaction", True, "Merge rowsets that overlap or are small.", runtime=True),
     Flag("flush_threshold_mb", 1024, "A store in memory of this size is flushed.", runtime=True),
     Flag("flush_threshold_secs", 120, "A store in memory of this age is flushed.", runtime=True),
     Flag("log_target_replay_size_mb", 1024, "A store that holds this much log is flushed.", runtime=True),

@@ -53,6 +53,7 @@ class Policy:
 
     maintenance: MaintenancePolicy = field(default_factory=MaintenancePolicy)
     compaction: CompactionPolicy = field(default_factory=CompactionPolicy)
+    merges: bool = True                     # --enable_rowset_compaction
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,7 +194,7 @@ def _compactions(facts: TabletFacts, policy: Policy, withheld: Withheld) -> Iter
     if major is not None:
         yield _option(facts, "major_delta", rowsets_text([major.rowset_id]), rowset_ids=[major.rowset_id],
                       block_ids=major.block_ids, column_ids=major.column_ids, gain=major.score)
-    if "merge" in withheld.kinds:
+    if "merge" in withheld.kinds or not policy.merges:
         return
     free = tuple(r for r in facts.rowsets if withheld.takes("merge", r.id))
     merge = _best_merge(free, policy.compaction)

@@ -81,6 +81,11 @@ def test_what_comes_first(facts: tuple[TabletFacts, ...], memory: MemoryFacts, d
     assert what(chosen(*facts, memory=memory, dice=dice)) == expected
 
 
+def test_merges_can_be_turned_off_alone() -> None:
+    assert chosen(tablet(rowsets=OVERLAP), policy=Policy(merges=False)) is None
+    assert chosen(tablet(rows_in_memory(age_s=121)), policy=Policy(merges=False)) is not None
+
+
 def test_the_reason_is_told_with_its_numbers() -> None:
     action = chosen(tablet(rows_in_memory(64 * MIB, 2000 * MIB)))
     assert action is not None and action.tablet_id == TABLET
