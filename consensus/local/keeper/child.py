@@ -20,7 +20,7 @@ _prctl: Final = ctypes.CDLL(None).prctl
 
 
 def preload() -> None:
-    """In the keeper: do once what each server would do first (K1)."""
+    """In the keeper: do once what each server would do first."""
     gc.disable()        # a collection leaves holes in pages, which forks would fill and so copy
     for module, name in _OURS.values():
         getattr(importlib.import_module(module), name)

@@ -1,4 +1,4 @@
-"""The keeper's loop: it answers its owner, notes which servers have ended, and cleans up (K2)."""
+"""The keeper's loop: it answers its owner, notes which servers have ended, and cleans up."""
 from __future__ import annotations
 
 import contextlib
