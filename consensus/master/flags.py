@@ -21,7 +21,9 @@ _FEATURE_FLAGS: Final = {
     7: "master_support_ignore_operations", 8: "enable_per_range_hash_schemas",
     9: "master_support_upsert_ignore_operations", 10: "master_support_immutable_column_attribute",
     11: "master_support_auto_incrementing_column"}
-_RANGE_BOUNDS, _ADD_DROP_RANGES, _REPLICA_MANAGEMENT, _AUTHZ_TOKENS = 1, 2, 4, 5
+_RANGE_BOUNDS, _ADD_DROP_RANGES, _REPLICA_MANAGEMENT = 1, 2, 4
+AUTHZ_TOKENS: Final = 5
+_DAY_S: Final = 86_400
 
 
 def _limit(name: str, text: str, least: int = 1, most: int = 1 << 20) -> Flag:
@@ -63,6 +65,15 @@ FLAGS: Final = (
     Flag("location_mapping_by_uuid", False, "Give it a tablet server's uuid in place of the host."),
     Flag("master_client_location_assignment_enabled", False, "Tell clients their location too.", runtime=True),
     *(Flag(name, True, "False: refuse clients that ask for this feature.") for name in _FEATURE_FLAGS.values()),
+    Flag("authn_token_validity_seconds", 7 * _DAY_S, "Life of an authentication token."),
+    Flag("authz_token_validity_seconds", 300, "Life of a table's token."),
+    Flag("tsk_rotation_seconds", _DAY_S, "Between new keys that sign tokens.", least=1),
+    Flag("tsk_num_rsa_bits", 2048, "Of those keys; less than 2048 counts as 2048.", most=16384),
+    Flag("tsk_private_key_password_cmd", "", "Prints the password of those keys in the catalog.", sensitive=True),
+    Flag("ipki_ca_key_size", 2048, "Bits of the CA's key; less than 2048 counts as 2048.", most=16384),
+    Flag("ipki_ca_cert_expiration_seconds", 3650 * _DAY_S, "Life of the CA's certificate.", least=1),
+    Flag("ipki_server_cert_expiration_seconds", 3650 * _DAY_S, "Life of a server's certificate.", least=1),
+    Flag("ipki_private_key_password_cmd", "", "Prints the password of the CA's key in the catalog.", sensitive=True),
     # Refused.
     Flag("hive_metastore_uris", "", lacking="the Hive Metastore integration"),
     Flag("ranger_config_path", "", lacking="authorization by Apache Ranger"),
@@ -81,7 +92,7 @@ def limits_of(flags: Flags) -> Limits:
 
 
 def features_of(flags: Flags, *, has_keys: bool) -> list[int]:
-    return [_RANGE_BOUNDS, _ADD_DROP_RANGES, _REPLICA_MANAGEMENT, *([_AUTHZ_TOKENS] if has_keys else []),
+    return [_RANGE_BOUNDS, _ADD_DROP_RANGES, _REPLICA_MANAGEMENT, *([AUTHZ_TOKENS] if has_keys else []),
             *(number for number, name in _FEATURE_FLAGS.items() if flags[name])]
 
 

@@ -21,8 +21,8 @@ from consensus.master.group import Group
 from consensus.master.leading.leader import Leader
 from consensus.master.leading.signal import Signal
 from consensus.master.leading.upkeep import keep_up
-from consensus.master.ports import Keys
 from consensus.master.rules.refusals import MasterError, MasterRefusal, not_leading
+from consensus.master.security import ClusterKeys
 from consensus.master.sys_catalog import Entry, SysCatalog, new_superblock
 from consensus.master.tservers import TServers
 from consensus.server.access import Callers
@@ -50,7 +50,7 @@ class Seat:
 
     def __init__(self, base: ServerBase) -> None:
         self.base, self.group, self.tservers = base, Group(base), TServers(base.flags)
-        self.keys: Keys | None = None
+        self.keys = ClusterKeys(base.flags, base.keyring)
         self.cluster_id = ""
         self.changed = Signal()
         self._leader: Leader | None = None      # the latest that has served
@@ -102,6 +102,7 @@ class Seat:
     async def open(self, parts: contextlib.AsyncExitStack) -> None:
         """Before the server listens. Raises InvalidArgument for a folder that is not this master's."""
         base = self.base
+        await asyncio.to_thread(self.keys.open)
         files = ReplicaFiles(base.roots, base.tenant.blocks, disk=base.disk)
         found = await asyncio.to_thread(self._find, files)
         options = tablet_options(base.flags)
@@ -206,8 +207,7 @@ class Seat:
         tasks: list[asyncio.Task[None]] = []
         try:
             await leader.load()
-            if self.keys is not None:
-                await self.keys.refresh(rows, True)
+            await self.keys.refresh(rows, True)
             self._leader, self.cluster_id, self._disk_trouble = leader, leader.catalog.cluster_id, ""
             self.changed.give()
             _log.info("leads cluster %s in term %d, with %d tables", self.cluster_id, leader.term,
@@ -230,10 +230,9 @@ class Seat:
 
     async def _keep_keys(self, rows: SysCatalog, leads: bool) -> None:
         while True:
-            if self.keys is not None:
-                with contextlib.suppress(MasterRefusal):        # the leadership is being handed over
-                    await self.keys.refresh(rows, leads)
-            await asyncio.sleep(_TICK_S)
+            with contextlib.suppress(MasterRefusal):        # the leadership is being handed over
+                await self.keys.refresh(rows, leads)
+            await self.keys.rest(_TICK_S)
 
 
 def _check_id(tablet_id: str) -> None:

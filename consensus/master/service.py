@@ -64,7 +64,7 @@ class MasterService:
             "RemoveMaster": self._remove_master}
         methods = {name: self._handler(name, fill) for name, fill in fills.items()}
         methods["Ping"] = methods["RefreshAuthzCache"] = lambda _: b""      # without Ranger no privileges are cached
-        features = features_of(self._base.flags, has_keys=self._seat.keys is not None)
+        features = features_of(self._base.flags, has_keys=self._base.keyring.can_make_keys)
         self._base.serve(Service(SERVICE, methods, features), Callers.USERS | Callers.SERVERS, **_CALLERS)
 
     def _handler(self, name: str, fill: _Fill) -> Handler:
@@ -74,7 +74,7 @@ class MasterService:
             message, response = parse_message(typed.request_type, request), typed.response_type()
             try:
                 await fill(message, response, request)
-                if seat.keys is not None and name in _WITH_KEYS and seat.leader is not None:
+                if name in _WITH_KEYS and seat.leader is not None:
                     await seat.keys.fill(name, message, response, request)
             except MasterRefusal as refusal:
                 response.Clear()

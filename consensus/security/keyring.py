@@ -12,7 +12,8 @@ import importlib.util
 import logging
 import socket
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
@@ -140,11 +141,18 @@ class Keyring:
             request.csr_der = csr
 
     def take_heartbeat(self, response: Any) -> None:
-        """What cannot be used is asked for again: a certificate is not valid yet, say, if this clock is behind."""
+        """A TSHeartbeatResponsePB."""
+        if response.tsks or response.signed_cert_der:
+            with self.patiently():
+                self.add_signing_keys(response.tsks)
+                if response.signed_cert_der:
+                    self.certify(response.signed_cert_der, response.ca_cert_der)
+
+    @contextmanager
+    def patiently(self) -> Iterator[None]:
+        """BadFormat is logged once. The server asks again: a certificate is not valid yet if this clock is behind."""
         try:
-            self.add_signing_keys(response.tsks)
-            if response.signed_cert_der:
-                self.certify(response.signed_cert_der, response.ca_cert_der)
+            yield
         except BadFormat as error:
             if error.detail != self._trouble:
                 _log.warning("%s", error)

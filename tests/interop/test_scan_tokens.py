@@ -2,28 +2,14 @@
 from __future__ import annotations
 
 import base64
-import os
 import re
-import shutil
-import subprocess
 from pathlib import Path
 
-import pytest
-from oracle import JAVA, KuduBinaries, MiniCluster
+from oracle import KuduBinaries, MiniCluster
 
 import kudu_storage.client as kudu
 
 PROGRAM = Path(__file__).with_name("ScanTokens.java")
-
-
-def run_java(binaries: KuduBinaries, *arguments: str) -> list[str]:
-    if shutil.which("java") is None or not binaries.java_dir.is_dir():
-        pytest.skip("needs java and Kudu's Java client")
-    jars = os.pathsep.join(map(str, binaries.java_dir.glob("*.jar")))
-    done = subprocess.run([*JAVA, "-cp", jars, str(PROGRAM), *arguments], capture_output=True, text=True, timeout=120,
-                          check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout.splitlines()
 
 
 def test_tokens_of_each_client_are_read_by_the_other(kudu: KuduBinaries, tmp_path: Path) -> None:
@@ -33,10 +19,10 @@ def test_tokens_of_each_client_are_read_by_the_other(kudu: KuduBinaries, tmp_pat
         builder = table.scan_token_builder().add_predicate((table["id"] >= 10) & (table["id"] < 20))
         tokens = [base64.b64encode(token.serialize()).decode() for token in builder.build()]
         assert len(tokens) == 3
-        rows = run_java(kudu, "read", cluster.master_address, *tokens)
+        rows = kudu.run_java(PROGRAM, "read", cluster.master_address, *tokens)
         assert sorted(int(re.search(r"id=(\d+)", row)[1]) for row in rows) == list(range(10, 20))
 
-        made = run_java(kudu, "make", cluster.master_address, "shared")
+        made = kudu.run_java(PROGRAM, "make", cluster.master_address, "shared")
         found = [row for token in made
                  for row in client.deserialize_token_into_scanner(base64.b64decode(token)).read_all_tuples()]
         assert sorted(found) == [(i, f"row {i}") for i in range(50)]

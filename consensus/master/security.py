@@ -1,0 +1,185 @@
+"""The cluster's certificate authority and the keys that sign its tokens, kept in the catalog as Kudu keeps them.
+
+ M1  Only what was read back from the catalog signs, so every later leader honours it.
+ M2  Only refresh() touches the catalog, and it is cancelled when the master's role changes: a former leader never
+     writes over its successor's keys.
+ M3  A token is given only over a confidential connection, and never for a token, which would then live for ever.
+ M4  A master without keys of its own does none of this until a caller needs it (R2 of security/keyring.py).
+Runs on one loop's thread; private keys are made and loaded by an executor.
+"""
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+import time
+from typing import TYPE_CHECKING, Any, Final
+
+from consensus.master.flags import AUTHZ_TOKENS
+from consensus.master.leading.signal import Signal
+from consensus.master.sys_catalog import Change, Entry, SysCatalog, entry_class
+from consensus.security.keyring import INSTALL, NO_KEYS_WANTED, Keyring
+from consensus.security.secrets import password_from
+from consensus.server.flags import Flags
+from kudu_storage.errors import AuthenticationRefused, BadFormat, Unsupported
+from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.services import CallRefused, Peer, Request
+
+if TYPE_CHECKING:
+    from consensus.security.certificates import CertificateAuthority
+    from consensus.security.tokens import SigningKey
+
+_CA_ID: Final = b"root-ca-info"
+_PASSWORD_FLAGS: Final = ("ipki_private_key_password_cmd", "tsk_private_key_password_cmd")
+_TOKEN_FLAGS: Final = ("authn_token_validity_seconds", "authz_token_validity_seconds", "tsk_rotation_seconds")
+_WAIT_S: Final = 3.0        # of a caller for keys that are being made
+_log = logging.getLogger(__name__)
+
+
+class ClusterKeys:
+    """One master's. It gives nothing if the keyring cannot make keys."""
+
+    def __init__(self, flags: Flags, keyring: Keyring) -> None:
+        self._flags, self._keyring = flags, keyring
+        self._authority: CertificateAuthority | None = None
+        self._keys: dict[int, SigningKey] = {}
+        self._is_asked = False
+        self._changed = Signal()
+
+    def open(self) -> None:
+        """Blocks. Raises InvalidArgument, Unsupported."""
+        flags = self._flags
+        self._ca_password, self._key_password = (password_from(name, flags[name]) for name in _PASSWORD_FLAGS)
+        for name in (*_PASSWORD_FLAGS, *_TOKEN_FLAGS):
+            if flags[name] != flags.known[name].default:
+                if not self._keyring.can_make_keys:
+                    raise Unsupported(f"--{name} needs the package cryptography", advice=INSTALL)
+                self._keyring.make_keys()
+
+    # -- in the catalog ------------------------------------------------------------------------------------------------
+    async def refresh(self, catalog: SysCatalog, leads: bool) -> None:
+        """Before a new leader serves, and after each rest() on every master. Raises MasterRefusal, BadFormat."""
+        keyring, is_asked, self._is_asked = self._keyring, self._is_asked, False
+        if is_asked:
+            await asyncio.to_thread(keyring.make_keys)
+        if keyring.tokens is None:
+            return
+        from consensus.security.tokens import Rotation
+        authn_s, authz_s, rotation_s = (self._flags[name] for name in _TOKEN_FLAGS)
+        self._rotation = Rotation(rotation_s, max(authn_s, authz_s))
+        await self._load(catalog)
+        if leads and (changes := await asyncio.to_thread(self._changes_due)):
+            await catalog.write(changes)
+            await self._load(catalog)
+        self._changed.give()
+
+    async def rest(self, seconds: float) -> None:
+        """Less, if a caller waits for keys."""
+        await self._changed.until(lambda: self._is_asked, seconds)
+
+    async def _load(self, catalog: SysCatalog) -> None:
+        from consensus.security.certificates import CertificateAuthority
+        from consensus.security.tokens import SigningKey
+        authority, keys, keyring = self._authority, {}, self._keyring
+        if authority is None and (stored := (await catalog.read(Entry.CERT_AUTHORITY)).get(_CA_ID)) is not None:
+            authority = await asyncio.to_thread(CertificateAuthority, stored.private_key, stored.certificate,
+                                                self._ca_password)
+        for entry in (await catalog.read(Entry.TSK)).values():
+            number = entry.tsk.key_seq_num
+            keys[number] = self._keys.get(number) or await asyncio.to_thread(SigningKey, entry.tsk, self._key_password)
+        self._authority, self._keys = authority, keys
+        keyring.add_signing_keys(key.published for key in keys.values())
+        if authority is not None and keyring.request:
+            with keyring.patiently():
+                life_s = self._flags["ipki_server_cert_expiration_seconds"]
+                keyring.certify(authority.sign(keyring.request, keyring.identity, life_s), [authority.certificate])
+
+    def _changes_due(self) -> list[Change]:
+        """Expired keys go only together with a new one, so that no number is used twice."""
+        from consensus.security.certificates import CertificateAuthority
+        from consensus.security.tokens import SigningKey
+        flags, now, expiries = self._flags, int(time.time()), self._expiries
+        changes: list[Change] = []
+        if self._authority is None:
+            made = CertificateAuthority.new(flags["ipki_ca_cert_expiration_seconds"], flags["ipki_ca_key_size"],
+                                            self._ca_password)
+            changes.append((Entry.CERT_AUTHORITY, _CA_ID, entry_class(Entry.CERT_AUTHORITY)(
+                private_key=made.private_key, certificate=made.certificate)))
+            _log.info("made a certificate authority for the cluster")
+        if self._rotation.needs_key(expiries, now):
+            key = SigningKey.new(max(expiries, default=-1) + 1, self._rotation.expiry_of_new(now),
+                                 flags["tsk_num_rsa_bits"], self._key_password)
+            changes.append((Entry.TSK, _entry_id(key.number), entry_class(Entry.TSK)(tsk=key.stored)))
+            changes += [(Entry.TSK, _entry_id(number), None) for number, end in expiries.items() if end < now]
+            _log.info("made token signing key %d", key.number)
+        return changes
+
+    @property
+    def _expiries(self) -> dict[int, int]:
+        return {number: key.expires for number, key in self._keys.items()}
+
+    def _signer(self) -> SigningKey | None:
+        number = self._rotation.signer(self._expiries, int(time.time())) if self._keys else None
+        return None if number is None else self._keys[number]
+
+    async def _until_ready(self) -> None:
+        """Or until the wait is over."""
+        if self._keyring.can_make_keys and self._signer() is None:
+            self._is_asked = True
+            self._changed.give()
+            await self._changed.until(self._signer, _WAIT_S)
+
+    # -- for callers ---------------------------------------------------------------------------------------------------
+    async def ca_pem(self) -> str:
+        """The CA's certificate; empty if there is none yet."""
+        await self._until_ready()
+        return "" if self._authority is None else ssl.DER_cert_to_PEM_cert(self._authority.certificate)
+
+    async def fill(self, method: str, message: Any, response: Any, request: Request) -> None:
+        """Add to the leader's answer to ConnectToMaster, GetTableSchema or TSHeartbeat. Raises CallRefused."""
+        insists = AUTHZ_TOKENS in request.required_flags
+        if not (self._keyring.tokens is not None or insists or (method == "TSHeartbeat" and _wants_keys(message))):
+            return
+        await self._until_ready()
+        authority, signer, peer = self._authority, self._signer(), request.peer
+        if authority is None or signer is None:
+            if insists:
+                raise CallRefused("Service unavailable: no token signing key yet", code=RpcCode.ERROR_SERVER_TOO_BUSY)
+        elif method == "TSHeartbeat":
+            self._fill_heartbeat(authority, message, response, peer)
+        elif method == "GetTableSchema":
+            everything = {f"{name}_privilege": True for name in ("scan", "insert", "update", "delete")}
+            response.authz_token.CopyFrom(signer.sign(self._expiry("authz"), authz={
+                "username": peer.user, "table_privilege": {"table_id": response.table_id, **everything}}))
+        else:
+            own = self._keyring.certificate
+            response.ca_cert_der.extend([authority.certificate, *(own.external_cas if own else ())])
+            if peer.is_confidential and peer.identity.authentication != "token":
+                response.authn_token.CopyFrom(signer.sign(self._expiry("authn"), authn={"username": peer.user}))
+
+    def _expiry(self, kind: str) -> int:
+        return int(time.time() + self._flags[f"{kind}_token_validity_seconds"])
+
+    def _fill_heartbeat(self, authority: CertificateAuthority, message: Any, response: Any, peer: Peer) -> None:
+        if message.HasField("csr_der"):
+            if peer.identity.authentication in ("token", "jwt"):        # a week's token must not become ten years
+                raise CallRefused("Not authorized: no certificate is given for a token")
+            try:
+                response.signed_cert_der = authority.sign(message.csr_der, peer.identity,
+                                                          self._flags["ipki_server_cert_expiration_seconds"])
+            except (AuthenticationRefused, BadFormat) as error:
+                raise CallRefused(f"Not authorized: invalid CSR: {error}") from None
+            response.ca_cert_der.append(authority.certificate)
+            _log.info("signed a certificate for %r at %s", peer.user, peer.peer_text)
+        if _wants_keys(message):
+            response.tsks.extend(key.published for number, key in self._keys.items()
+                                 if number > message.latest_tsk_seq_num)
+
+
+def _wants_keys(heartbeat: Any) -> bool:
+    return bool(heartbeat.HasField("latest_tsk_seq_num") and heartbeat.latest_tsk_seq_num != NO_KEYS_WANTED)
+
+
+def _entry_id(number: int) -> bytes:
+    """As a key's column of type INT64 is encoded."""
+    return (number + (1 << 63)).to_bytes(8, "big")

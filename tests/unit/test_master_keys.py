@@ -1,0 +1,146 @@
+"""Masters in this process: when they make keys, whom they give tokens and certificates, and what outlasts a leader."""
+from __future__ import annotations
+
+import asyncio
+import ssl
+import time
+from contextlib import AsyncExitStack
+from types import SimpleNamespace
+
+import pytest
+from authority import Authority
+from ports import reserve_address
+from secured import DAY, opened
+
+from consensus.master import Master, security
+from consensus.master.group import SERVICE
+from consensus.master.sys_catalog import Entry
+from consensus.security.certificates import server_key, signing_request
+from consensus.transport.addresses import split_address
+from kudu_storage.errors import BadFormat, RemoteError
+from kudu_storage.rpc import ConnectionOptions, Credentials, Proxy, connect
+from kudu_storage.rpc.negotiation import Identity
+from kudu_storage.rpc.proxy import typed_method
+
+
+def master_in(folder, address="127.0.0.1:0", **flags):
+    return Master(fs_wal_dir=folder, rpc_bind_addresses=address, webserver_enabled=False, **flags)
+
+
+async def until(condition):
+    async with asyncio.timeout(120):
+        while not (found := condition()):
+            await asyncio.sleep(0.02)
+    return found
+
+
+async def takes_tokens(*masters):
+    terms = [master.base.keyring.terms for master in masters]
+    await until(lambda: all(each.check_token and each.tls.is_signed for each in terms))
+    for master in masters:
+        await master.ready()
+
+
+async def ask(master, method="ConnectToMaster", fields=None, **options):
+    """The answer, and how the caller was known."""
+    connection = await connect(*split_address(master.address), ConnectionOptions(**options))
+    try:
+        request = typed_method(SERVICE, method).request_type(**fields or {})
+        return (await Proxy(connection, SERVICE).call(method, request)).message, connection.agreed.authentication
+    finally:
+        await connection.close()
+
+
+async def token_of(master):
+    credentials = Credentials()
+    assert credentials.adopt((await ask(master))[0])
+    return credentials
+
+
+async def heartbeat(master, csr, latest=-1, **options):
+    fields = {"common": {"ts_instance": {"permanent_uuid": b"a" * 32, "instance_seqno": 1}}, "csr_der": csr,
+              "latest_tsk_seq_num": latest}
+    return (await ask(master, "TSHeartbeat", fields, **options))[0]
+
+
+def test_keys_are_made_for_the_first_server_that_asks_and_certify_only_servers(tmp_path):
+    async def run():
+        async with master_in(tmp_path) as master:
+            await master.ready()
+            await heartbeat(master, None, security.NO_KEYS_WANTED)
+            assert not (await ask(master))[0].ca_cert_der and not await master.leader.rows.read(Entry.TSK)
+            server = opened()
+            await heartbeat(master, server.request)
+            await takes_tokens(master)
+            alices = signing_request(server_key(), Identity("alice", ""), "host")
+            for csr, options in ((b"none", {}), (alices, {}), (alices, {"user": "alice"}),
+                                 (server.request, {"credentials": await token_of(master)})):
+                with pytest.raises(RemoteError, match="Not authorized"):
+                    await heartbeat(master, csr, **options)
+            server.take_heartbeat(answer := await heartbeat(master, server.request))
+            assert ssl.PEM_cert_to_DER_cert(await master.seat.keys.ca_pem()) == answer.ca_cert_der[0]
+            assert (await ask(master, credentials=server.calling(ConnectionOptions()).credentials))[1] == "certificate"
+            assert not (await heartbeat(master, None, server.tokens.latest)).tsks
+
+    asyncio.run(run())
+
+
+def test_token_fits_the_operators_ca_and_is_given_neither_for_a_token_nor_in_the_clear(tmp_path):
+    ca = Authority(tmp_path / "ca")
+    certificate, key = ca.issue()
+
+    async def run():
+        async with master_in(tmp_path / "m", rpc_encrypt_loopback_connections=True, rpc_certificate_file=certificate,
+                             rpc_private_key_file=key, rpc_ca_certificate_file=ca.certificate_path) as master:
+            await takes_tokens(master)
+            for way, options in (("token", {"credentials": await token_of(master)}), ("plain", {"offer_tls": False})):
+                answer, known_by = await ask(master, **options)
+                assert known_by == way and answer.ca_cert_der and not answer.HasField("authn_token")
+
+    asyncio.run(run())
+
+
+def test_keys_take_turns_and_expired_ones_leave_the_catalog(tmp_path, monkeypatch):
+    async def run():
+        async with master_in(tmp_path, rpc_encryption="required") as master:
+            await takes_tokens(master)
+            for days, stored, signer in ((1.1, [0, 1], 0), (2.2, [0, 1, 2], 1), (30, [3], 3)):
+                monkeypatch.setattr(security, "time", SimpleNamespace(time=lambda days=days: time.time() + days * DAY))
+                await until(lambda stored=stored: master.base.keyring.tokens.latest == stored[-1])
+                entries = await master.leader.rows.read(Entry.TSK)
+                assert sorted(entry.tsk.key_seq_num for entry in entries.values()) == stored
+                assert (await ask(master))[0].authn_token.signing_key_seq_num == signer
+
+    asyncio.run(run())
+
+
+def test_followers_take_tokens_and_the_next_leader_keeps_the_keys(tmp_path):
+    async def run():
+        addresses = [reserve_address() for _ in range(3)]
+        async with AsyncExitStack() as stack:
+            masters = [await stack.enter_async_context(master_in(
+                tmp_path / str(number), address, master_addresses=addresses, rpc_encrypt_loopback_connections=True))
+                for number, address in enumerate(addresses)]
+            await takes_tokens(*masters)
+            given = []
+            for _ in range(2):
+                leader = await until(lambda: next((master for master in masters if master.leader), None))
+                given.append(await token_of(leader))
+                assert {(await ask(master, credentials=each))[1] for master in masters for each in given} == {"token"}
+                masters.remove(leader)
+                await leader.stop()
+            assert given[0].held.ca_certificates == given[1].held.ca_certificates
+
+    asyncio.run(run())
+
+
+def test_master_with_a_wrong_password_ends_and_leaves_the_keys_alone(tmp_path):
+    async def ca_with(password):
+        async with master_in(tmp_path, ipki_private_key_password_cmd=f"echo {password}") as master:
+            await master.ready()
+            return await master.seat.keys.ca_pem()
+
+    first = asyncio.run(ca_with("right"))
+    with pytest.raises(BadFormat, match="password_cmd"):
+        asyncio.run(ca_with("wrong"))
+    assert "CERTIFICATE" in first and asyncio.run(ca_with("right")) == first
