@@ -22,6 +22,7 @@ __all__ = ["enum_name", "file_descriptor_set", "message_class"]
 _DESCRIPTORS = "descriptors.binpb"
 _lock = threading.RLock()      # a signal handler or a finalizer may come here, too
 _loaded: DescriptorPool | None = None     # written once, under _lock
+_classes: dict[str, type[Message]] = {}
 
 
 def message_class(full_name: str) -> type[Message]:
@@ -72,10 +73,18 @@ def _load() -> DescriptorPool:
 
 @cache
 def _message_class(full_name: str) -> type[Message]:
+    """The classes of all messages within it are kept too. Protobuf leaves those to the garbage collector, and hands one
+    out even while another thread is collecting it; the process crashes when that message is used."""
     from google.protobuf.message_factory import GetMessageClass
 
-    found: type[Message] = GetMessageClass(pool().FindMessageTypeByName(full_name))
-    return found
+    with _lock:
+        wanted = [pool().FindMessageTypeByName(full_name)]
+        while wanted:
+            descriptor = wanted.pop()
+            if descriptor is not None and descriptor.full_name not in _classes:
+                _classes[descriptor.full_name] = GetMessageClass(descriptor)
+                wanted += [field.message_type for field in (*descriptor.fields, *pool().FindAllExtensions(descriptor))]
+        return _classes[full_name]
 
 
 @cache

@@ -1,8 +1,10 @@
 """Our message schemas against those that real containers carry (each describes its type and all that it imports)."""
 from __future__ import annotations
 
+import gc
 import subprocess
 import sys
+import weakref
 from typing import Any
 
 import pytest
@@ -122,3 +124,10 @@ def test_the_pool_is_private_and_importing_loads_nothing() -> None:
             "except KeyError: print('private')")
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout == "private\n"
+
+
+def test_classes_of_inner_messages_are_not_left_to_the_collector() -> None:
+    outer = message_class("kudu.master.TabletReportUpdatesPB")()
+    inner = weakref.ref(type(outer.tablets.add()))
+    gc.collect()
+    assert inner() is not None
