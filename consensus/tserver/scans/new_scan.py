@@ -70,7 +70,7 @@ class NewScan:
 
     def _check_age(self, timestamp: int, which: str) -> None:
         """Old versions may still be here, but the answer must not depend on when a replica last compacted."""
-        mark = self._tablet.rows.coming_history_mark
+        mark = self._tablet.rows.ancient_history_mark
         if timestamp < mark:
             raise invalid(TabletError.INVALID_SNAPSHOT, f"snapshot scan {which} timestamp {_ANCIENT}: {timestamp} is "
                                                         f"below {mark}; see --tablet_history_max_age_sec")

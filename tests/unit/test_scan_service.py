@@ -1,0 +1,371 @@
+"""What a real server cannot judge of the scan service: its limits, its clocks, and tablets that change or fail."""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import random
+import struct
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from effort import tries
+from scan_calls import SERVICE, following, serving
+from scanned_table import AT_SNAPSHOT, DELETED, ORDERED, YOUR_WRITES, every_type, fill, new_scan, random_scan, write
+
+import kudu_storage.client as client
+from consensus.tserver.scans import ScanOptions
+from consensus.tserver.scans.selections import BOUND_BYTES_MAX, PREDICATE_COUNT_MAX, VALUE_COUNT_MAX
+from consensus.tserver.scans.workers import Workers
+from kudu_storage import Tablet
+from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.keys import encode_key
+from kudu_storage.common.limits import COLUMN_COUNT_MAX
+from kudu_storage.errors import BadChecksum, InvalidArgument, RemoteError, ServerTooBusy
+from kudu_storage.rpc.proxy import typed_method
+
+ROWS = 9000
+ALL = [(row, f"row {row}") for row in range(ROWS)]
+EXPIRED = "SCANNER_EXPIRED NOT_FOUND"
+BY_KEY = {"read_mode": AT_SNAPSHOT, "order_mode": ORDERED}
+
+
+def numbers(path: Path) -> Tablet:
+    """Two rowsets that overlap, and behind them the last third of the rows in memory."""
+    builder = client.schema_builder()
+    builder.add_column("id", client.int64, nullable=False).primary_key()
+    builder.add_column("text", client.string)
+    tablet = Tablet.create(path, builder.build(), durability="os", maintenance="manual")
+    for rows in (ALL[:6000:2], ALL[1:6000:2]):
+        write(tablet, "insert", rows)
+        tablet.flush()
+    write(tablet, "insert", ALL[6000:])
+    return tablet
+
+
+@pytest.fixture(scope="module")
+def tablet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tablet]:
+    with numbers(tmp_path_factory.mktemp("numbers") / "fs") as made:
+        yield made
+
+
+@pytest.fixture
+def own(tmp_path: Path) -> Iterator[Tablet]:
+    with numbers(tmp_path / "fs") as made:
+        yield made
+
+
+def scan_of(tablet: Tablet, size: int = 70_000, where: dict[str, Any] | None = None, **fields: Any) -> Any:
+    request = new_scan(tablet.tablet_id, tablet.schema, 0, **fields)
+    request.batch_size_bytes = size
+    if where is not None:
+        request.new_scan_request.column_predicates.add(**where)
+    return request
+
+
+def cell(row: int) -> bytes:
+    return struct.pack("<q", row)
+
+
+def test_an_ordered_scan_is_resumed_behind_each_answer_at_its_snapshot(own: Tablet) -> None:
+    async def main() -> None:
+        async with serving(own) as (_, caller):
+            whole = await caller.scan(scan_of(own, **BY_KEY))
+            assert whole.rows == ALL and len(whole.responses) > 3
+            write(own, "delete", [{"id": row} for row in range(0, ROWS, 100)])
+            count = 0
+            for response in whole.responses:
+                count += response.data.num_rows
+                rest = await caller.scan(scan_of(own, **BY_KEY, last_primary_key=response.last_primary_key,
+                                                 snap_timestamp=whole.responses[0].snap_timestamp))
+                assert rest.rows == ALL[count:]
+            last = scan_of(own, **BY_KEY, last_primary_key=b"\xff" * 8)
+            assert await caller.verdict("Scan", last) == "INVALID_SCAN_SPEC ILLEGAL_STATE"
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("row", [-1, 0, 255, 5999, 6000, 6143, ROWS])
+def test_a_row_is_found_by_its_key_however_a_client_asks(tablet: Tablet, row: int) -> None:
+    start, stop = (encode_key(tablet.schema, [cell(key)]) for key in (row, row + 1))
+
+    async def main() -> None:
+        async with serving(tablet) as (_, caller):
+            for request in (scan_of(tablet, where={"column": "id", "equality": {"value": cell(row)}}),
+                            scan_of(tablet, where={"column": "id", "in_list": {"values": [cell(2**40), cell(row)]}}),
+                            scan_of(tablet, start_primary_key=start, stop_primary_key=stop, **BY_KEY)):
+                assert (await caller.scan(request)).rows == ALL[row:row + 1]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("fields", [{}, BY_KEY], ids=["unordered", "ordered"])
+def test_a_scan_that_finds_nothing_in_its_time_answers_and_goes_on(tablet: Tablet, fields: dict[str, Any]) -> None:
+    wanted = [ALL[row] for row in (3, 5000, 5001, 8999)]
+    texts = [text.encode() for _, text in wanted]
+    request = scan_of(tablet, where={"column": "text", "in_list": {"values": texts}}, **fields)
+
+    async def main() -> None:
+        async with serving(tablet, scanner_time_budget_ms=0) as (_, caller):
+            found = await caller.scan(request)
+            assert (found.rows if fields else sorted(found.rows)) == wanted
+            assert any(response.has_more_results and not response.data.num_rows for response in found.responses)
+            assert await caller.checksum(scan_of(tablet, **fields).new_scan_request) == (ROWS, tablet.checksum())
+
+    asyncio.run(main())
+
+
+def test_batches_keep_to_the_sizes_of_client_and_server(tablet: Tablet) -> None:
+    async def main() -> None:
+        async with serving(tablet, scanner_max_batch_size_bytes=8000) as (_, caller):
+            for size, count in [(0, 0), (1, 128), (4000, 500), (2**32 - 1, 1000)]:
+                request = scan_of(tablet, size)
+                del request.new_scan_request.projected_columns[1]
+                assert (await caller.ask("Scan", request)).data.num_rows == count
+
+    asyncio.run(main())
+
+
+def test_a_scanner_expires_unless_it_is_kept_alive(tablet: Tablet) -> None:
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        now = [loop.time()]
+        loop.time = lambda: now[0]
+        async with serving(tablet, scanner_ttl_ms=10_000) as (served, caller):
+            request = scan_of(tablet)
+            kept, left = await caller.ask("Scan", request), await caller.ask("Scan", request)
+            for open_count in (2, 1, 1):
+                now[0] += 6
+                await caller.ask("ScannerKeepAlive", {"scanner_id": kept.scanner_id})
+                assert served.service.active_count == open_count
+            assert await caller.verdict("Scan", following(request, left)) == EXPIRED
+            assert len((await caller.scan(request, kept)).rows) == ROWS - kept.data.num_rows
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("limit", ["scanner_max_count", "scanner_memory_limit_mb"])
+def test_at_a_limit_new_scans_are_refused_and_open_ones_make_room(tablet: Tablet, limit: str) -> None:
+    async def main() -> None:
+        async with serving(tablet, **{limit: 1}) as (_, caller):
+            request = scan_of(tablet, 0, **BY_KEY)
+            opened = await caller.ask("Scan", request)
+            with pytest.raises(ServerTooBusy, match=f"--{limit}"):
+                await caller.ask("Scan", request)
+            assert (await caller.scan(request, opened)).rows == (await caller.scan(request)).rows == ALL
+
+    asyncio.run(main())
+    with pytest.raises(InvalidArgument, match=f"--{limit}"):
+        ScanOptions(**{limit: 0})
+
+
+def test_requests_above_a_limit_are_told_the_limit(tablet: Tablet) -> None:
+    too_much = {
+        COLUMN_COUNT_MAX: {"projected_columns": [DELETED] * (COLUMN_COUNT_MAX + 1)},
+        PREDICATE_COUNT_MAX: {"column_predicates": [{"column": "text", "is_null": {}}] * (PREDICATE_COUNT_MAX + 1)},
+        VALUE_COUNT_MAX: {"column_predicates": [{"in_list": {"values": [b""] * (VALUE_COUNT_MAX + 1)}}]},
+        BOUND_BYTES_MAX: {"stop_primary_key": bytes(BOUND_BYTES_MAX + 1)}}
+
+    async def main() -> None:
+        async with serving(tablet) as (_, caller):
+            for limit, fields in too_much.items():
+                with pytest.raises(AssertionError, match=f"the limit is {limit}"):
+                    await caller.ask("Scan", {"new_scan_request": fields | {"tablet_id": tablet.tablet_id.encode()}})
+            many = {"column": "id", "in_list": {"values": [cell(row) for row in range(30_000, -1, -3)]}}
+            assert (await caller.scan(scan_of(tablet, where=many, **BY_KEY))).rows == ALL[::3]
+
+    asyncio.run(main())
+
+
+def test_a_quiescing_server_finishes_its_scans_and_takes_no_new_ones(tablet: Tablet) -> None:
+    async def main() -> None:
+        async with serving(tablet) as (served, caller):
+            request = scan_of(tablet, 0, **BY_KEY)
+            opened = await caller.ask("Scan", request)
+            served.service.quiescing = True
+            assert await caller.verdict("Scan", request) == "TABLET_NOT_RUNNING SERVICE_UNAVAILABLE"
+            assert (await caller.scan(request, opened)).rows == ALL
+            assert served.service.active_count == 0
+
+    asyncio.run(main())
+
+
+def test_of_a_call_that_was_sent_twice_one_gets_the_rows_and_the_scanner_ends(tablet: Tablet) -> None:
+    async def main() -> None:
+        async with serving(tablet) as (_, caller):
+            second = following(scan_of(tablet), await caller.ask("Scan", scan_of(tablet)))
+            assert await asyncio.gather(*(caller.verdict("Scan", second) for _ in range(3))) \
+                == ["OK", "INVALID_SCAN_CALL_SEQ_ID INVALID_ARGUMENT", EXPIRED]
+
+    asyncio.run(main())
+
+
+def test_a_replica_that_lags_serves_what_it_has_and_sends_other_readers_away(tablet: Tablet) -> None:
+    async def main() -> None:
+        async with serving(tablet, scanner_max_wait_ms=0) as (served, caller):
+            replica = served.tablets[tablet.tablet_id]
+            replica.in_step.clear()
+            written = replica.clean_time - 1
+            answer = await caller.ask("Scan", scan_of(tablet, read_mode=YOUR_WRITES, propagated_timestamp=written))
+            assert answer.snap_timestamp == replica.clean_time
+            for mode in (AT_SNAPSHOT, YOUR_WRITES):
+                request = scan_of(tablet, read_mode=mode, propagated_timestamp=written + 1)
+                assert await caller.verdict("Scan", request) == "ERROR_SERVER_TOO_BUSY"
+            replica.in_step.set()
+            ahead = answer.propagated_timestamp + from_micros(8_000_000)
+            answer = await caller.ask("Scan", scan_of(tablet, read_mode=AT_SNAPSHOT, propagated_timestamp=ahead))
+            assert answer.propagated_timestamp > answer.snap_timestamp > ahead
+            replica.clean_time = 0
+            assert await caller.verdict("Scan", scan_of(tablet)) == "TABLET_NOT_RUNNING UNINITIALIZED"
+
+    asyncio.run(main())
+
+
+def test_open_scans_keep_their_columns_and_rows_and_waiting_ones_get_the_new_schema(own: Tablet) -> None:
+    async def main() -> None:
+        async with serving(own, scanner_max_wait_ms=50_000) as (served, caller):
+            replica, old = served.tablets[own.tablet_id], scan_of(own, 0)
+            opened = await caller.ask("Scan", old)
+            replica.in_step.clear()
+            waiting = asyncio.ensure_future(caller.verdict(
+                "Scan", scan_of(own, where={"column": "text", "equality": {"value": b"a"}}, **BY_KEY)))
+            await replica.waited_for.wait()
+            alterer = own.new_table_alterer()
+            alterer.drop_column("text")
+            alterer.add_column("text", client.int32, default=7)
+            alterer.alter().compact()
+            replica.in_step.set()
+            assert await waiting == "INVALID_SCAN_SPEC INVALID_ARGUMENT"
+            assert sorted((await caller.scan(old, opened)).rows) == ALL
+            assert await caller.verdict("Scan", old) == "MISMATCHED_SCHEMA INVALID_ARGUMENT"
+            assert (await caller.scan(scan_of(own, **BY_KEY))).rows == [(row, 7) for row in range(ROWS)]
+
+    asyncio.run(main())
+
+
+def test_a_dropped_tablet_ends_its_own_scans_only(tablet: Tablet, own: Tablet) -> None:
+    async def main() -> None:
+        async with serving(tablet, own, scanner_max_wait_ms=50_000) as (served, caller):
+            staying, going = [following(scan_of(t), await caller.ask("Scan", scan_of(t))) for t in (tablet, own)]
+            replica = served.tablets[own.tablet_id]
+            replica.in_step.clear()
+            waiting = asyncio.ensure_future(caller.verdict("Scan", scan_of(own, **BY_KEY)))
+            await replica.waited_for.wait()
+            await served.service.drop_tablet(own.tablet_id)
+            own.close()
+            replica.in_step.set()
+            assert await waiting == "TABLET_NOT_RUNNING ILLEGAL_STATE"
+            assert (await caller.verdict("Scan", staying), await caller.verdict("Scan", going)) == ("OK", EXPIRED)
+
+    asyncio.run(main())
+
+
+def test_workers_are_not_done_with_a_tablet_while_cancelled_work_still_runs() -> None:
+    async def main() -> None:
+        workers, began, may_end = Workers(2), threading.Event(), threading.Event()
+        work = workers.run("slow", lambda: began.set() or may_end.wait(60))
+        assert began.wait(60) and work.cancel()
+        done = asyncio.ensure_future(workers.until_done_with("slow"))
+        assert await workers.run("other", lambda: 5) == 5
+        assert not done.done()
+        may_end.set()
+        await done
+        await workers.close()
+
+    asyncio.run(main())
+
+
+def test_a_damaged_file_fails_its_tablet_only(tablet: Tablet, own: Tablet) -> None:
+    for path in Path(own.path).rglob("*.data"):
+        if (at := path.read_bytes().find(b"row 4321")) >= 0:
+            with path.open("r+b") as file:
+                os.pwrite(file.fileno(), b"R", at)
+
+    async def main() -> None:
+        async with serving(tablet, own) as (served, caller):
+            assert await caller.verdict("Scan", scan_of(own, 1 << 20)) == "TABLET_FAILED CORRUPTION"
+            assert (await caller.scan(scan_of(tablet, **BY_KEY))).rows == ALL
+            assert [list(map(type, replica.failures)) for replica in served.tablets.values()] == [[], [BadChecksum]]
+
+    asyncio.run(main())
+
+
+def test_metrics_tell_that_only_scans_which_may_fill_the_cache_do(own: Tablet) -> None:
+    async def main() -> None:
+        async with serving(own) as (_, caller):
+            _, second, third, fourth = [
+                (await caller.ask("Scan", scan_of(own, 1 << 20, cache_blocks=caches))).resource_metrics
+                for caches in (False, False, True, True)]
+            assert second.cfile_cache_miss_bytes == third.cfile_cache_miss_bytes > fourth.cfile_cache_miss_bytes == 0
+            assert fourth.cfile_cache_hit_bytes == fourth.bytes_read == third.bytes_read
+            assert fourth.total_duration_nanos > fourth.queue_duration_nanos > 0
+
+    asyncio.run(main())
+
+
+def spoil(luck: random.Random, message: Any) -> None:
+    """One field, at any depth, is cleared, repeated or given an odd value."""
+    present = [field for field, _ in message.ListFields() if field.name != "tablet_id"]
+    if not (fields := present * 4 + list(message.DESCRIPTOR.fields)):
+        return
+    field = luck.choice(fields)
+    value = getattr(message, field.name)
+    if luck.random() < 0.1:
+        message.ClearField(field.name)
+    elif hasattr(value, "extend"):
+        if value and field.message_type and luck.random() < 0.8:
+            spoil(luck, luck.choice(value))
+        else:
+            value.extend(value[:1])
+    elif field.message_type:
+        spoil(luck, value)
+    elif field.enum_type:
+        setattr(message, field.name, luck.choice(field.enum_type.values).number)
+    else:
+        odd = [b"", value[:-1], b"\xff" * len(value), luck.randbytes(len(value))] if isinstance(value, bytes) \
+            else ["", "k1", "n_float", "c_bool", "\0deleted"] if isinstance(value, str) \
+            else [0, 1, -1, 2**31 - 1, 2**63, 2**64 - 1]
+        with contextlib.suppress(ValueError, OverflowError):        # too large for the field
+            setattr(message, field.name, luck.choice(odd))
+
+
+def spoiled_call(luck: random.Random, asked: Any) -> tuple[str, bytes]:
+    method, fields = luck.choice([
+        *[("Scan", {"new_scan_request": asked})] * 3, ("Checksum", {"new_request": asked}),
+        ("SplitKeyRange", {"tablet_id": asked.tablet_id, "columns": asked.projected_columns,
+                           "target_chunk_size_bytes": 9, "stop_primary_key": asked.stop_primary_key or None})])
+    request = typed_method(SERVICE, method).request_type(**fields)
+    for _ in range(luck.randint(0, 4)):
+        spoil(luck, request)
+    data = bytearray(request.SerializePartialToString())
+    if data and luck.random() < 0.3:
+        data[luck.randrange(len(data))] ^= 1 << luck.randrange(8)
+    return method, bytes(data)
+
+
+def test_no_request_breaks_a_handler_or_fails_a_tablet(tmp_path: Path) -> None:
+    outcomes: Counter[int] = Counter()
+
+    async def main() -> None:
+        async with serving(tablet, scanner_memory_limit_mb=2**20) as (served, caller):
+            for luck in map(random.Random, range(tries(150))):
+                asked = random_scan(luck, tablet, moments).new_scan_request
+                for method, data in (spoiled_call(luck, asked) for _ in range(10)):
+                    typed = typed_method(SERVICE, method)
+                    try:
+                        reply = await caller.proxy.caller.call(typed.method, data, timeout_s=60)
+                    except RemoteError as error:
+                        assert "Invalid argument" in str(error), data
+                        continue
+                    response = typed.response_type.FromString(reply.message)
+                    outcomes[response.error.code if response.HasField("error") else 0] += 1
+            assert served.tablets[tablet.tablet_id].failures == []
+
+    with Tablet.create(tmp_path / "fs", every_type(), durability="os", maintenance="manual") as tablet:
+        moments = fill(tablet)
+        asyncio.run(main())
+    assert len(outcomes) >= 7 and outcomes[0] > outcomes.total() // 4
