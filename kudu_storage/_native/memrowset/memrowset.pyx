@@ -7,7 +7,7 @@ from kudu_storage._native.base.arena cimport arena_alloc, arena_at, arena_free, 
 from kudu_storage._native.base.atomics cimport load_acquire, store_release
 from kudu_storage._native.columns.block cimport (
     KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
-    block_release,
+    block_release, block_reserve_bytes,
 )
 from kudu_storage._native.encoding.cursor cimport Slice
 from kudu_storage._native.rows.mvcc cimport Snapshot, SnapshotInfo, snapshot_applied
@@ -25,6 +25,7 @@ from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, Limit
 
 cdef enum:
     LAYOUT_COUNT_MAX = 0xFFF0
+    BLOCK_BINARY_BYTES = 4 << 20        # a scan's block ends when its binary cells have so many
     STORED_BYTES_MAX = 0x7FFFFFFF       # of one row or version: offsets in it are 32-bit
 
 
@@ -899,16 +900,109 @@ cdef inline ScanSource* _least(RowScan scan) noexcept nogil:
 cdef int _fill(RowScan scan, BlockBuffers* block) noexcept nogil:
     """Up to batch_rows rows, or 4 MiB of binary cells, whichever comes first."""
     cdef size_t binary_bytes = 0
+    cdef bint in_runs = scan.source_count == 1 and scan.since is None
+    cdef int taken
     cdef ScanSource* source
-    while block.row_count < scan.batch_rows and binary_bytes < (4 << 20):
+    while block.row_count < scan.batch_rows and binary_bytes < BLOCK_BINARY_BYTES:
         source = _least(scan)
         if source == NULL:
             return 0
+        if in_runs:
+            taken = _emit_unchanged(scan, source, block, &binary_bytes)
+            if taken < 0:
+                return -1
+            if taken:
+                continue
         if _resolve_any(scan, source):
             if _emit(scan, block, &binary_bytes) < 0:
                 return -1
         source.at.slot += 1
     return 0
+
+
+cdef int _emit_unchanged(RowScan scan, ScanSource* source, BlockBuffers* block, size_t* binary_bytes) noexcept nogil:
+    """The next rows of the leaf in hand that are visible as they were inserted, column by column: most rows are such,
+    and this is several times quicker than resolving each. How many; 0: the next one must be resolved; -1: no memory."""
+    cdef const uint8_t* stored[LEAF_CAPACITY]
+    cdef RowCursor* at = &source.at
+    cdef RowHeader* row = <RowHeader*> arena_at(at.arena, at.rows[at.slot])
+    cdef uint16_t layout = row.layout
+    cdef int32_t i, count = 0, columns = scan.layout.info.column_count
+    cdef int64_t most = min(<int64_t> (at.count - at.slot), scan.batch_rows - block.row_count)
+    cdef size_t size, total = binary_bytes[0]
+    if layout == LAYOUT_GHOST:
+        return 0
+    cdef const int32_t* places = source.base_columns + <Py_ssize_t> layout * columns
+    for i in range(columns):
+        if places[i] < 0:       # added since
+            return 0
+    while count < most:
+        row = <RowHeader*> arena_at(at.arena, at.rows[at.slot + count])
+        if row.layout != layout or load_acquire(&row.newest) or not snapshot_applied(&source.snapshot, row.timestamp):
+            break
+        stored[count] = stored_row_of(row)
+        count += 1
+    if count == 0:
+        return 0
+    for i in range(columns):
+        if block.columns[i].kind == KIND_BINARY:
+            size = _binary_bytes(source.infos[layout], places[i], stored, count)
+            total += size
+            if total >= BLOCK_BINARY_BYTES:
+                return 0
+            if block_reserve_bytes(&block.columns[i], size) < 0:
+                return -1
+    for i in range(columns):
+        _emit_column(source.infos[layout], places[i], stored, count, &block.columns[i], block.row_count)
+    binary_bytes[0] = total
+    block.row_count += count
+    at.slot += count
+    return count
+
+
+cdef inline size_t _binary_bytes(const LayoutInfo* base, int32_t place, const uint8_t** stored, int32_t count) noexcept nogil:
+    cdef size_t total = 0
+    cdef uint32_t size = 0
+    cdef int32_t n
+    for n in range(count):
+        if stored_cell(base, stored[n], place, &size) != NULL:
+            total += size
+    return total
+
+
+cdef void _emit_column(const LayoutInfo* base, int32_t place, const uint8_t** stored, int32_t count,
+                       ColumnBuffers* column, int64_t first) noexcept nogil:
+    """Into a column whose values are zeros, and that has room for the bytes of binary cells."""
+    cdef size_t width = column.width, cell = base.columns[place].row_offset, used = column.data_bytes
+    cdef bint nullable = base.columns[place].nullable
+    cdef uint8_t* out = column.values if width else column.data
+    cdef uint32_t[2] span               # of a binary cell: offset in its row, and size
+    cdef int64_t n
+    cdef const uint8_t* row
+    for n in range(first, first + count):
+        row = stored[n - first]
+        if nullable and bit_is_set(row, place):
+            _set_null(column, n)
+        elif width == 8:                # with a constant size memcpy is one instruction
+            memcpy(out + n * 8, row + cell, 8)
+        elif width == 4:
+            memcpy(out + n * 4, row + cell, 4)
+        elif width:
+            memcpy(out + n * width, row + cell, width)
+        else:
+            memcpy(span, row + cell, 8)
+            if span[1]:
+                memcpy(out + used, row + span[0], span[1])
+                used += span[1]
+        if not width:
+            column.offsets[n + 1] = <int32_t> used
+    column.data_bytes = used
+
+
+cdef inline void _set_null(ColumnBuffers* column, int64_t row) noexcept nogil:
+    if column.validity != NULL:
+        column.validity[row >> 3] &= ~(<uint8_t> (1 << (row & 7)))
+        column.null_count += 1
 
 
 cdef bint _resolve_any(RowScan scan, const ScanSource* source) noexcept nogil:
@@ -1028,9 +1122,8 @@ cdef int _emit(RowScan scan, BlockBuffers* block, size_t* binary_bytes) noexcept
     cdef ColumnBuffers* column
     for i in range(scan.layout.info.column_count):
         column = &block.columns[i]
-        if scan.states[i] == CELL_NULL and column.validity != NULL:
-            column.validity[row >> 3] &= ~(<uint8_t> (1 << (row & 7)))
-            column.null_count += 1
+        if scan.states[i] == CELL_NULL:
+            _set_null(column, row)
         if column.kind == KIND_FIXED:
             if scan.states[i] == CELL_SET:
                 memcpy(column.values + row * column.width, scan.cells[i], column.width)
