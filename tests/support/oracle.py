@@ -94,14 +94,18 @@ class KuduBinaries:
             raise OracleError(f"kudu {' '.join(command[1:])} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
         return done
 
-    def run_java(self, source: Path, *arguments: str, options: Sequence[str] = ()) -> list[str]:
-        """For tests: the lines that a program with Kudu's Java client prints, or a skip. options: of the JVM."""
+    def java_command(self, source: Path, options: Sequence[str] = ()) -> list[str]:
+        """For tests: what runs a program with Kudu's Java client, or a skip. options: of the JVM."""
         import pytest
 
         if shutil.which("java") is None or not self.java_dir.is_dir():
             pytest.skip("needs java and Kudu's Java client")
         jars = os.pathsep.join(map(str, self.java_dir.glob("*.jar")))
-        done = subprocess.run([*JAVA, *options, "-cp", jars, str(source), *arguments], capture_output=True, text=True,
+        return [*JAVA, *options, "-cp", jars, str(source)]
+
+    def run_java(self, source: Path, *arguments: str, options: Sequence[str] = ()) -> list[str]:
+        """The lines that java_command() prints."""
+        done = subprocess.run([*self.java_command(source, options), *arguments], capture_output=True, text=True,
                               timeout=240, check=False)
         assert done.returncode == 0, done.stderr
         return done.stdout.splitlines()
