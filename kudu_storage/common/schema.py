@@ -126,7 +126,10 @@ class Schema:
 
     @property
     def key_column_count(self) -> int:
-        return sum(1 for c in self.columns if c.is_key)
+        for place, column in enumerate(self.columns):
+            if not column.is_key:
+                return place
+        return len(self.columns)
 
     @property
     def key_columns(self) -> tuple[ColumnSchema, ...]:

@@ -7,8 +7,8 @@ Buffers lie in lists by size, eight lists for each power of two, so that at most
  K3  A thread that finds the lock taken goes on to malloc or free: none waits here, and a lock that a fork left taken does no harm.
 Builds with AddressSanitizer keep nothing, so that each buffer's end and end of life are watched.
 """
-from libc.stdlib cimport calloc, free, malloc
-from libc.string cimport memset
+from libc.stdlib cimport calloc, free, malloc, realloc
+from libc.string cimport memcpy, memset
 
 from kudu_storage._native.base.posix cimport pthread_mutex_init, pthread_mutex_t, pthread_mutex_unlock
 
@@ -94,6 +94,19 @@ cdef uint8_t* pool_take(size_t size, size_t* capacity) noexcept nogil:
     if capacity != NULL:
         capacity[0] = size
     return buffer
+
+
+cdef uint8_t* pool_grow(uint8_t* buffer, size_t used, size_t* capacity) noexcept nogil:
+    """What realloc grows would be given to the lists and never be taken from them: each would be fresh memory."""
+    cdef uint8_t* grown
+    if list_above(capacity[0]) < 0:
+        return <uint8_t*> realloc(buffer, capacity[0])
+    grown = pool_take(capacity[0], capacity)
+    if grown != NULL:
+        if used:
+            memcpy(grown, buffer, used)
+        pool_give(buffer)
+    return grown
 
 
 cdef uint8_t* pool_take_zeroed(size_t size) noexcept nogil:

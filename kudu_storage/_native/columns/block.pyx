@@ -14,10 +14,10 @@ import decimal
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.unicode cimport PyUnicode_DecodeUTF8
 from libc.stdint cimport int8_t, int16_t
-from libc.stdlib cimport calloc, free, realloc
+from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy, memset
 
-from kudu_storage._native.base.buffer_pool cimport pool_give, pool_take, pool_take_zeroed
+from kudu_storage._native.base.buffer_pool cimport pool_give, pool_grow, pool_take, pool_take_zeroed
 
 from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, Unsupported
 
@@ -116,7 +116,7 @@ cdef int block_reserve_bytes(ColumnBuffers* column, size_t size) noexcept nogil:
             capacity = column.data_bytes + size
         if capacity > DATA_BYTES_MAX:
             capacity = DATA_BYTES_MAX
-        grown = <uint8_t*> realloc(column.data, capacity)
+        grown = pool_grow(column.data, column.data_bytes, &capacity)
         if grown == NULL:
             return -1
         column.data = grown

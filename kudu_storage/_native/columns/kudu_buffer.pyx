@@ -1,8 +1,8 @@
 """See wire_buffer.pxd. Knows blocks and their schemas; opens nothing. One thread a buffer while it is written."""
 from cpython.buffer cimport PyBuffer_FillInfo
-from libc.stdlib cimport calloc, free, realloc
+from libc.stdlib cimport calloc, free
 
-from kudu_storage._native.base.buffer_pool cimport pool_give, pool_take
+from kudu_storage._native.base.buffer_pool cimport pool_give, pool_grow, pool_take
 from kudu_storage._native.columns.block cimport KIND_BINARY
 
 from kudu_storage.errors import InternalError, InvalidArgument
@@ -20,12 +20,12 @@ cdef class WireBuffer:
         cdef size_t capacity
         cdef uint8_t* grown
         if self.data == NULL:
-            self.data = pool_take(max(more, hint, <size_t> 64), &self.capacity)
+            self.data = pool_take(max(more, hint + hint // 8, <size_t> 64), &self.capacity)     # a hint is an estimate
             if self.data == NULL:
                 return NULL
         elif more > self.capacity - self.size:
             capacity = max(self.size + more, self.capacity * 2)
-            grown = <uint8_t*> realloc(self.data, capacity)
+            grown = pool_grow(self.data, self.size, &capacity)
             if grown == NULL:
                 return NULL
             self.data = grown

@@ -184,13 +184,13 @@ cdef class RowwiseEncoder:
         out = self.rows.extend(size, <size_t> (<double> hint * <double> size / <double> (size + data + 1)))
         if out == NULL:
             return -1
-        if self.format.any_padded or self.format.columns.any_nullable:
-            memset(out, 0, size)
         if data and self.indirect.extend(data, <size_t> (<double> hint * <double> data / <double> (size + data))) == NULL:
             return -1
         self.indirect.size -= data      # room; cells take it below
         while count:
             group = min(self.group_rows - self.count % self.group_rows, count)
+            if self.format.any_padded or self.format.columns.any_nullable:
+                memset(out, 0, <size_t> group * self.format.stride)     # here, so that it stays in the nearest cache
             for i in range(self.format.columns.count):
                 self._put_column(i, &block.columns[self.format.columns.columns[i].place], first, group, out)
             out += <size_t> group * self.format.stride
@@ -219,14 +219,21 @@ cdef class RowwiseEncoder:
         cdef uint64_t at = self.indirect.size, size
         cdef int64_t row
         cdef uint8_t* data = self.indirect.data
+        cdef const int32_t* offsets = source.offsets
         if source.null_count == 0:      # the cells' bytes lie one behind the other here too
             size = data_bytes_of(source, first, count)
             if size:
                 memcpy(data + at, source.data + source.offsets[first], size)
+            self.indirect.size += size
+            at -= <uint64_t> offsets[first]
+            for row in range(first, first + count):
+                put_slice(out, at + <uint64_t> offsets[row], <uint64_t> (offsets[row + 1] - offsets[row]))
+                out += stride
+            return
         for row in range(first, first + count):
             size = 0 if cell_is_null(source, row) else <uint64_t> (source.offsets[row + 1] - source.offsets[row])
             put_slice(out, at, size)
-            if source.null_count and size:
+            if size:
                 memcpy(data + at, source.data + source.offsets[row], size)
             at += size
             out += stride

@@ -950,6 +950,9 @@ cdef int _emit_unchanged(RowScan scan, ScanSource* source, BlockBuffers* block, 
             total += size
             if total >= BLOCK_BINARY_BYTES:
                 return 0
+            if block.row_count == 0 and not at.ended and count >= LEAF_CAPACITY // 4:
+                # Room for a whole block of such rows: growing step by step copies everything once more.
+                size = max(size, min(size * <size_t> (scan.batch_rows // count + 1), <size_t> (BLOCK_BINARY_BYTES // columns)))
             if block_reserve_bytes(&block.columns[i], size) < 0:
                 return -1
     for i in range(columns):
