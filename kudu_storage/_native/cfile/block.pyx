@@ -16,7 +16,7 @@ from kudu_storage._native.cfile.binary_block cimport (
 from kudu_storage._native.cfile.bitshuffle cimport (
     shuffled_free, shuffled_init, shuffled_open, shuffled_read, shuffled_read_u32,
 )
-from kudu_storage._native.base.buffer_pool cimport pool_give, pool_take
+from kudu_storage._native.base.buffer_pool cimport pool_grow
 from kudu_storage._native.base.byte_buffer cimport buffer_free, buffer_reserve
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_left, cursor_of, read_varint
 from kudu_storage._native.cfile.rle cimport (
@@ -187,12 +187,9 @@ cdef int column_reserve(ColumnBuffers* column, size_t more) noexcept nogil:
     if column.data_bytes + more + BLOCK_PADDING_BYTES <= capacity:
         return 0
     capacity = max(capacity * 2, column.data_bytes + more + BLOCK_PADDING_BYTES)
-    grown = pool_take(capacity, &capacity)
+    grown = pool_grow(column.data, column.data_bytes, &capacity)
     if grown == NULL:
         return -1
-    if column.data_bytes:
-        memcpy(grown, column.data, column.data_bytes)
-    pool_give(column.data)
     column.data = grown
     column.data_capacity = capacity
     return 0
