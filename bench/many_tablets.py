@@ -29,14 +29,15 @@ def caller_of(server: oracle.Server) -> Caller:
     return Caller(server.address, server.uuid)
 
 
-async def create(group: list[Caller], count: int) -> dict[str, float]:
-    took = []
+async def create(server: oracle.Server, group: list[Caller], count: int) -> dict[str, float]:
+    took: dict[str, list[float]] = {"ms": [], "processor ms": []}
     for number in range(1, count + 1):
-        began = time.perf_counter()
+        began, used = time.perf_counter(), processor_seconds(server.pid)
         assert not any(await asyncio.gather(*(one.create(number, group) for one in group)))
-        took.append((time.perf_counter() - began) * 1000)
-    return {"create, ms: median of the first 20": statistics.median(took[:20]),
-            "create, ms: median of the last 20": statistics.median(took[-20:])}
+        took["ms"].append((time.perf_counter() - began) * 1000)
+        took["processor ms"].append((processor_seconds(server.pid) - used) * 1000)
+    return {f"create, {unit}: {which} 20": statistics.median(part) for unit, times in took.items()
+            for which, part in (("first", times[:20]), ("last", times[-20:]))}
 
 
 async def write(group: list[Caller], number: int, keys: range) -> None:
@@ -85,7 +86,7 @@ async def restart(server: oracle.Server, master: str, count: int) -> dict[str, f
 
 async def measure(cluster: oracle.MiniCluster, given: argparse.Namespace) -> dict[str, float]:
     server, group = cluster.tservers[0], [caller_of(server) for server in cluster.tservers]
-    figures = await create(group, given.tablets)
+    figures = await create(server, group, given.tablets)
     for number in range(1, given.tablets + 1):
         await write(group, number, range(10))
     figures |= await idle(server, given.idle_s)

@@ -1,7 +1,7 @@
 """A server's directories at its start: laid out if they are new, checked, and locked. Blocks on the disk.
 
- D1  Only empty folders are laid out, and only if all of them are: a server that came up with its old uuid and without
-     its logs or its votes would break the promises that it gave.
+ D1  Folders of logs and metadata are laid out only if all folders are empty: a server that came up with its old uuid
+     and without its logs or its votes would break the promises that it gave. Data folders can be added.
 """
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ import logging
 import os
 from pathlib import Path
 
-from kudu_storage.errors import DirectoryLocked, DiskError, InvalidArgument, NotFound
+from kudu_storage.errors import DirectoryLocked, DiskError, InvalidArgument, NotFound, Unsupported
 from kudu_storage.fs import Disk
+from kudu_storage.fs.extension import add_data_directories
 from kudu_storage.fs.file_system import all_roots, format_file_system, server_instance
 from kudu_storage.fs.layout import CONSENSUS_META, INSTANCE, TABLET_META, WALS
 from kudu_storage.fs.roots import ServerRoots
@@ -34,12 +35,27 @@ def open_folders(roots: ServerRoots, block_manager: str, disk: Disk | None) -> t
             raise NotFound(f"server {uuid} has no folder {name} here", path=str(root),
                            advice=f"the --{flag} that it ran with; if that is lost, empty folders for a new server")
     try:
+        _add_new_data_roots(roots, disk)
         tenant = open_tenant(roots, _SERVER, disk=disk)
     except DirectoryLocked as error:
         raise DirectoryLocked("another server or tool has this folder open", path=error.path,
                               advice="stop it first, or give this server folders of its own") from error
+    for directory in tenant.directories:
+        if directory.failure is not None:
+            _log.error("this data folder is not used, and replicas that need it fail: %s", directory.failure)
     tenant.delete_garbage()
     return uuid, tenant
+
+
+def _add_new_data_roots(roots: ServerRoots, disk: Disk | None) -> None:
+    """An empty folder in the place of one that the server had is not laid out: its disk may not be mounted."""
+    if all(os.path.exists(root / INSTANCE) for root in roots.data_roots):
+        return
+    try:
+        for root in add_data_directories(roots, disk=disk):
+            _log.info("laid out %s as a further data folder", root)
+    except (InvalidArgument, Unsupported, DiskError) as error:
+        _log.warning("no data folder is added: %s", error)
 
 
 def _lay_out(roots: ServerRoots, block_manager: str, disk: Disk | None) -> None:

@@ -374,6 +374,26 @@ async def test_a_start_that_fails_says_why_and_holds_nothing(tmp_path: Path) -> 
         assert await server.states() == {}
 
 
+@in_loop
+async def test_a_data_folder_can_be_added_and_takes_the_copies_when_another_is_lost(tmp_path: Path) -> None:
+    first, second = tmp_path / "a", tmp_path / "b"
+    async with serving(first) as server:
+        await server.fill(1)
+        await server.flush()
+    async with serving(first, fs_data_dirs=[first, second]) as server:
+        await server.fill(2)
+        assert len((await server.statuses())[2].data_dirs) == 2
+    shutil.rmtree(first / "data")
+    async with serving(tmp_path / "c") as source, serving(first, fs_data_dirs=[first, second]) as server:
+        assert (await server.states())[1] == "FAILED"
+        await source.fill(1)
+        await source.flush()
+        assert [await server.delete(1), await server.copy(1, source)] == [None, None]
+        await server.server.ready()
+        assert (await server.states())[1] == "RUNNING"
+        assert (await server.statuses())[1].data_dirs == [bytes(second / "data")]
+
+
 def test_the_command_tells_where_it_listens_and_stops_at_ctrl_c(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "kudu_storage", "tserver", "run", *ALONE, "-fs_wal_dir", str(tmp_path / "t"),
                f"--server_dump_info_path={tmp_path / 'info'}", "--server_dump_info_format=pb", "--never_fsync"]
