@@ -91,7 +91,6 @@ def on_send_failed(s: State, event: SendFailed) -> None:
     elif failure is not SendFailure.COLLECTED and s.timing.kudu_rules:
         p.contact_us = s.now_us
         p.is_lost = failure is SendFailure.TABLET_FAILED
-        beat_again(s)
     if failure is SendFailure.COLLECTED:
         beyond_log(s, p)
     elif failure is SendFailure.NO_SUCH_TABLET:
@@ -108,6 +107,8 @@ def _needs_copy(s: State, lead: Leadership, p: Progress) -> None:
         is_new = s.configs.active.opid_index == INITIAL_OPID_INDEX and lead.first_index == 1 and not p.acked_seq
         if not (s.timing.kudu_rules and is_new and s.now_us < lead.started_us + s.timing.slow_answer_us):
             s.effects.append(NeedsCopy(p.peer_id))
+            p.running_us = s.now_us     # it soon may be
+            beat_again(s)
 
 
 def _tell_health(s: State, p: Progress) -> None:
@@ -152,7 +153,7 @@ def on_update_response(s: State, response: UpdateResponse) -> None:
         p.emptied_seq = p.birth = p.admits = 0
     if not p.resting and lead.next_heartbeat_us > s.now_us + s.timing.heartbeat_us:
         beat_again(s)       # it was out of reach
-    p.contact_us = s.now_us
+    p.contact_us = p.running_us = s.now_us
     if response.seq > p.heard_seq:
         p.heard_seq = response.seq
     p.peer_committed = response.last_committed_index

@@ -44,8 +44,8 @@ class Progress:
     __slots__ = ("acked_seq", "admits", "advanced", "appended_index", "awaited_seq", "birth", "contact_us", "doubts",
                  "emptied_seq", "filling_seq", "heard_seq", "in_flight", "in_flight_bytes", "is_lost", "is_ours",
                  "last_error", "match_index", "next_index", "paused", "peer_committed", "peer_id", "quiescing",
-                 "resting", "rewound_seq", "sending", "sent_floor", "sent_seq", "sent_us", "time_floor", "told_commit",
-                 "told_health", "wanted_time", "withholds_until_us")
+                 "resting", "rewound_seq", "running_us", "sending", "sent_floor", "sent_seq", "sent_us", "time_floor",
+                 "told_commit", "told_health", "wanted_time", "withholds_until_us")
 
     def __init__(self, peer_id: str, next_index: int, now_us: int) -> None:
         self.peer_id = peer_id
@@ -62,6 +62,7 @@ class Progress:
         self.advanced = 0             # operations that the last answer added
         self.doubts = 0               # rejections in a row that deny what was acknowledged
         self.contact_us = now_us
+        self.running_us = now_us      # when its replica last gave a sign of life; its server's refusals are none
         self.sent_us = now_us
         self.told_commit = 0
         self.peer_committed = 0

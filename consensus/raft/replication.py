@@ -102,7 +102,7 @@ def _request(s: State, p: Progress, stays_empty: bool = False, rests: bool = Fal
 def rouse(s: State, p: Progress, heard_us: int) -> None:
     """A peer that rested gets ordinary heartbeats again. Its server vouched for it until `heard_us`."""
     p.resting = False
-    p.contact_us = max(p.contact_us, heard_us)
+    p.contact_us = p.running_us = max(p.contact_us, heard_us)
     beat_again(s)
 
 

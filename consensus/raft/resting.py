@@ -48,13 +48,26 @@ def follow(s: State) -> None:
 
 
 def sleep(s: State, lead: Leadership) -> None:
-    """An idle leader puts off its next heartbeat if each peer rests, or has long been out of reach."""
+    """An idle leader puts off its next heartbeat if each peer rests, or has not been running for a while.
+
+    A server that opens a thousand tablets would else spend its time on refusing heartbeats.
+    """
     timing = s.timing
     awake = [p for p in lead.progress.values() if not p.resting]
     if not awake:
         lead.next_heartbeat_us = _on_the_beat(s, s.now_us + int(timing.rest_us * (1 + s.luck) / 2))
-    elif all(p.contact_us < s.now_us - 2 * timing.election_timeout_us for p in awake):
-        lead.next_heartbeat_us = _on_the_beat(s, s.now_us + timing.election_timeout_us - timing.heartbeat_us)
+        return
+    away_us = s.now_us - max(p.running_us for p in awake)
+    if away_us > 2 * timing.election_timeout_us:
+        pause_us = min(away_us // 2, timing.slow_answer_us // 2, timing.follower_failed_us // 10)
+        lead.next_heartbeat_us = max(lead.next_heartbeat_us, _on_the_beat(s, s.now_us + pause_us))
+
+
+def hear_candidate(s: State, peer_id: str) -> None:
+    """A peer that asks for votes is running again, and misses this leader."""
+    if s.timing.rest_us and s.leadership is not None and (p := s.leadership.progress.get(peer_id)) is not None:
+        rouse(s, p, s.now_us if p.resting else 0)
+        p.running_us = s.now_us
 
 
 def _on_the_beat(s: State, at_us: int) -> int:

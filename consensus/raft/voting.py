@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consensus.raft import founding
+from consensus.raft import founding, resting
 from consensus.raft.effects import PersistVote, Reply, Role, Send
 from consensus.raft.election import Election, Mode, Outcome
 from consensus.raft.inputs import FirstStart, LeaderLost, Start, Tick
@@ -176,6 +176,7 @@ def on_vote_request(s: State, request: VoteRequest) -> None:
             return
         founding.admit(s, request.founders)
     if not request.ignore_live_leader and (s.leadership is not None or s.now_us < s.withhold_until_us):
+        resting.hear_candidate(s, request.candidate_id)
         _answer(s, request, VoteDenial.LEADER_IS_ALIVE)
         return
     if not s.is_sure():
@@ -209,14 +210,21 @@ def on_vote_request(s: State, request: VoteRequest) -> None:
 
 def _yield_to(s: State, request: VoteRequest) -> None:
     """Two that ask at the same time would both be encouraged, and then split the votes. Both see the other's question,
-    so that both know which of them goes on: the one with the newer log, or else the greater name."""
+    so that both know which of them goes on: the one with the newer log, or else the higher rank."""
     mine = s.election
     if mine is not None and mine.mode is Mode.PRE and request.term >= mine.term \
-            and (request.last_received, request.candidate_id) > (s.last_received, s.me):
+            and (request.last_received, _rank(s, request.candidate_id)) > (s.last_received, _rank(s, s.me)):
         s.become_follower()
     elif mine is None and s.election_at_us is not None and s.timing.kudu_rules:
         # Nor does it ask just after it has said yes: when hundreds of groups elect at once, the other one is slow.
         s.election_at_us = max(s.election_at_us, s.now_us + s.timing.election_timeout_us // 2)
+
+
+def _rank(s: State, name: str) -> tuple[int, str]:
+    """By name alone, one tablet server would inherit all the leaders of one that died. Equal logs have equal
+    configurations, whose order differs from tablet to tablet."""
+    voters = s.configs.active.voters
+    return voters.index(name) if s.timing.kudu_rules and name in voters else 0, name
 
 
 def _answer(s: State, request: VoteRequest, denial: VoteDenial | None) -> None:
