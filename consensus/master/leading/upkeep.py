@@ -84,7 +84,8 @@ def _believed(leader: Leader, server: TServer, tablet: Tablet, report: Any) -> K
         return None
     told = Known.of(state)
     if told != known and not reports.is_credible(known, uuid, state):
-        _log.warning("%s: %s reports what cannot be, and is not believed: %.500s", tablet, server, told)
+        if uuid in known.members:       # others may be tombstones, or copies that an operator has made
+            _log.warning("%s: %s reports what cannot be, and is not believed: %.500s", tablet, server, told)
         return None
     return told
 

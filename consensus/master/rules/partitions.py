@@ -92,14 +92,24 @@ class RangeChanges:
         self.added[new] = label
 
     def _drop(self, named: Range) -> None:
-        at = bisect.bisect_left(self._ranges, named.lower, key=_lower)
-        if at == len(self._ranges) or replace(self._ranges[at], dimensions=()) != named:
+        at = bisect.bisect_right(self._ranges, named.lower, key=_lower) - 1
+        if at < 0 or replace(self._ranges[at], dimensions=()) != named:
+            if at >= 0:
+                self._check_not_part(named, self._ranges[at])
             raise MasterRefusal(f"no range partition to drop: {_text(named, self._rules)}")
         found = self._ranges.pop(at)
         if found in self.added:
             del self.added[found]
         else:
             self.dropped.add(found.lower)
+
+    def _check_not_part(self, named: Range, whole: Range) -> None:
+        """Kudu has other refusals for bounds that begin within a range with its own hash schema."""
+        if whole.dimensions != self._rules.hash_dimensions and _overlap(named, whole):
+            lower, upper, right = map(self._rules.describe_key, (named.lower, named.upper, whole.upper))
+            if named.lower != whole.lower:
+                raise MasterRefusal(f"'{lower}': range with specified lower bound not found", AppStatus.NOT_FOUND)
+            raise MasterRefusal(f"range ['{lower}', '{upper}'): '{right}' vs '{upper}': upper bound does not match")
 
 
 def count_tablets(ranges: Iterable[Range]) -> int:

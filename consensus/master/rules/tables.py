@@ -141,7 +141,7 @@ def _check_kinds(request: Any) -> None:
         raise MasterRefusal(f"an alteration has at most {STEPS_MAX} steps")
     for step in request.alter_schema_steps:
         if step.type not in (*schemas.COLUMN_STEPS, *_RANGE_STEPS):
-            raise MasterRefusal(f"Invalid alter step type: {quoted(step)}")
+            raise MasterRefusal(f"Invalid alter step type: {quoted(step)}".removesuffix(": "))
     if request.HasField("disk_size_limit") or request.HasField("row_count_limit"):
         raise MasterRefusal("altering table limit is not supported because --enable_table_write_limit is not enabled",
                             AppStatus.NOT_SUPPORTED)

@@ -1,0 +1,158 @@
+"""Our masters under the real tool, beside real masters, and in their folders."""
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import re
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from oracle import KuduBinaries, MiniCluster, OurMaster, OurServer, OurTabletServer, Server, parse_checksums, wait_for
+from ports import reserve_address
+
+from kudu_storage import client as kudu_client
+
+QUICK = ("--raft_heartbeat_interval_ms=150", "--heartbeat_interval_ms=100")
+# Each kind of master then reads the other's flushed rows, not only its log.
+FLUSHING = ("--flush_threshold_secs=1", "--flush_upper_bound_ms=1")
+
+
+def test_the_real_tool_on_a_cluster_of_ours(kudu: KuduBinaries, tmp_path: Path) -> None:
+    with MiniCluster(kudu, tmp_path, 0, ours=4, our_master=True, tserver_flags=QUICK) as cluster:
+        master = cluster.master_address
+
+        def run(command: str) -> str:
+            return kudu.run(*command.split(), check=True).stdout
+
+        def replicas() -> dict[str, str]:
+            listed = run(f"table list {master} -tables=t -list_tablets")
+            return {uuid: role for role, uuid in re.findall(r"([LVN]) ([0-9a-f]{32})", listed)}
+
+        cluster.create_table("t", [{"column_name": "key", "column_type": "INT64"}], ["key"], replicas=3)
+        run(f"table add_column {master} t note STRING")
+        assert "note STRING NULLABLE" in cluster.describe("t")
+        assert "actual rows  : 200" in cluster.loadgen("--table_name=t", "--num_rows_per_thread=100", "--run_scan")
+        run(f"table copy {master} t {master} -dst_table=u")
+        for scan in ("table scan", "perf table_scan"):
+            assert "Total count 200" in run(f"{scan} {master} u")
+        assert len(set(cluster.checksums().values())) == 1
+        run(f"table delete {master} u")
+        assert cluster.table_names() == ["t"]
+
+        (tablet,), before = cluster.tablet_ids("t"), replicas()
+        (spare,) = (server for server in cluster.tservers if server.uuid not in before)
+        successor, leaving = (server for server in cluster.tservers if before.get(str(server.uuid)) == "V")
+        run(f"tablet leader_step_down {master} {tablet} -new_leader_uuid={successor.uuid}")
+        wait_for("the master to know the new leader", lambda: replicas()[str(successor.uuid)] == "L")
+        cluster.wait_healthy()
+        run(f"tablet change_config move_replica {master} {tablet} {leaving.uuid} {spare.uuid}")
+        assert set(replicas()) ^ set(before) == {leaving.uuid, spare.uuid}
+        run(f"remote_replica check {successor.address}")
+        wait_for("a tombstone", lambda: "TOMBSTONED" in run(f"remote_replica list {leaving.address}"))
+        run(f"remote_replica copy {tablet} {spare.address} {leaving.address} -force_copy")
+        assert len(run(f"remote_replica dump {successor.address} {tablet}").splitlines()) == 200
+
+        for kind, server in (("master", cluster.master), ("tserver", spare)):
+            assert str(server.uuid) in run(f"{kind} list {master}")
+            assert str(server.uuid) in run(f"{kind} status {server.address}")
+            assert str(server.root) in run(f"{kind} get_flags {server.address}")
+
+
+def other_kind(server: Server) -> Server:
+    """For the same folder and address."""
+    if isinstance(server, OurServer):
+        other = Server(server.binaries, f"kudu-{server.kind}", server.folder, server.flags)
+    else:
+        other = (OurMaster if server.name == "kudu-master" else OurTabletServer)(server.binaries, server.folder,
+                                                                                 server.flags)
+    other.address = server.address
+    return other
+
+
+@contextlib.contextmanager
+def running(servers: list[Server]) -> Iterator[None]:
+    try:
+        for server in servers:
+            server.start(wait_ready=False)
+        for server in servers:
+            server.wait_ready()
+        yield
+    finally:
+        for server in servers:
+            server.kill()
+
+
+def our_masters(kudu: KuduBinaries, folder: Path) -> tuple[list[Server], str]:
+    addresses = [reserve_address() for _ in range(3)]
+    masters: list[Server] = []
+    for number, address in enumerate(addresses):
+        masters.append(OurMaster(kudu, folder / f"m{number}", [
+            *QUICK, *FLUSHING, "--master_auto_join_retry_interval_secs=1", "--default_num_replicas=1",
+            f"--master_addresses={','.join(addresses)}"]))
+        masters[-1].address = address
+    return masters, ",".join(addresses)
+
+
+def healthy(kudu: KuduBinaries, masters: str) -> None:
+    wait_for("a healthy cluster", lambda: kudu.run("cluster", "ksck", masters).returncode == 0)
+
+
+def test_a_cluster_of_ours_becomes_a_real_one_and_ours_again_while_a_client_writes(kudu: KuduBinaries,
+                                                                                   tmp_path: Path) -> None:
+    servers, masters = our_masters(kudu, tmp_path)
+    for number in range(3):
+        servers.insert(2 * number, OurTabletServer(kudu, tmp_path / f"t{number}",
+                                                   [*QUICK, f"--tserver_master_addrs={masters}"]))
+        servers[2 * number].address = reserve_address()
+    builder, enough, acknowledged = kudu_client.schema_builder(), threading.Event(), [0]
+    builder.add_column("key", kudu_client.int64, nullable=False).primary_key()
+
+    def write() -> None:
+        table, session = client.table("t"), client.new_session(timeout_ms=90_000)
+        while not enough.wait(0.02):
+            session.apply(table.new_insert({"key": acknowledged[0]}))
+            session.flush()
+            acknowledged[0] += 1
+
+    with running(servers), kudu_client.Client(masters.split(","), admin_timeout_ms=90_000) as client, \
+            ThreadPoolExecutor(1) as pool, contextlib.ExitStack() as ending:
+        wait_for("three tablet servers", lambda: len(client.list_tablet_servers()) == 3)
+        client.create_table("t", builder.build(), kudu_client.Partitioning().add_hash_partitions("key", 2), 3)
+        ending.callback(enough.set)
+        writing = pool.submit(write)
+        for step, at in enumerate(itertools.chain(range(6), range(6))):
+            (servers[at].kill if step % 3 else servers[at].stop)()
+            servers[at], count = other_kind(servers[at]), acknowledged[0]
+            servers[at].start()
+            healthy(kudu, masters)
+            kudu.run("table", "add_column", masters, "t", f"c{step}", "INT8", check=True)
+            wait_for("more writes", lambda count=count: writing.done() or acknowledged[0] > count)
+        enough.set()
+        writing.result()
+        assert sorted(client.table("t").scanner().open().read_all_tuples()) == \
+            [(key, *[None] * 12) for key in range(acknowledged[0])]
+        healthy(kudu, masters)
+        checked = kudu.run("cluster", "ksck", masters, "--checksum_scan", "-ksck_format=json_compact", check=True)
+        assert len(parse_checksums(checked.stdout)) == 2
+
+
+def test_both_kinds_found_one_group_and_ours_opens_the_folder_of_a_real_one(kudu: KuduBinaries, tmp_path: Path) -> None:
+    servers, masters = our_masters(kudu, tmp_path)
+    servers[0] = other_kind(servers[0])
+
+    def cluster_ids() -> list[str]:
+        listed = kudu.run("master", "list", masters, "-columns=cluster_id", "-format=json").stdout
+        return [row["cluster_id"] for row in json.loads(listed or "[]") if row["cluster_id"]]
+
+    with running(servers):
+        wait_for("all to know their cluster", lambda: len(cluster_ids()) == 3)
+        (cluster_id,) = set(cluster_ids())
+        wait_for("a flush", lambda: re.search(r"FlushMRSOp\S+ complete", servers[0].log_text()))
+        servers[0].kill()
+        servers[1].kill()
+        servers[0] = other_kind(servers[0])
+        servers[0].start()
+        wait_for("a leader among the two", lambda: cluster_ids() == [cluster_id] * 2)

@@ -1,0 +1,350 @@
+"""Masters in this process: with tablet servers, among themselves, and with what is wrong around them."""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import random
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from master_calls import COLUMNS, LOWER, SERVICE, UPPER, MasterCaller, SimulatedServer, hashed, request, rows, step
+from ports import reserve_address
+from tablet_calls import until as until_answer
+from tablet_group import in_loop, until
+
+from consensus.master import Master
+from consensus.master.group import host_port
+from consensus.master.rules.entries import copy_of
+from consensus.master.rules.replication import Health
+from consensus.tserver.server import TabletServer
+from kudu_storage._native.base.disk import RecordingDisk
+from kudu_storage.errors import ConnectionLost, DirectoryLocked, InvalidArgument, RemoteError, Unsupported
+from kudu_storage.rpc import Method
+
+QUICK = {"raft_heartbeat_interval_ms": 100, "webserver_enabled": False}
+NO_SERVERS = {"catalog_manager_check_ts_count_for_create_table": False}
+
+
+class Stage(contextlib.AsyncExitStack):
+    """Servers by the name of their folder, each at an address of its own. What reaches the loop fails the test."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__()
+        self.folder, self._addresses, self._strays = folder, {}, []
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: self._strays.append(context))
+        self.callback(self._check)
+
+    def _check(self) -> None:
+        if self._strays:
+            raise AssertionError(self._strays[0]) from self._strays[0].get("exception")
+
+    def address(self, name: str) -> str:
+        if name not in self._addresses:
+            self._addresses[name] = reserve_address()
+        return self._addresses[name]
+
+    async def _start(self, kind: Any, name: str, flags: dict[str, Any]) -> Any:
+        return await self.enter_async_context(kind(**{
+            "fs_wal_dir": self.folder / name, "rpc_bind_addresses": self.address(name), **QUICK, **flags}))
+
+    async def master(self, name: str = "m", group: str = "", **flags: Any) -> Master:
+        master = await self._start(Master, name, {"master_addresses": [*map(self.address, group)],
+                                                  "catalog_manager_bg_task_wait_ms": 20, **flags})
+        if len(group) < 2:
+            await master.ready()
+        return master
+
+    async def tserver(self, name: str, **flags: Any) -> TabletServer:
+        server = await self._start(TabletServer, name, {"tserver_master_addrs": self.address("m"),
+                                                        "heartbeat_interval_ms": 50, **flags})
+        await server.ready()
+        return server
+
+    async def simulated(self, count: int) -> dict[bytes, SimulatedServer]:
+        servers = [await self.enter_async_context(SimulatedServer(self.address("m"))) for _ in range(count)]
+        return {server.uuid: server for server in servers}
+
+    def caller(self, master: Master) -> MasterCaller:
+        caller = MasterCaller(master.address)
+        self.push_async_callback(caller.channel.close)
+        return caller
+
+    async def leading(self, masters: list[Master]) -> Master:
+        return await until(lambda: next((master for master in masters if master.leader), None))
+
+
+async def finished(caller: MasterCaller, table: Any, what: str = "Create") -> Any:
+    await until_answer(lambda: caller.done(f"Is{what}TableDone", table=table), lambda answer: answer.done)
+    return table
+
+
+def only_tablet(master: Master) -> Any:
+    (tablet,) = master.leader.catalog.by_name[b"t"].tablets
+    return tablet
+
+
+# -- with tablet servers -----------------------------------------------------------------------------------------------
+@in_loop
+async def test_what_a_server_missed_is_made_up_for_by_the_next_master(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        master, server = await stage.master(), await stage.tserver("1")
+        caller = stage.caller(master)
+        kept, dropped = [await finished(caller, await caller.create(name, replicas=1)) for name in "tu"]
+        await server.stop()
+        await caller.done("AlterTable", table=kept, alter_schema_steps=[step("drop_column", name="v")])
+        await caller.done("DeleteTable", table=dropped)
+        late = await caller.create("w", replicas=1)
+        await master.stop()
+
+        caller = stage.caller(await stage.master())
+        assert len((await caller.done("GetTableSchema", table=kept)).schema.columns) == 4
+        assert [table.name for table in (await caller.done("ListInFlightTables")).tables] == ["w"]
+        server = await stage.tserver("1")
+        await finished(caller, kept, "Alter")
+        await finished(caller, late)
+        assert len((await caller.done("GetTableSchema", table=kept)).schema.columns) == 3
+        await until(lambda: len(server.manager.replicas) == 2)
+        assert {one.superblock.table_name: len(one.rows.schema) for one in server.manager.tablets()} == {"t": 3, "w": 4}
+
+
+@in_loop
+async def test_a_deleted_table_is_recalled_or_expires_and_is_forgotten(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        master = await stage.master(enable_metadata_cleanup_for_deleted_tables_and_tablets=True)
+        server, caller = await stage.tserver("1"), stage.caller(master)
+        table = await finished(caller, await caller.create("t", replicas=1))
+        await caller.done("DeleteTable", table=table, reserve_seconds=600)
+        assert (await caller.names(), await caller.names(show_soft_deleted=True)) == ([], ["t"])
+        await caller.done("RecallDeletedTable", table=table, new_table_name="back")
+        await finished(caller, table, "Alter")
+        assert await caller.names() == [server.manager.tablets()[0].superblock.table_name] == ["back"]
+        await caller.done("DeleteTable", table=table, reserve_seconds=1)
+        await until(lambda: not server.manager.replicas)
+        master.flags.change("metadata_for_deleted_table_and_tablet_reserved_secs", "0")
+        await until(lambda: not master.leader.catalog.tables)
+        assert not master.leader.catalog.load
+        await master.stop()
+        assert not (await stage.master()).leader.catalog.deleted
+
+
+@in_loop
+async def test_a_lost_replica_is_replaced_after_maintenance_and_tombstoned_when_it_returns(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        master = await stage.master()
+        caller = stage.caller(master)
+        lost, *_ = [await stage.tserver(name, follower_unavailable_considered_failed_sec=1) for name in "123"]
+        table = await finished(caller, await caller.create("t"))
+        await until(lost.manager.tablets)
+        spare, tablet = await stage.tserver("4"), only_tablet(master)
+        await caller.done("ChangeTServerState", change={"uuid": lost.uuid, "change": "ENTER_MAINTENANCE_MODE"})
+        await lost.stop()
+        await until(lambda: any(one.health == Health.FAILED for one in tablet.replicas))
+        await caller.done("ListTables")
+        assert not tablet.incoming and not spare.manager.replicas
+        await caller.done("ChangeTServerState", change={"uuid": lost.uuid, "change": "EXIT_MAINTENANCE_MODE"})
+        await until(lambda: lost.uuid.encode() not in tablet.known.members)
+        assert spare.manager.tablets()
+        (replica,) = (await stage.tserver("1")).manager.replicas.values()
+        await until(lambda: replica.stored.data_state == "TABLET_DATA_TOMBSTONED")
+        await caller.done("AlterTable", table=table, num_replicas=1)
+        await until(lambda: len(tablet.known.members) == 1)
+
+
+@in_loop
+async def test_replicas_of_another_cluster_are_kept(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async with Stage(tmp_path) as stage:
+        master, server = await stage.master(), await stage.tserver("1")
+        caller = stage.caller(master)
+        await finished(caller, await caller.create("t", replicas=1))
+        await master.stop()
+        caller = stage.caller(await stage.master(fs_wal_dir=tmp_path / "other"))
+        await until(lambda: "those of another cluster" in caplog.text)
+        await finished(caller, await caller.create("t", replicas=1))
+        assert len(server.manager.tablets()) == 2
+
+
+@in_loop
+async def test_a_tablet_that_gets_no_leader_is_replaced(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        master = await stage.master(**NO_SERVERS, tablet_creation_timeout_ms=50)
+        await stage.caller(master).create("t", replicas=1)
+        first, (server,) = only_tablet(master), (await stage.simulated(1)).values()
+        await until(lambda: server.orders["DeleteTablet"] and only_tablet(master).id in server.replicas)
+        assert server.orders["DeleteTablet"][0].tablet_id == first.id != only_tablet(master).id
+
+
+@in_loop
+async def test_lies_about_health_cost_no_replica(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        master = await stage.master()
+        servers, caller = await stage.simulated(4), stage.caller(master)
+        await caller.create("t")
+        tablet = only_tablet(master)
+        leader, follower, _ = [servers.pop(uuid) for uuid in tablet.known.members]
+        (outsider,), orders = servers.values(), leader.orders["ChangeConfig"]
+        truth = await until(lambda: leader.replicas.get(tablet.id))
+        await leader.beat()
+        known, lie = tablet.known, copy_of(truth)
+        lie.consensus_state.committed_config.peers[2].health_report.overall_health = Health.FAILED_UNRECOVERABLE
+        usurped, later = copy_of(lie), copy_of(lie)
+        usurped.consensus_state.leader_uuid, later.consensus_state.current_term = follower.uuid, 99
+        for server, report in ((follower, lie), (follower, usurped), (outsider, later)):
+            await server.beat([report])
+            assert (tablet.known, tablet.replicas) == (known, [])
+        await outsider.beat([])
+        await leader.beat([lie])
+        await until(lambda: orders)
+        assert [(order.type, order.server.permanent_uuid) for order in orders] == [(1, outsider.uuid)]      # ADD_PEER
+
+
+@in_loop
+async def test_registrations(tmp_path: Path) -> None:
+    (tmp_path / "map").write_text('echo "/rack-$1"')
+    async with Stage(tmp_path) as stage:
+        master = await stage.master(location_mapping_cmd=f"sh {tmp_path / 'map'}")
+        (server,), caller = (await stage.simulated(1)).values(), stage.caller(master)
+        assert [one.location for one in (await caller.done("ListTabletServers")).servers] == ["/rack-127.0.0.1"]
+        for addresses, words in (([], "at least one"), ([host_port(stage.address("x"))], "different host/port")):
+            with pytest.raises(RemoteError, match=words):
+                await server.register(registration={"rpc_addresses": addresses})
+        refused = (await server.register(replica_management_info=None)).error
+        assert refused.code == refused.INCOMPATIBLE_REPLICA_MANAGEMENT
+        before, server.uuid = server.uuid, b"f" * 32        # it lost its disks
+        assert (await caller.call("UnregisterTServer", uuid=before)).HasField("error")
+        assert (await server.beat([])).needs_reregister and (await server.register()).needs_full_tablet_report
+        assert not (await server.beat()).needs_full_tablet_report
+        await caller.done("UnregisterTServer", uuid=before)
+        assert list(master.tservers.by_uuid) == [server.uuid]
+
+
+@in_loop
+async def test_damaged_requests_are_answered_and_leave_a_catalog_that_loads(tmp_path: Path) -> None:
+    luck, bounds = random.Random(5), rows((LOWER, {"a": 1, "b": b"x"}), (UPPER, {"a": 5}))
+    table, schema = {"table_name": "t"}, {"columns": COLUMNS}
+    async with Stage(tmp_path) as stage:
+        master = await stage.master()
+        (server,), caller = (await stage.simulated(1)).values(), stage.caller(master)
+        await caller.create("t", replicas=1)
+        report = await until(lambda: [*server.replicas.values()])
+        for number in range(1500):
+            method, fields = luck.choice([
+                ("CreateTable", {"name": f"n{number}", "schema": schema, "num_replicas": 1, "dimension_label": "d",
+                                 "extra_configs": {"kudu.table.maintenance_priority": "1"}, "partition_schema": {
+                                     "custom_hash_schema_ranges": [{"range_bounds": bounds}]}}),
+                ("AlterTable", {"table": table, "schema": schema, "new_table_comment": "c", "alter_schema_steps": [
+                    step("drop_range_partition", range_bounds=rows((LOWER, {}), (UPPER, {}))),
+                    step("add_range_partition", range_bounds=rows((LOWER, {}), (UPPER, {}))),
+                    step("alter_column", delta={"name": "v", "default_value": b"1234", "encoding": "RLE"})]}),
+                ("GetTableLocations", {"table": table, "key_start": {"range_key": b"k"}}),
+                ("ChangeTServerState", {"change": {"uuid": "abc", "change": 1}, "handle_missing_tserver": 1}),
+                ("TSHeartbeat", {"common": {"ts_instance": {"permanent_uuid": server.uuid, "instance_seqno": 1}},
+                                 "tablet_report": {"is_incremental": True, "sequence_number": 1,
+                                                   "updated_tablets": report}})])
+            data = bytearray(request(method, **fields).SerializeToString())
+            data[luck.randrange(len(data))] = luck.choice([0, 1, 8, 255, luck.randrange(256)])
+            with contextlib.suppress(RemoteError):
+                await caller.channel.call(Method(SERVICE, method), bytes(data), timeout_s=60)
+            report = [server.replicas.get(tablet.id, report[0]) for tablet in
+                      master.leader.catalog.by_name[b"t"].tablets] or report
+        names = await caller.names()
+        await master.stop()
+        assert len(names) > 5 and await stage.caller(await stage.master()).names() == names
+
+
+@in_loop
+async def test_what_is_too_large_is_refused_with_its_limit(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        caller = stage.caller(await stage.master(**NO_SERVERS))
+        large = {"name": "w", "type": "STRING", "read_default_value": bytes(40_000)}
+        for columns, levels, words in ((COLUMNS, [hashed(name, 2**31 - 1) for name in "abc"], "10000 tablets"),
+                                       ([*COLUMNS, large], [], "--max_cell_size_bytes is 65536")):
+            answer = await caller.call("CreateTable", name="t", schema={"columns": columns},
+                                       partition_schema={"hash_schema": levels})
+            assert words in answer.error.status.message
+        assert await caller.names() == []
+
+
+# -- its folder --------------------------------------------------------------------------------------------------------
+@in_loop
+async def test_the_only_master_answers_while_its_disk_is_full_and_writes_when_it_is_not(tmp_path: Path) -> None:
+    disk = RecordingDisk()
+    async with Stage(tmp_path) as stage:
+        master, _ = await stage.master(disk=disk), await stage.tserver("1")
+        caller = stage.caller(master)
+        table = await finished(caller, await caller.create("t", replicas=1))
+        disk.fail("write", 1, errno.ENOSPC, onwards=True)
+        refused = await until_answer(lambda: caller.call("DeleteTable", table=table),
+                                     lambda answer: answer.error.code != answer.error.NOT_THE_LEADER)
+        assert "cannot write its catalog" in refused.error.status.message
+        assert (await caller.done("ConnectToMaster")).role == 1     # LEADER
+        assert len((await caller.done("GetTableLocations", table=table)).tablet_locations) == 1
+        disk.fail("write", 0, 0)
+        await until_answer(lambda: caller.call("AlterTable", table=table, new_table_name="u"),
+                           lambda answer: not answer.HasField("error"))
+        await finished(caller, table, "Alter")
+
+
+@in_loop
+async def test_folders_ports_and_flags_that_make_no_master(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        master, server = await stage.master(group="m"), await stage.tserver("1")
+        caller = stage.caller(master)
+        await finished(caller, await caller.create("t", replicas=1))
+        await server.stop()
+        for flags, kind, words in (({"fs_wal_dir": tmp_path / "m"}, DirectoryLocked, "another server"),
+                                   ({"fs_wal_dir": tmp_path / "1"}, InvalidArgument, "a tablet server's folder"),
+                                   ({"rpc_bind_addresses": master.address}, ConnectionLost, "free port"),
+                                   ({"default_num_replicas": 2}, InvalidArgument, "even"),
+                                   ({"ranger_config_path": "ranger"}, Unsupported, "Ranger")):
+            with pytest.raises(kind, match=words):
+                await stage.master("n", **flags)
+        await master.stop()
+        for group in ("n", "mno"):
+            with pytest.raises(InvalidArgument, match=f"belongs to the masters {master.address},"):
+                await stage.master(group=group)
+
+
+def test_the_command_ends_when_the_other_masters_do_not_come(tmp_path: Path) -> None:
+    own, other = reserve_address(), reserve_address()
+    done = subprocess.run(
+        [sys.executable, "-m", "kudu_storage", "master", "run", f"--fs_wal_dir={tmp_path}", "--nowebserver_enabled",
+         f"--rpc_bind_addresses={own}", f"--master_addresses={other},{own}", "--raft_get_node_instance_timeout_ms=50"],
+        capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode and f"the master at {other} does not answer" in done.stderr
+    assert "Traceback" not in done.stderr
+
+
+# -- among themselves --------------------------------------------------------------------------------------------------
+@in_loop
+async def test_masters_with_different_lists_found_nothing(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        masters = [await stage.master(name, group) for name, group in (("a", "abc"), ("b", "ab"), ("c", "ab"))]
+        for master, words in zip(masters, ("the same --master_addresses",) * 2 + ("this one too",), strict=True):
+            with pytest.raises(InvalidArgument, match=words):
+                await master.ready()
+            assert not master.manager.replicas
+
+
+@in_loop
+async def test_one_master_becomes_three_and_the_first_is_removed(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        first = await stage.master("a", **NO_SERVERS)
+        await stage.caller(first).create("t")
+        await first.stop()
+        masters = [await stage.master("a", "a")]
+        for group in ("ab", "abc"):
+            masters.append(await stage.master(group[-1], group))
+            await masters[-1].ready()
+            await until(lambda: all(len(master.seat.tablet.status().committed_config.voters) == len(masters)
+                                    for master in masters))
+        await masters.pop(0).stop()
+        caller = stage.caller(await stage.leading(masters))
+        assert await caller.names() == ["t"]
+        assert [one.HasField("error") for one in (await caller.done("ListMasters")).masters] == [True, False, False]
+        await caller.done("RemoveMaster", rpc_addr=host_port(first.address))
+        connected = await caller.done("ConnectToMaster")
+        assert (len(connected.master_addrs), connected.cluster_id) == (2, first.seat.cluster_id)

@@ -1,0 +1,142 @@
+"""A master's decisions about replicas. What it makes of tables is held against a real master in tests/interop."""
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from random import Random
+from typing import Any
+
+import pytest
+from master_calls import ABOVE, COLUMNS, UP_TO, hashed, named, request, rows, step
+
+from consensus.master.rules import reports, tables
+from consensus.master.rules.entries import TabletEntry
+from consensus.master.rules.placement import Candidate, Placer
+from consensus.master.rules.replication import Facts, Health, Replica, is_whole, needs_another, to_evict
+from consensus.master.rules.reports import Known
+from consensus.master.rules.schemas import Limits
+from kudu_storage.common.partition import PartitionSchema
+from kudu_storage.common.schema import Schema
+from kudu_storage.protos import message_class
+
+HEALTH = {"+": Health.HEALTHY, "?": Health.UNKNOWN, "-": Health.FAILED, "x": Health.FAILED_UNRECOVERABLE}
+
+
+def group(text: str) -> list[Replica]:
+    """A letter (small: a learner to be promoted), its health, and r for `replace`. A leads."""
+    return [Replica(word[:1].encode(), HEALTH[word[1]], word[0].isupper(), word[0].islower(), word.endswith("r"))
+            for word in text.split()]
+
+
+def decision(replicas: list[Replica], factor: int, facts: Facts) -> str:
+    evicted = to_evict(replicas, b"A", factor, facts)
+    return evicted.decode() if evicted else "add" if needs_another(replicas, factor, facts) else ""
+
+
+@pytest.mark.parametrize(("text", "facts", "expected"), [
+    ("A+ B+ C+", {}, ""), ("A+ B+ C?", {}, ""), ("A+ B+", {}, "add"), ("A+ B- C-", {}, ""),
+    ("A+ B+ C-", {}, "add"), ("A+ B+ C- d?", {}, ""), ("A+ B+ C- D+", {}, "C"), ("A+ B+ C- d-", {}, "d"),
+    ("A+ B+ C+ d+", {}, "d"), ("A+ B+ C? D+", {}, "C"), ("A+ B+ C-", {"has_spare": False}, "add"),
+    ("A+ B+ Cx", {}, "add"), ("A+ B+ Cx", {"has_spare": False}, "C"), ("A+ B+ Cx d?", {"has_spare": False}, ""),
+    ("A+ B+ C-", {"in_maintenance": [b"C"]}, ""), ("A+ B+ C-r", {"in_maintenance": [b"C"]}, "add"),
+    ("A+ B+ C+r", {}, "add"), ("A+ B+ C+r d+", {}, ""), ("A+ B+ C+r D+", {}, "C"), ("A+ B+ C+r D?", {}, ""),
+    ("A+r B+ C+ D+", {}, ""), ("A+ B+ C+r D+", {"dead": [b"D"]}, ""),
+    ("A+ Bx Cx", {}, ""), ("A+ Bx", {}, ""), ("A+ Bx", {"failed": [b"B"]}, "B"),
+])
+def test_what_a_tablet_of_three_needs(text: str, facts: dict[str, Any], expected: str) -> None:
+    assert decision(group(text), 3, Facts(**facts)) == expected
+
+
+@pytest.mark.parametrize("factor", [1, 3, 5])
+def test_each_group_with_a_majority_becomes_whole_and_loses_no_healthy_replica_too_early(factor: int) -> None:
+    kinds = [group(word)[0] for word in ("B+", "B+r", "B-", "B-r", "Bx", "b+", "b-")]
+    names = (b"%d" % number for number in itertools.count())
+    for others in (others for size in range(6) for others in itertools.combinations_with_replacement(kinds, size)):
+        replicas = [*group("A+"), *(one._replace(server=next(names)) for one in others)]
+        healthy = sum(one.votes and one.health == Health.HEALTHY for one in replicas)
+        if 2 * healthy <= sum(one.votes for one in replicas):
+            continue
+        for _ in range(25):
+            verdict = decision(replicas, factor, Facts())
+            if verdict == "add":
+                replicas.append(Replica(next(names), votes=False, promote=True))
+            elif verdict:
+                replicas = [one for one in replicas if one.server != verdict.encode()]
+            else:
+                replicas = [one._replace(votes=one.votes or one.health == Health.HEALTHY) for one in replicas]
+            assert sum(one.votes and one.health == Health.HEALTHY for one in replicas) >= min(healthy, factor), others
+        assert is_whole(replicas, factor) and replicas[0].server == b"A", others
+
+
+# -- placement ---------------------------------------------------------------------------------------------------------
+def test_ranges_tables_and_first_leaders_are_spread_evenly_whatever_servers_hold() -> None:
+    placer = Placer([Candidate(b"%d" % number) for number in range(6)], {"all": {b"0": 500}}, Random(1))
+    ranges = [[placer.place([number, "table", "all"], 3) for _ in range(4)] for number in range(15)]
+    for tablets in ranges:
+        assert set(Counter(itertools.chain(*tablets)).values()) == {2}
+    tablets = [*itertools.chain(*ranges)]
+    assert all(len(set(servers)) == 3 for servers in tablets) and len(set(map(frozenset, tablets))) > 10
+    assert max(Counter(servers[0] for servers in tablets).values()) <= 11
+    assert b"0" not in placer.place(["another table", "all"], 5)
+
+
+@pytest.mark.parametrize(("racks", "count", "most"), [("aaaabc", 3, 1), ("aaaab", 3, 2), ("aaaabbc", 5, 2)])
+def test_no_location_gets_more_of_a_tablet_than_it_must(racks: str, count: int, most: int) -> None:
+    placer = Placer([Candidate(f"{rack}{at}".encode(), rack) for at, rack in enumerate(racks)], {}, Random(1))
+    for _ in range(20):
+        assert max(Counter(server[0] for server in placer.place(["all"], count)).values()) == most
+    assert not placer.place(["all"], 1, locations="ac")[0].startswith(b"a")
+
+
+def test_doubtful_and_shunned_servers_are_the_last_choice() -> None:
+    placer = Placer([Candidate(b"a", is_doubtful=True), Candidate(b"b"), Candidate(b"c")], {0: {b"c": 9}}, Random(1))
+    assert placer.place([0], 1, shunned=[b"b"]) == [b"c"]
+    assert placer.place([0], 1, members=[b"b", b"c"]) == [b"a"]
+    assert placer.place([0], 4) == []
+
+
+# -- reports -----------------------------------------------------------------------------------------------------------
+def report(term: int, leader: str, index: int, members: str, **fields: Any) -> Any:
+    peers = [{"permanent_uuid": name.encode(), "member_type": "VOTER"} for name in members]
+    return message_class("kudu.master.ReportedTabletPB")(state="RUNNING", **fields, consensus_state={
+        "current_term": term, "leader_uuid": leader, "committed_config": {"opid_index": index, "peers": peers}})
+
+
+def test_reports_in_any_order_end_at_the_newest_leader_and_configuration() -> None:
+    history = [report(1, "a", -1, "abc"), report(1, "a", 4, "abcd"), report(2, "b", -1, "abc"),
+               report(2, "", 7, "bcd"), report(9, "", 4, "abcd")]
+    for order in itertools.permutations(history):
+        entry = TabletEntry(state="CREATING", consensus_state=report(0, "", -1, "abc").consensus_state)
+        for one in order:
+            known = Known.of(entry.consensus_state)
+            assert reports.is_credible(known, b"c", one.consensus_state)
+            entry = reports.learned(entry, known, Known.of(one.consensus_state), one) or entry
+        assert (entry.state, Known.of(entry.consensus_state)) == (entry.RUNNING, (2, b"b", 7, (b"b", b"c", b"d")))
+
+
+def test_what_cannot_be_is_not_believed() -> None:
+    known = Known.of(report(2, "a", 5, "abc").consensus_state)
+    for one in (report(2, "b", 5, "abc"), report(3, "b", 5, "b"), report(3, "b", 6, "abb"), report(3, "", 6, "")):
+        assert not reports.is_credible(known, b"b", one.consensus_state)
+
+
+def test_only_a_replica_that_a_newer_configuration_leaves_out_is_tombstoned() -> None:
+    known = Known.of(report(2, "a", 5, "abc").consensus_state)
+    assert [reports.is_evicted(known, b"d", report(2, "a", index, "abcd")) for index in (4, 5, 6)] == [1, 0, 0]
+    assert not reports.is_evicted(known, b"c", report(1, "a", -1, "ab"))
+    assert not reports.is_evicted(known, b"d", report(2, "a", 4, "abcd", tablet_data_state="TABLET_DATA_TOMBSTONED"))
+
+
+# -- tables ------------------------------------------------------------------------------------------------------------
+def test_the_bounds_that_clients_get_fit_their_schema_during_an_alteration_and_after_it() -> None:
+    own = {"range_bounds": rows((ABOVE, {"a": 1}), (UP_TO, {"a": 5})), "hash_schema": [hashed("b", 3)]}
+    table = tables.create(request("CreateTable", name="t", schema={"columns": COLUMNS}, partition_schema={
+        "hash_schema": [hashed("a", 2)], "range_schema": named("a"), "custom_hash_schema_ranges": [own]}),
+        "me", Limits(), 3, 0).table
+    # Rows lose their bitmap of NULLs with the last nullable column.
+    altering = tables.alter(table, [(b"\x82", b"\x86")], request(
+        "AlterTable", alter_schema_steps=[step("drop_column", name="v")]), Limits(), 3, 0).table
+    for entry, column_count in ((table, 4), (altering, 4), (tables.applied(altering), 3)):
+        schema, rules = tables.for_clients(entry)
+        (found,) = PartitionSchema.from_pb(rules, Schema.from_pb(schema)).range_hash_schemas
+        assert (len(schema.columns), found.lower, found.upper) == (column_count, b"\x82", b"\x86")
