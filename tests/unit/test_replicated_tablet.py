@@ -14,7 +14,7 @@ from write_requests import NUMBERED, SCHEMA, STRING, alter_request, inserts, req
 from consensus.raft.inputs import StepDown
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_storage._native.base.disk import RecordingDisk
-from kudu_storage.common.row_codec import RowOp
+from kudu_storage.common.row_codec import RowOp, encode_row_operations
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import MissingSegment, RemoteError, ServerTooBusy
 from kudu_storage.rpc.codes import RpcCode
@@ -58,6 +58,28 @@ async def test_replicas_agree_with_a_model_through_flushes_restarts_and_other_le
         for node in nodes:
             assert node.rows() == sorted(model.items())
             assert node.tablet.sizes()[1] == len(model)
+
+
+@in_loop
+async def test_a_refused_row_names_its_column_in_kudus_words(tmp_path):
+    name, k = "n" * 200, bytes(8)
+    schema = Schema((SCHEMA.columns[0], replace(SCHEMA.columns[1], name=name, nullable=False),
+                     replace(SCHEMA.columns[1], name="fixed", id=77, immutable=True)))
+    cases = [(RowOp.INSERT, (k,), f"No value provided for required column: {name} STRING NOT NULL"),
+             (RowOp.UPSERT, (k, None), f"NULL values not allowed for non-nullable column: {name} STRING NOT NULL"),
+             (RowOp.UPDATE, (k, None), f"NULL value not allowed for non-nullable column: {name} STRING NOT NULL"),
+             (RowOp.UPDATE, (k, b"", b""), "UPDATE not allowed for immutable column: fixed STRING NULLABLE IMMUTABLE"),
+             (RowOp.UPDATE, (k,), "No fields updated, key is: (int64 k=<redacted>)"),
+             (RowOp.DELETE, (), "No value provided for key column: k INT64 NOT NULL"),
+             (RowOp.DELETE, (k, b""), f"DELETE should not have a value for column: {name} STRING NOT NULL")]
+    request = write_request([], schema)
+    request.row_operations.rows, request.row_operations.indirect_data = encode_row_operations(
+        [(op, dict(enumerate(cells))) for op, cells, _ in cases] * 300, schema)
+    async with group(tmp_path, 1, schema) as (node,):
+        response = await node.write(request)
+    said = [row.error.message for row in response.per_row_errors]
+    assert len(said) == 2100 and said[:7] == [case[2] for case in cases]
+    assert said[-1] == "DELETE should not have a value for column", "a long answer leaves the names out"
 
 
 @in_loop

@@ -3,8 +3,9 @@
     KUDU_SRC=/path/to/kudu python tests/upstream/python_client.py [--real] [--faults] [ARGUMENTS OF PYTEST]
 
 KUDU_SRC is a checkout of Kudu at the tag of the release that .ci/fetch-kudu fetches: the tests are read from there, and
-`import kudu` in them is `import kudu_storage.client as kudu`. They need pytz and six, as theirs do. With `--real` the
-servers are Kudu's. With `--faults` tables get three replicas, and a server is killed or paused every few seconds.
+`import kudu` in them is `import kudu_storage.client as kudu`. They need pytz and six, and some need pandas below 3.
+With `--real` the servers are Kudu's. With `--faults` tables get three replicas, and a server is
+killed or paused every few seconds.
 """
 from __future__ import annotations
 

@@ -64,6 +64,7 @@ cdef class Applier:
         free(self.named_places)
 
     cdef int use_layout(self, RowLayout layout) except -1:
+        self.commit.use_layout(layout)
         self.layout = layout
         self.info = &layout.info
         return self.scratch.reserve(max(layout.info.column_count, 1))

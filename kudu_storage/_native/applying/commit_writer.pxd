@@ -12,6 +12,7 @@ from kudu_storage._native.applying.judge cimport Verdict
 from kudu_storage._native.applying.targets cimport StoreTag
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_room
 from kudu_storage._native.rows.decoded_row cimport DecodedRow
+from kudu_storage._native.rows.layout cimport RowLayout
 
 cdef enum:
     RESULT_BYTES_MAX = 2 + 2 * sizeof(StoreTag)     # of a row that changed
@@ -22,6 +23,10 @@ cdef class CommitWriter:
     cdef int64_t failures_max       # that are kept of a write
     cdef int64_t failures_kept
     cdef int64_t failed_count       # rows refused of the write in hand
+    cdef RowLayout layout
+    cdef ByteBuffer subjects        # what a refusal can be about, as text: each column, and then the key
+    cdef ByteBuffer subject_starts  # a size_t for each of these, and one for the end
+    cdef int use_layout(self, RowLayout layout) except -1
     cdef void begin(self) noexcept nogil
     cdef void refuse(self, int64_t number, const DecodedRow* row, Verdict verdict) noexcept nogil
     cdef bint has_no_memory(self) noexcept nogil

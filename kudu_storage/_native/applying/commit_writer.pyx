@@ -6,13 +6,18 @@ from libc.string cimport memcpy, memset, strlen
 
 from kudu_storage._native.applying.judge cimport (
     VERDICT_ABSENT, VERDICT_AUTO_INCREMENT, VERDICT_CELL_TOO_LARGE, VERDICT_DELETE_WITH_VALUES, VERDICT_IMMUTABLE,
-    VERDICT_KEY_MISSING, VERDICT_KEY_TOO_LONG, VERDICT_NOTHING_SET, VERDICT_NULL_FORBIDDEN, VERDICT_PRESENT,
+    VERDICT_KEY_MISSING, VERDICT_KEY_TOO_LONG, VERDICT_NOTHING_SET, VERDICT_NULL_FORBIDDEN, VERDICT_PRESENT, is_insert,
+    is_upsert,
 )
 from kudu_storage._native.base.byte_buffer cimport buffer_free
 from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_varint, varint_size
+from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET, CELL_UNSET
+from kudu_storage._native.rows.layout cimport LayoutInfo
 from kudu_storage._native.wal.entry cimport ENTRY_COMMIT, OP_WRITE
 
 from collections import namedtuple
+
+from kudu_storage.common.cell_text import column_text, type_name
 
 FailedRow = namedtuple("FailedRow", "number code reason key")
 
@@ -22,6 +27,10 @@ cdef enum:
     STATUS_INVALID_ARGUMENT = 4
     STATUS_ALREADY_PRESENT = 6
     STATUS_IMMUTABLE = 20
+
+cdef enum:
+    # Behind so many bytes of results, refusals name no column: long names must not make an answer outgrow its frame.
+    DETAILED_BYTES_MAX = 256 * 1024
 
 cdef struct Failure:
     int64_t number
@@ -51,7 +60,7 @@ cdef const char* _reason_of(int32_t verdict) noexcept nogil:
     return b"a cell is larger than max_cell_size allows"
 
 
-cdef const char* _logged_reason_of(int32_t verdict) noexcept nogil:
+cdef const char* _logged_reason_of(int32_t verdict, int32_t op, bint is_null) noexcept nogil:
     """What a COMMIT says, and so a server's answer. Programs of Kudu's users look for these words."""
     if verdict == VERDICT_PRESENT:
         return b"key already present"
@@ -63,7 +72,42 @@ cdef const char* _logged_reason_of(int32_t verdict) noexcept nogil:
         return b"encoded primary key too large (above --max_encoded_key_size_bytes)"
     if verdict == VERDICT_CELL_TOO_LARGE:
         return b"value too large for column (above --max_cell_size_bytes)"
-    return _reason_of(verdict)
+    if verdict == VERDICT_NOTHING_SET:
+        return b"No fields updated"
+    if verdict == VERDICT_DELETE_WITH_VALUES:
+        return b"DELETE should not have a value for column"
+    if verdict != VERDICT_KEY_MISSING and verdict != VERDICT_NULL_FORBIDDEN:
+        return _reason_of(verdict)
+    if is_insert(op) or is_upsert(op):
+        if is_null:
+            return b"NULL values not allowed for non-nullable column"
+        return b"No value provided for required column"
+    if verdict == VERDICT_NULL_FORBIDDEN:
+        return b"NULL value not allowed for non-nullable column"
+    if is_null:
+        return b"NULL values not allowed for key column"
+    return b"No value provided for key column"
+
+
+cdef int32_t _subject_of(int32_t verdict, const DecodedRow* row, const LayoutInfo* layout) noexcept nogil:
+    """The first column that the refusal is about; column_count: the key; -1: none."""
+    cdef int32_t i
+    cdef bint is_set, is_needed
+    if verdict == VERDICT_PRESENT or verdict == VERDICT_ABSENT:
+        return -1
+    if verdict == VERDICT_NOTHING_SET:
+        return layout.column_count
+    for i in range(layout.key_count):
+        if verdict == VERDICT_KEY_MISSING and row.states[i] != CELL_SET:
+            return i
+    for i in range(layout.key_count, layout.column_count):
+        is_set = row.states[i] != CELL_UNSET
+        if is_set and (verdict == VERDICT_DELETE_WITH_VALUES or (verdict == VERDICT_IMMUTABLE and layout.columns[i].immutable)):
+            return i
+        is_needed = is_set or ((is_insert(row.op) or is_upsert(row.op)) and not layout.columns[i].has_write_default)
+        if verdict == VERDICT_NULL_FORBIDDEN and is_needed and row.states[i] != CELL_SET and not layout.columns[i].nullable:
+            return i
+    return -1
 
 
 cdef int32_t _status_of(int32_t verdict) noexcept nogil:
@@ -81,6 +125,27 @@ cdef class CommitWriter:
     def __dealloc__(self):
         buffer_free(&self.results)
         buffer_free(&self.failures)
+        buffer_free(&self.subjects)
+        buffer_free(&self.subject_starts)
+
+    cdef int use_layout(self, RowLayout layout) except -1:
+        cdef bytes data
+        if layout is self.layout:
+            return 0
+        columns = layout.schema.columns
+        key = ", ".join([f"{type_name(column)} {column.name}=<redacted>" for column in columns[:layout.info.key_count]])
+        texts = [f": {column_text(column)}" for column in columns] + [f", key is: ({key})", ""]
+        texts = [text.encode(errors="replace") for text in texts]
+        # Room comes first, so that a failure leaves the texts of the old layout whole.
+        if buffer_room(&self.subjects, sum(map(len, texts))) == NULL \
+                or buffer_room(&self.subject_starts, len(texts) * sizeof(size_t)) == NULL:
+            raise MemoryError()
+        self.subjects.size = self.subject_starts.size = 0
+        for data in texts:
+            buffer_append(&self.subject_starts, <const uint8_t*> &self.subjects.size, sizeof(size_t))
+            buffer_append(&self.subjects, data, len(data))
+        self.layout = layout
+        return 0
 
     cdef void begin(self) noexcept nogil:
         self.results.size = self.failures.size = 0
@@ -92,23 +157,28 @@ cdef class CommitWriter:
 
     cdef void refuse(self, int64_t number, const DecodedRow* row, Verdict verdict) noexcept nogil:
         """ops = 1 { failed_status = 2 { code = 1, message = 2 } }"""
-        cdef const char* reason = _logged_reason_of(verdict)
-        cdef size_t size = strlen(reason)
+        cdef int32_t subject = _subject_of(verdict, row, &self.layout.info)
+        cdef const char* reason = _logged_reason_of(verdict, row.op, row.states[subject] == CELL_NULL
+                                                    if 0 <= subject < self.layout.info.column_count else False)
+        cdef const size_t* starts = <const size_t*> self.subject_starts.data
+        cdef size_t size = strlen(reason), more = 0
+        if subject >= 0 and self.results.size < DETAILED_BYTES_MAX:
+            more = starts[subject + 1] - starts[subject]
+        cdef size_t status_size = 3 + varint_size(size + more) + size + more
         cdef Failure failure
-        cdef uint8_t* out = buffer_room(&self.results, size + 16)
+        cdef uint8_t* out = buffer_room(&self.results, status_size + 24)
         self.failed_count += 1
         if out == NULL:
             return
         out[0] = 0x0A
-        out[1] = <uint8_t> (6 + size)           # the texts are short: each length is one byte
-        out[2] = 0x12
-        out[3] = <uint8_t> (4 + size)
-        out[4] = 0x08
-        out[5] = <uint8_t> _status_of(verdict)
-        out[6] = 0x12
-        out[7] = <uint8_t> size
-        memcpy(out + 8, reason, size)
-        self.results.size += 8 + size
+        out = put_varint(out + 1, 1 + varint_size(status_size) + status_size)
+        out[0] = 0x12
+        out = put_varint(out + 1, status_size)
+        out[0], out[1], out[2] = 0x08, <uint8_t> _status_of(verdict), 0x12
+        out = put_bytes(put_varint(out + 3, size + more), <const uint8_t*> reason, size)
+        if more:
+            out = put_bytes(out, self.subjects.data + starts[subject], more)
+        self.results.size = <size_t> (out - self.results.data)
         if self.failures_kept < self.failures_max:
             memset(&failure, 0, sizeof(Failure))
             failure.number = number
