@@ -10,8 +10,10 @@ May not import the package under test; `OurServer` starts it as a program.
 """
 from __future__ import annotations
 
+import atexit
 import base64
 import contextlib
+import functools
 import json
 import os
 import re
@@ -19,6 +21,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -544,12 +547,21 @@ def format_for_replicas(binaries: KuduBinaries, root: Path, replica_dir: Path, u
     """Make an empty server root with the server uuid, and the data directory uuid, that the replicas expect."""
     tablet_id = next(iter(sorted(path.name for path in (replica_dir / "tablet-meta").iterdir())))
     uuid = uuid or _only_peer(binaries, replica_dir / "consensus-meta" / tablet_id)
-    root.parent.mkdir(parents=True, exist_ok=True)
+    wanted = _data_dir_uuid(binaries, replica_dir / "tablet-meta" / tablet_id)
+    shutil.copytree(Path(_formatted(binaries, uuid, wanted).name) / "fs", root, dirs_exist_ok=True)
+
+
+@functools.cache
+def _formatted(binaries: KuduBinaries, uuid: str, wanted: str | None) -> tempfile.TemporaryDirectory[str]:
+    """A folder with an empty root `fs`. It takes four runs of the tool, and many tests want the same."""
+    folder = tempfile.TemporaryDirectory(prefix="formatted-")
+    atexit.register(folder.cleanup)
+    root = Path(folder.name) / "fs"
     place = [f"--fs_wal_dir={root}", f"--fs_data_dirs={root}"]
     binaries.run("fs", "format", f"-uuid={uuid}", *place, check=True)
-    wanted = _data_dir_uuid(binaries, replica_dir / "tablet-meta" / tablet_id)
     if wanted is not None:
         _set_data_dir_uuid(binaries, root / "data" / "block_manager_instance", wanted)
+    return folder
 
 
 def _only_peer(binaries: KuduBinaries, cmeta_path: Path) -> str:
