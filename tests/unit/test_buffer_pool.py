@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import os
+import pickle
 import threading
 from collections.abc import Iterator
 
@@ -94,9 +95,10 @@ def test_sizes_that_nobody_asks_for_any_more_make_room() -> None:
     buffer_pool.drop_all()
     blocks = [one_column("BINARY", bytes(3 * MIB), nullable=False) for _ in range(30)]
     del blocks
+    pickled = pickle.dumps(numbers(0))
     for _ in range(3):
-        blocks = [numbers(at) for at in range(0, 160)]      # 25 MiB in buffers of another size
+        blocks = [pickle.loads(pickled) for _ in range(160)]      # 25 MiB in buffers of another size
         del blocks
     before = buffer_pool.kept_bytes()
-    held = [numbers(at) for at in range(0, 100)]
+    held = [pickle.loads(pickled) for _ in range(100)]
     assert before - buffer_pool.kept_bytes() >= len(held) * 8 * ROWS
