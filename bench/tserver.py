@@ -1,0 +1,250 @@
+"""Three tablet servers of ours beside three real ones, each three under a real master, measured in turn.
+
+    python bench/tserver.py [--only load scan ...] [--rounds 5] [--rows 1000000] [--threads 2]
+
+All tables have three replicas, and all servers their default flags.
+
+    load         `kudu perf loadgen` into four tablets
+    row          single synchronous rows into one tablet, from this package's client
+    scan         `kudu perf table_scan` of a table that loadgen has just filled
+    gap          the longest wait of a Java writer whose leader is killed (SIGKILL)
+    synced-load  load, with --log_force_fsync_all on both sides
+    synced-row   row, with the same
+
+A figure is the median of the rounds, with the least and the greatest; a ratio is taken within each round. "CPU" is that
+of the three tablet servers together. "Loop" is the processor time of our servers' main threads for each operation in a
+replica's log. Needs the real Kudu (`.ci/fetch-kudu`), and Java for `gap`.
+"""
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import re
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+from real_kudu import load, oracle, processor_seconds, programs, spread
+
+import kudu_storage.client as kudu
+from kudu_storage.client.administration.membership import Membership
+from kudu_storage.client.administration.single_server import CONSENSUS, SingleServer
+from kudu_storage.client.cluster.addresses import parse_addresses
+from kudu_storage.protos import message_class
+
+TABLETS = 4
+SINGLE_ROWS = 1000
+SCANS = 3               # in a round
+WARM_UP_ROWS = 200
+CALL_SECONDS = 30.0
+
+Figures = dict[str, float]
+Round = Callable[[], Figures]
+
+
+class Side:
+    """One of the two clusters."""
+
+    def __init__(self, cluster: oracle.MiniCluster, client: kudu.Client, options: argparse.Namespace) -> None:
+        self.cluster, self.client, self.options = cluster, client, options
+
+    @contextlib.contextmanager
+    def table(self, tablets: int) -> Iterator[kudu.Table]:
+        """With the columns of loadgen's own tables. It is deleted, so that its flushes disturb no later round."""
+        builder = kudu.schema_builder()
+        builder.add_column("key", kudu.int64, nullable=False, primary_key=True)
+        builder.add_column("int_val", kudu.int32)
+        builder.add_column("string_val", kudu.string)
+        parts = kudu.Partitioning().set_range_partition_columns([])
+        if tablets > 1:
+            parts.add_hash_partitions("key", tablets)
+        self.client.create_table("measured", builder.build(), parts, n_replicas=3)
+        self.cluster.wait_healthy()
+        yield self.client.table("measured")
+        self.client.delete_table("measured")
+        oracle.wait_for("the replicas to be deleted", lambda: not any(
+            any((server.root / "wals").iterdir()) for server in self.cluster.tservers))
+
+    def fill(self, table: kudu.Table) -> tuple[int, float]:
+        """Rows, and loadgen's own measure of their seconds."""
+        threads, each = self.options.threads, self.options.rows // self.options.threads
+        told = self.cluster.loadgen(f"--table_name={table.name}", f"--num_threads={threads}",
+                                    f"--num_rows_per_thread={each}", *self.options.loadgen_flag)
+        return threads * each, number_in(told, r"time total\s*: (\S+) ms") / 1000
+
+    def leader(self, tablet_id: str) -> oracle.Server:
+        found = self.client.run(Membership(self.client.cluster, tablet_id, CALL_SECONDS).leader())
+        return next(server for server in self.cluster.tservers if server.uuid == found.uuid)
+
+    def last_index(self, server: oracle.Server, tablet_id: str) -> int:
+        request = message_class("kudu.consensus.GetLastOpIdRequestPB")(
+            dest_uuid=server.uuid.encode(), tablet_id=tablet_id.encode(), opid_type="RECEIVED_OPID")
+        asked = SingleServer(self.client.cluster.servers, parse_addresses(server.address)[0], CALL_SECONDS)
+        return self.client.run(asked.call(CONSENSUS, "GetLastOpId", request)).opid.index
+
+    def replicated(self, tablet_ids: Sequence[str]) -> int:
+        """Operations in these tablets, once all replicas have them: a follower's work counts even if it lags."""
+        def agreed() -> int | None:
+            sums = {sum(self.last_index(server, tablet) for tablet in tablet_ids) for server in self.cluster.tservers}
+            return sums.pop() if len(sums) == 1 else None
+        return oracle.wait_for("the followers to catch up", agreed)
+
+    def cpu_seconds(self) -> float:
+        return sum(processor_seconds(server.pid) for server in self.cluster.tservers)
+
+
+def loop_seconds(*servers: oracle.Server) -> float:
+    return sum(int(Path(f"/proc/{one.pid}/task/{one.pid}/schedstat").read_text().split()[0]) for one in servers) / 1e9
+
+
+def number_in(text: str, pattern: str) -> float:
+    found = re.search(pattern, text)
+    if found is None:
+        raise oracle.OracleError(f"no {pattern!r} in:\n{text}")
+    return float(found[1])
+
+
+# -- parts: each prepares a side, and gives what measures one round ----------------------------------------------------
+@contextlib.contextmanager
+def loading(side: Side) -> Iterator[Round]:
+    def measure() -> Figures:
+        with side.table(TABLETS) as table:
+            tablets, ours = side.cluster.tablet_ids(table.name), side.cluster.ours
+            batches, cpu, loop = side.replicated(tablets), side.cpu_seconds(), loop_seconds(*ours)
+            rows, seconds = side.fill(table)
+            batches = side.replicated(tablets) - batches
+            figures = {"thousand rows a second": rows / seconds / 1000, "CPU, s": side.cpu_seconds() - cpu,
+                       "rows a batch": rows / batches}
+            if ours:
+                figures["loop, us a batch"] = (loop_seconds(*ours) - loop) / len(ours) / batches * 1e6
+            if (found := table.scanner().set_read_mode("snapshot").count()) != rows:
+                raise AssertionError(f"{rows} rows were written, and {found} are there")
+            return figures
+    yield measure
+
+
+@contextlib.contextmanager
+def single_rows(side: Side) -> Iterator[Round]:
+    with side.table(1) as table, side.client.new_session("sync", timeout_ms=30_000) as session:
+        [tablet], keys = side.cluster.tablet_ids(table.name), iter(range(1 << 62))
+
+        def write_ms() -> float:
+            operation = table.new_insert((next(keys), 1, "x" * 32))
+            began = time.perf_counter()
+            session.apply(operation)
+            return (time.perf_counter() - began) * 1000
+
+        def measure() -> Figures:
+            leader = side.leader(tablet)
+            cpu, loops = side.cpu_seconds(), {server: loop_seconds(server) for server in side.cluster.ours}
+            percentiles = statistics.quantiles([write_ms() for _ in range(SINGLE_ROWS)], n=100)
+            figures = {"p50, ms": percentiles[49], "p99, ms": percentiles[98],
+                       "CPU, ms a row": (side.cpu_seconds() - cpu) / SINGLE_ROWS * 1000}
+            if spent := {one: (loop_seconds(one) - before) / SINGLE_ROWS * 1e6 for one, before in loops.items()}:
+                figures["leader's loop, us a row"] = spent.pop(leader)
+                figures["follower's loop, us a row"] = statistics.mean(spent.values())
+            return figures
+
+        for _ in range(WARM_UP_ROWS):
+            write_ms()
+        yield measure
+
+
+@contextlib.contextmanager
+def scanning(side: Side) -> Iterator[Round]:
+    with side.table(TABLETS) as table:
+        rows, _ = side.fill(table)
+        side.cluster.checksums()        # all replicas have applied all rows
+
+        def scan_seconds() -> float:
+            told = side.cluster.binaries.run("perf", "table_scan", side.cluster.master_address, table.name,
+                                             f"--num_threads={side.options.threads}", check=True).stdout
+            if number_in(told, r"Total count (\d+)") != rows:
+                raise AssertionError(f"{rows} rows were written:\n{told}")
+            return number_in(told, r"Total count \d+ cost (\S+) seconds")
+
+        def measure() -> Figures:
+            cpu = side.cpu_seconds()
+            seconds = statistics.mean(scan_seconds() for _ in range(SCANS))
+            return {"million rows a second": rows / seconds / 1e6, "CPU, ms": (side.cpu_seconds() - cpu) / SCANS * 1000}
+        yield measure
+
+
+@contextlib.contextmanager
+def killing(side: Side) -> Iterator[Round]:
+    cluster = side.cluster
+    java = ["java", "-cp", os.pathsep.join(map(str, cluster.binaries.java_dir.glob("*.jar"))),
+            Path(__file__).with_name("TserverWriter.java"), cluster.master_address]
+    with side.table(1) as table, subprocess.Popen([*java, table.name], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                                                  stderr=subprocess.PIPE, text=True) as writer:
+        [tablet] = cluster.tablet_ids(table.name)
+
+        def waits(count: int) -> list[float]:
+            lines = [writer.stdout.readline() for _ in range(count)]
+            if not lines[-1]:
+                raise AssertionError(f"the Java writer has ended:\n{writer.stderr.read()}")
+            return [float(line) for line in lines]
+
+        def measure() -> Figures:
+            leader = side.leader(tablet)
+            print(WARM_UP_ROWS + SINGLE_ROWS, file=writer.stdin, flush=True)
+            waits(WARM_UP_ROWS)
+            leader.kill()
+            gap = max(waits(SINGLE_ROWS))
+            cluster.start()
+            cluster.wait_healthy()
+            side.replicated([tablet])
+            return {"seconds": gap}
+        yield measure
+
+
+SYNCED = ("--log_force_fsync_all",)
+PARTS = {"load": (loading, ()), "row": (single_rows, ()), "scan": (scanning, ()), "gap": (killing, ()),
+         "synced-load": (loading, SYNCED), "synced-row": (single_rows, SYNCED)}
+
+
+def compare(name: str, options: argparse.Namespace) -> None:
+    """One part, on two new clusters. The side that goes first changes from round to round."""
+    part, flags = PARTS[name]
+    real: list[Figures] = []
+    ours: list[Figures] = []
+    with contextlib.ExitStack() as stack:
+        sides = []
+        for rounds, our_count in ((real, 0), (ours, 3)):
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir)))
+            cluster = stack.enter_context(
+                oracle.MiniCluster(programs(), folder, 3 - our_count, ours=our_count, tserver_flags=flags))
+            client = stack.enter_context(kudu.connect(cluster.master_address))
+            sides.append((rounds, stack.enter_context(part(Side(cluster, client, options)))))
+        for _ in range(options.rounds):
+            for rounds, measure in sides:
+                rounds.append(measure())
+            sides.reverse()
+    print(f"{f'{name} ({load()})':<28}{'ours':<32}{'Kudu':<32}ours / Kudu")
+    for figure in ours[0]:
+        columns = [[one[figure] for one in ours]]
+        if figure in real[0]:
+            columns.append([one[figure] for one in real])
+            columns.append([mine / theirs for mine, theirs in zip(*columns, strict=True)])
+        print(f"  {figure:<26}" + "".join(f"{spread(values).strip():<32}" for values in columns).rstrip(), flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--only", nargs="+", choices=PARTS, default=list(PARTS))
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rows", type=int, default=1_000_000)
+    parser.add_argument("--threads", type=int, default=2, help="of loadgen and table_scan")
+    parser.add_argument("--loadgen-flag", action="append", default=[], help="e.g. --loadgen-flag=--flush_per_n_rows=50")
+    parser.add_argument("--dir", type=Path, help="where the servers' folders are made")
+    options = parser.parse_args()
+    for name in options.only:
+        compare(name, options)
+
+
+if __name__ == "__main__":
+    main()
