@@ -5,7 +5,6 @@ Entries of the catalog are replaced and never changed, so the loop hands them ov
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from operator import itemgetter
@@ -16,6 +15,7 @@ from starlette.applications import Starlette
 
 from consensus.master.leading.catalog import Catalog, Table, Tablet
 from consensus.master.rules.entries import BEING_MADE, is_soft_deleted
+from consensus.master.rules.replication import Health
 from consensus.master.seat import Seat
 from consensus.master.tservers import TServer
 from consensus.pages.app import make_app
@@ -24,7 +24,6 @@ from consensus.pages.process import ProcessPages
 from consensus.pages.replica_metrics import ReplicaMetrics
 from consensus.pages.schemas import column_rows
 from consensus.pages.site import Page, Query, Row, Sections, Site, id_in, paced
-from consensus.raft.progress import Health
 from consensus.server.generic import printable
 from consensus.transport.addresses import join_address
 from consensus.tserver.pages import replica_pages
@@ -34,7 +33,7 @@ from kudu_storage.errors import NotFound, NotLeader
 from kudu_storage.protos import enum_name
 
 _WORST_FIRST: Final = ("UNAVAILABLE", "UNDER_REPLICATED", "CREATING", "HEALTHY")
-_FAILED: Final[tuple[int, ...]] = (Health.FAILED, Health.FAILED_UNRECOVERABLE)
+_FAILED: Final = (Health.FAILED, Health.FAILED_UNRECOVERABLE)
 _HEALTH: Final = "Health is by the servers' last reports; `kudu-storage cluster ksck` asks the replicas themselves."
 
 
@@ -44,6 +43,7 @@ class _Seen(NamedTuple):
     tablet: Tablet
     entry: Any
     health: str
+    lost: tuple[bytes, ...]     # servers whose replicas are dead or have failed
     disk_bytes: int
     row_count: int | None
 
@@ -52,7 +52,7 @@ class MasterPages:
     def __init__(self, seat: Seat) -> None:
         self._seat, self._site = seat, Site("Master", seat.base)
         self._process = ProcessPages(self._site)
-        self._replicas = replica_pages(self._site, seat.manager)
+        self._replicas = replica_pages(self._site, seat.manager, has_sizes=False)
         self._metrics = ReplicaMetrics(seat.manager.host.shared.cache)
 
     def app(self) -> Starlette:
@@ -62,7 +62,14 @@ class MasterPages:
             Page("table", "Table", self._table, {"tablets": _HEALTH}, is_listed=False),
             Page("tablet-servers", "Tablet servers", lambda _: {"tablet_servers": self._servers()}),
             Page("masters", "Masters", lambda _: {"masters": self._masters()}),
-            *self._replicas.pages("Catalog"), *self._process.pages()], self._measure)
+            *self._replicas.pages("Catalog"), *self._process.pages()], self._measure,
+            dict.fromkeys(("ipki-ca-cert", "ipki-ca-cert-pem"), self._authority))
+
+    def _authority(self) -> str:
+        pem = self._site.wait_for(self._seat.keys.ca_pem)
+        if not pem:
+            raise NotLeader("this master does not have the cluster's certificate yet", advice="the leading master")
+        return pem
 
     def _catalog_if_leading(self) -> Catalog | None:
         leader = self._site.ask(lambda: self._seat.leader)
@@ -106,7 +113,7 @@ class MasterPages:
         tservers = self._seat.tservers
         live = set(self._site.ask_each(tservers.by_uuid.values, lambda one: b"" if tservers.is_dead(one) else one.uuid))
         return list(filter(None, self._site.ask_each(tablets, lambda one: None if one.is_gone else _Seen(
-            one, one.entry, _health(one, live), one.disk_bytes, one.row_count))))
+            one, one.entry, *_health(one, live), one.disk_bytes, one.row_count))))
 
     def _tables(self, catalog: Catalog) -> list[Row]:
         by_table: dict[Table, list[_Seen]] = {}
@@ -156,16 +163,17 @@ class MasterPages:
         return self._site.wait_for(ask_all)
 
 
-def _health(tablet: Tablet, live: set[bytes]) -> str:
+def _health(tablet: Tablet, live: set[bytes]) -> tuple[str, tuple[bytes, ...]]:
     if tablet.entry.state in BEING_MADE:
-        return "CREATING"
+        return "CREATING", ()
     failed = {one.server for one in tablet.replicas if one.health in _FAILED}
     voters = {peer.permanent_uuid for peer in tablet.entry.consensus_state.committed_config.peers
               if peer.member_type == peer.VOTER}
-    sound = (voters & live) - failed - tablet.failed
+    lost = tuple(one for one in tablet.known.members if one not in live or one in failed or one in tablet.failed)
+    sound = voters.difference(lost)
     if tablet.known.leader not in sound or 2 * len(sound) <= len(voters):
-        return "UNAVAILABLE"
-    return "UNDER_REPLICATED" if len(sound) < tablet.table.entry.num_replicas else "HEALTHY"
+        return "UNAVAILABLE", lost
+    return "UNDER_REPLICATED" if len(sound) < tablet.table.entry.num_replicas else "HEALTHY", lost
 
 
 def _table_row(table: Table, tablets: list[_Seen]) -> Row:
@@ -185,7 +193,8 @@ def _tablet_row(seen: _Seen, partitioning: PartitionSchema, urls: dict[str, str 
             "health": seen.health, "rows": seen.row_count, "on_disk_bytes": seen.disk_bytes, "term": state.current_term,
             "replicas": [{"address": _address(peer.last_known_addr),
                           "role": "LEADER" if printable(peer.permanent_uuid) == state.leader_uuid
-                          else "FOLLOWER" if peer.member_type == peer.VOTER else "LEARNER"}
+                          else "FOLLOWER" if peer.member_type == peer.VOTER else "LEARNER",
+                          "trouble": "LOST" if peer.permanent_uuid in seen.lost else None}
                          for peer in state.committed_config.peers],
             "leader_url": url and f"{url}tablet-consensus-status?id={quote(seen.tablet.id, safe='')}"}
 
@@ -202,7 +211,7 @@ def _registered(registration: Any) -> Row:
     urls = (f"{scheme}://{quote(_address(address), safe=':[]')}/" for address in registration.http_addresses)
     return {"address": next(map(_address, registration.rpc_addresses), None), "url": next(urls, None),
             "version": registration.software_version,
-            "up_seconds": max(0.0, time.time() - registration.start_time) if registration.start_time else None}
+            "started_at": registration.start_time or None}
 
 
 def _address(host_port: Any) -> str:

@@ -55,7 +55,8 @@ def _release(anchor: AnchorInfo, seen: Sighting) -> str:
         return "the end of the copy, or --tablet_copy_idle_timeout_sec without a call"
     if anchor.owner != PEERS_OWNER:
         return _RELEASES.get(anchor.owner, "its own end")
-    behind = " and ".join(peer["peer"] for peer in seen.peers if peer["lag_ops"])
+    worst = max((peer["lag_ops"] for peer in seen.peers), default=0)
+    behind = " and ".join(peer["peer"] for peer in seen.peers if 0 < peer["lag_ops"] == worst)
     if behind:
         return f"{behind} catching up or being replaced, or --log_max_segments_to_retain"
     if seen.tablet is not None and seen.tablet.member.name == seen.leader:
@@ -76,5 +77,5 @@ def segment_rows(log: Log) -> list[Row]:
         rows.append({"segment": segment_name(segment.sequence), "first_index": segment.first_index,
                      "last_index": segment.last_index, "size_bytes": segment.bytes,
                      "closed_at": segment.closed_at_micros and segment.closed_at_micros / 1e6,
-                     "collectable": not reasons, "kept_by": texts})
+                     "collectable": not reasons, "kept_by": ["being written"] if segment.is_open else texts})
     return rows

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import accumulate
+from itertools import accumulate, islice
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from prometheus_client import Metric, generate_latest
@@ -85,6 +85,7 @@ HELP: Final = {
     },
     "table": {**_TABLET_COUNTS, "rows": "As its leaders last reported.", "on_disk_bytes": "Of its leading replicas."},
 }
+_PIECE_SAMPLES: Final = 48
 _UPPER: Final = (*map(repr, BOUNDS_S), "+Inf")
 
 
@@ -137,31 +138,29 @@ def _buckets(durations: Durations) -> Iterator[tuple[str, int]]:
 
 
 def for_prometheus(entities: Iterable[Entity]) -> bytes:
-    return generate_latest(_Families(entities))
+    """In small pieces: the library does not pause (P3 of site.py), and many live samples start a full collection."""
+    having: defaultdict[tuple[str, str], list[Entity]] = defaultdict(list)
+    for entity in entities:
+        for name in entity.values:
+            having[entity.type, name].append(entity)
+    return b"".join(paced(piece for (kind, name), found in having.items() for piece in _pieces(kind, name, found)))
 
 
-class _Families(Collector):
-    def __init__(self, entities: Iterable[Entity]) -> None:
-        self._having: defaultdict[tuple[str, str], list[Entity]] = defaultdict(list)
-        for entity in entities:
-            for name in entity.values:
-                self._having[entity.type, name].append(entity)
-
-    def collect(self) -> Iterator[Metric]:
-        for (kind, name), entities in paced(self._having.items()):
-            full_name = f"kudu_{kind}_{name}"
-            metric = Metric(full_name.removesuffix("_total"), HELP[kind][name],
-                            "histogram" if isinstance(entities[0].values[name], Durations)
-                            else "counter" if name.endswith("_total") else "gauge")
-            metric.samples = _Samples(paced(_samples(full_name, name, entities)))
-            yield metric
+def _pieces(kind: str, name: str, entities: list[Entity]) -> Iterator[bytes]:
+    full_name = f"kudu_{kind}_{name}"
+    family = _Family(full_name.removesuffix("_total"), HELP[kind][name],
+                     "histogram" if isinstance(entities[0].values[name], Durations)
+                     else "counter" if name.endswith("_total") else "gauge")
+    head, samples = generate_latest(family), _samples(full_name, name, entities)
+    yield head
+    while some := list(islice(samples, _PIECE_SAMPLES)):
+        family.samples = some
+        yield generate_latest(family).removeprefix(head)
 
 
-class _Samples(list[Sample]):
-    """Makes the library pause while it writes them (P3 of site.py)."""
-
-    def __iter__(self) -> Iterator[Sample]:
-        return paced(super().__iter__())
+class _Family(Metric, Collector):
+    def collect(self) -> list[Metric]:
+        return [self]
 
 
 def _samples(full_name: str, name: str, entities: list[Entity]) -> Iterator[Sample]:

@@ -21,7 +21,10 @@ from kudu_storage.wal.holders import duration_text
 
 ROWS_MAX: Final = 2000      # of a section in HTML; a browser takes seconds for more
 _UNIT: Final = re.compile(r"_(bytes|seconds|at)\Z")
-_CODE: Final = re.compile(r"(_id|tablet|uuid|leader|peer|voted_for|address|url|caller|flag|segment)\Z")
+_CODE: Final = ("_id", "tablet", "uuid", "leader", "peer", "voted_for", "address", "caller", "flag", "segment")
+_HEADINGS: Final = {"lag_bytes": "Lag size", "lag_seconds": "Lag age", "error_at": "When", "url": "Pages",
+                    "leader_url": "Leader's page", "p99_within_seconds": "99% within", "uuid": "UUID",
+                    "rpc_addresses": "RPC addresses"}
 _STATES: Final = frozenset({"state", "role", "health", "outcome"})
 _TONES: Final = {**dict.fromkeys(("RUNNING", "LEADER", "HEALTHY", "LIVE", "done"), "good"),
                  **dict.fromkeys(("FAILED", "FAILED_UNRECOVERABLE", "DEAD", "UNAVAILABLE", "failed"), "bad"),
@@ -86,7 +89,7 @@ def as_html(sections: Sections, paths: Collection[str], **frame: Any) -> str:
 
 
 def _heading(name: str) -> str:
-    return _UNIT.sub("", name).replace("_", " ").capitalize()
+    return _HEADINGS.get(name) or _UNIT.sub("", name).replace("_", " ").capitalize()
 
 
 def _is_numeric(name: str, rows: list[Row]) -> bool:
@@ -105,8 +108,9 @@ def _cell(name: str, value: Any, paths: Collection[str]) -> Cell:
         return Cell(text, "code", f"{path}?id={quote(value, safe='')}")
     if name.endswith("url") and text.startswith(("http://", "https://")):
         return Cell(text.split("/")[2], "code", value)
-    return Cell(text, "bad" if name.endswith("error") else "code" if _CODE.search(name)
-                else "lines" if isinstance(value, list) else "")
+    if name.endswith("error"):
+        return Cell(text, "bad")
+    return Cell(text, "code" if isinstance(value, list) or name.endswith(_CODE) else "")
 
 
 def _text(name: str, value: Any) -> str:

@@ -22,10 +22,11 @@ from kudu_storage.tablet.maintenance_policy import possible_actions
 
 
 class ReplicaPages:
-    """ids, find: the server's replicas; called in its loop."""
+    """ids, find: the server's replicas; called in its loop. has_sizes: the server keeps those up to date."""
 
     def __init__(self, site: Site, shared: Shared, ids: Callable[[], Iterable[str]],
-                 find: Callable[[str], Sighting | None]) -> None:
+                 find: Callable[[str], Sighting | None], *, has_sizes: bool) -> None:
+        self._has_sizes = has_sizes
         self._site, self._shared, self._ids, self._find = site, shared, ids, find
 
     def pages(self, title: str) -> list[Page]:
@@ -43,18 +44,23 @@ class ReplicaPages:
             Page("memz", "Memory", self._memory)]
 
     def all(self) -> list[Sighting]:
-        return [seen for seen in self._site.ask_each(self._ids, self._look) if seen is not None]
+        return [self._sized(seen) for seen in self._site.ask_each(self._ids, self._look) if seen is not None]
+
+    def _sized(self, seen: Sighting) -> Sighting:
+        if not self._has_sizes and seen.tablet is not None:
+            seen.sizes = seen.tablet.sizes()
+        return seen
 
     def _look(self, tablet_id: str) -> Sighting | None:
         seen = self._find(tablet_id)
-        return None if seen is None else seen.look(self._shared.loop.time())
+        return None if seen is None else seen.look(self._shared)
 
     def _one(self, query: Query) -> Sighting:
         tablet_id = id_in(query)
         seen = self._site.ask(lambda: self._look(tablet_id))
         if seen is None:
             raise NotFound(f"this server has no replica of tablet {tablet_id:.80}")
-        return seen
+        return self._sized(seen)
 
     # -- all of them ---------------------------------------------------------------------------------------------------
     def overview(self) -> Sections:

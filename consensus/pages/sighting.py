@@ -1,7 +1,7 @@
 """A replica as the server's loop saw it at one moment: what pages and metrics of replicas are made from."""
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from consensus.pages.site import Row
@@ -9,6 +9,7 @@ from consensus.raft.status import Status
 from consensus.replica.status import lag
 from consensus.server.generic import printable
 from consensus.tablet.replicated import ReplicatedTablet
+from consensus.tablet.shared import Shared
 from kudu_storage.common.durations import Durations
 
 
@@ -30,15 +31,15 @@ class Sighting:
     applied_index: int = 0
     peers: tuple[Row, ...] = ()
 
-    def look(self, now: float) -> Sighting:
-        """Fill in the rest. now: of the loop's clock."""
+    def look(self, shared: Shared) -> Sighting:
+        """Fill in the rest."""
         tablet = self.tablet
         self.status = None if tablet is None else tablet.status()
         if tablet is None or self.status is None:
             self.tablet = None
         else:
             self.leader, self.applied_index = tablet.member.leader, tablet.member.machine.applied
-            self.peers = _peers(tablet, self.status, now)
+            self.peers = _peers(tablet, self.status, shared)
         return self
 
     @property
@@ -51,11 +52,15 @@ class Sighting:
         return "" if self.superblock is None else printable(self.superblock.table_id)
 
 
-def _peers(tablet: ReplicatedTablet, status: Status, now: float) -> tuple[Row, ...]:
+def _peers(tablet: ReplicatedTablet, status: Status, shared: Shared) -> tuple[Row, ...]:
     rows, member = [], tablet.member
+    state = member.raft.state
     for peer in status.peers:
+        assert state.leadership is not None
+        if not state.leadership.progress[peer.peer_id].resting:     # the core's time is that of its last step
+            peer = replace(peer, silent_us=peer.silent_us + shared.member_clock.now_us() - state.now_us)
         failure = tablet.peer_failures.of(peer.peer_id)
-        found = lag(peer, member.marks, now, failure, member.raft.state.timing.election_timeout_us / 1e6)
+        found = lag(peer, member.marks, shared.loop.time(), failure, state.timing.election_timeout_us / 1e6)
         is_over = failure is not None and failure.over and failure.at == found.last_failure_at
         rows.append({
             "peer": peer.peer_id, "health": peer.health.name, "sending": peer.sending.value,

@@ -105,8 +105,8 @@ class WebPort:
             import uvicorn
 
             # No option that configures logging: uvicorn's loggers may be a host's too.
-            config = uvicorn.Config(make_app(), http="h11", ws="none", lifespan="off", workers=1, log_config=None,
-                                    proxy_headers=False, server_header=False, limit_concurrency=CONNECTIONS_MAX,
+            config = uvicorn.Config(make_app(), http=_bounded_protocol(), ws="none", lifespan="off", workers=1,
+                                    log_config=None, proxy_headers=False, server_header=False,
                                     timeout_graceful_shutdown=_GRACE_S)
             config.load()
             config.ssl = self._tls
@@ -128,6 +128,27 @@ class WebPort:
         elif listening is not None:
             asyncio.get_running_loop().remove_reader(listening)
             listening.close()
+
+
+def _bounded_protocol() -> type[asyncio.Protocol]:
+    """One connection too many ends the oldest. Uvicorn's own limit leaves silent ones open: they would lock readers
+    out, and take the file descriptors that logs need."""
+    from uvicorn.protocols.http.h11_impl import H11Protocol
+
+    oldest_first: dict[H11Protocol, asyncio.Transport] = {}
+
+    class Bounded(H11Protocol):
+        def connection_made(self, transport: Any) -> None:
+            super().connection_made(transport)
+            oldest_first[self] = transport
+            if len(oldest_first) > CONNECTIONS_MAX:
+                oldest_first.pop(next(iter(oldest_first))).abort()
+
+        def connection_lost(self, exc: Exception | None) -> None:
+            oldest_first.pop(self, None)
+            super().connection_lost(exc)
+
+    return Bounded
 
 
 def _tls_context(flags: Flags) -> ssl.SSLContext:

@@ -19,14 +19,14 @@ from consensus.tserver.scans import ScanService
 from consensus.tserver.scans.scanners import Scanner
 
 
-def replica_pages(site: Site, manager: TabletManager) -> ReplicaPages:
+def replica_pages(site: Site, manager: TabletManager, *, has_sizes: bool = True) -> ReplicaPages:
     def find(tablet_id: str) -> Sighting | None:
         replica = manager.replicas.get(tablet_id)
         if replica is None:
             return None
         return Sighting(tablet_id, replica.state.name, replica.text, replica.superblock, replica.sizes, replica.tablet)
 
-    return ReplicaPages(site, manager.host.shared, lambda: manager.replicas, find)
+    return ReplicaPages(site, manager.host.shared, lambda: manager.replicas, find, has_sizes=has_sizes)
 
 
 class TabletServerPages:

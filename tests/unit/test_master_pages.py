@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import ssl
 from contextlib import AsyncExitStack
 
 from ports import reserve_address
@@ -33,8 +34,8 @@ async def test_tables_link_to_their_leaders_and_their_health_follows_the_servers
     async with AsyncExitStack() as stack:
         master = await stack.enter_async_context(Master(ANY_PORT, fs_wal_dir=tmp_path / "m"))
         servers = [await stack.enter_async_context(TabletServer(
-            ANY_PORT, fs_wal_dir=tmp_path / name, tserver_master_addrs=master.address, heartbeat_interval_ms=50))
-            for name in "abc"]
+            ANY_PORT, fs_wal_dir=tmp_path / name, tserver_master_addrs=master.address, heartbeat_interval_ms=50,
+            follower_unavailable_considered_failed_sec=1)) for name in "abc"]
         await asyncio.gather(*(server.ready() for server in servers))
         await create_table(master)
 
@@ -51,13 +52,20 @@ async def test_tables_link_to_their_leaders_and_their_health_follows_the_servers
             assert sorted(replica["role"] for replica in tablet["replicas"]) == ["FOLLOWER", "FOLLOWER", "LEADER"]
             assert tablet["tablet"] in await text_at(tablet["leader_url"])
         assert (await fetch(master.pages_url + "table?id=%ff"))[0] == 404
+        assert value_of(await samples_at(master), "kudu_tablet_live_rows") >= 3        # the table and its tablets
+        assert ssl.create_default_context(cadata=await text_at(master.pages_url + "ipki-ca-cert")).get_ca_certs()
 
+        async def until_both_are(health, live_count):
+            await until(lambda: samples_at(master, "types=table,master"), lambda samples: (
+                value_of(samples, f"kudu_table_{health}", table_name=MARKUP),
+                value_of(samples, "kudu_master_live_tablet_servers")) == (2, live_count))
+
+        await servers.pop().stop()
+        await until_both_are("under_replicated", 3)     # by the leaders' reports alone
+        await servers.pop().stop()
         master.flags.change("tserver_unresponsive_timeout_ms", "500")
-        for name in ("under_replicated", "unavailable"):
-            await servers.pop().stop()
-            await until(lambda: samples_at(master, "types=table,master"), lambda samples, name=name: (
-                value_of(samples, f"kudu_table_{name}", table_name=MARKUP),
-                value_of(samples, "kudu_master_live_tablet_servers")) == (2, len(servers)))
+        await until_both_are("unavailable", 1)
+        assert (await text_at(f"{master.pages_url}table?id={table['table_id']}")).count("LOST") >= 4
 
 
 @in_loop

@@ -235,6 +235,38 @@ async def test_a_page_that_waits_for_a_lock_holds_up_neither_the_server_nor_othe
 
 
 @in_loop
+async def test_forgotten_connections_make_room_for_new_ones(tmp_path, monkeypatch):
+    monkeypatch.setattr("consensus.server.web.CONNECTIONS_MAX", 4)
+    async with served(tmp_path, webserver_port=(port := reserve_port())) as (server, _):
+        silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(4)]
+        assert await text_at(server.pages_url + "healthz") == "OK"
+        assert await silent[0][0].read() == b""
+        for _, writer in silent:
+            writer.close()
+
+
+@in_loop
+async def test_pages_answer_while_their_replica_is_deleted(tmp_path):
+    async def come_and_go():
+        for number in range(1, 5):
+            await caller.create(number)
+            await caller.write(number, range(100))
+            await asyncio.to_thread(server.manager.tablets()[0].store.maintenance.flush_memory)
+            assert await caller.delete(number, "DELETED") is None
+
+    async def read(path, *statuses):
+        while not changing.done():
+            status, text, _ = await fetch(server.pages_url + path.format(next(iter(server.manager.replicas), ONE)))
+            assert status in statuses, (path, text)
+
+    async with served(tmp_path) as (server, caller):
+        await text_at(server.pages_url)
+        changing = asyncio.create_task(come_and_go())
+        await asyncio.gather(changing, *(read(path, 200) for path in ("metrics", "memz", "log-anchors")),
+                             *(read(path + "?id={}", 200, 404, 503) for path in ("tablet", "log-anchors")))
+
+
+@in_loop
 async def test_bad_requests_are_refused_and_none_fails_a_page(tmp_path):
     async with served(tmp_path) as (server, caller):
         await caller.create(1)
