@@ -23,7 +23,7 @@ from tablet_calls import Caller
 
 from consensus.tserver.server import TabletServer
 
-PATHS = ("", "tablets", "tablets?format=json", "log-anchors", "metrics", *["metrics_prometheus"] * 12,
+PATHS = ("", "tablets", "tablets?format=json", "log-anchors", "metrics", *["metrics_prometheus"] * 30,
          "metrics_prometheus?stages=tablet")
 
 

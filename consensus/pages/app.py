@@ -18,7 +18,7 @@ from starlette.routing import Route
 
 from consensus.pages import metrics
 from consensus.pages.rendering import as_html, as_json, json_rows, prepared
-from consensus.pages.site import Page, Site
+from consensus.pages.site import Page, Site, patient_collector
 from consensus.transport.addresses import join_address
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound
 
@@ -59,7 +59,8 @@ class _InTurn:
         self._count += 1
         try:
             async with self._turn:
-                return await run_in_threadpool(self._answer, request)
+                with patient_collector:
+                    return await run_in_threadpool(self._answer, request)
         except KuduStorageError as error:
             return _response(f"{error}\n", status=_status_of(error))
         finally:

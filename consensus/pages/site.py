@@ -5,10 +5,14 @@
  P3  Long work in the thread goes through paced(). The loop gives up the GIL at each system call, and would wait 5 ms to
      get it back from a thread that never pauses.
  P4  A page gives values, not markup: sections by name, each a dict or a list of dicts. HTML and JSON show the same.
+ P5  While a page is made the garbage collector is patient. A page's objects would otherwise grow old, and every dozen
+     pages bring about a full collection, which stops the loop for as long as it takes to visit all tablets.
 """
 from __future__ import annotations
 
 import asyncio
+import gc
+import threading
 import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import CancelledError
@@ -25,6 +29,7 @@ Query: TypeAlias = Mapping[str, str]
 Sections: TypeAlias = dict[str, Row | list[Row]]
 ANSWER_S: Final = 10.0      # for the loop to come to a question
 _SLICE_S: Final = 0.0005
+_PATIENT_OBJECTS: Final = 100_000
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")
 
@@ -100,6 +105,31 @@ def paced(items: Iterable[_Item]) -> Iterator[_Item]:
         if time.monotonic() >= until:
             time.sleep(_SLICE_S)
             until = time.monotonic() + _SLICE_S
+
+
+class _Patience:
+    """P5. The process's own threshold is back when the last page is done."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._count = self._before = 0
+
+    def __enter__(self) -> None:
+        with self._lock:
+            self._count += 1
+            if self._count == 1:
+                self._before = gc.get_threshold()[0]
+                if 0 < self._before < _PATIENT_OBJECTS:
+                    gc.set_threshold(_PATIENT_OBJECTS)
+
+    def __exit__(self, *_: object) -> None:
+        with self._lock:
+            self._count -= 1
+            if not self._count and gc.get_threshold()[0] == _PATIENT_OBJECTS:
+                gc.set_threshold(self._before)
+
+
+patient_collector: Final = _Patience()
 
 
 def id_in(query: Query) -> str:

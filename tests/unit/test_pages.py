@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import logging
 import random
@@ -222,13 +223,16 @@ async def test_a_page_that_waits_for_a_lock_holds_up_neither_the_server_nor_othe
             await caller.create(number)
             await caller.write(number, range(3))
         port = (await caller.call("GetStatus")).status.bound_http_addresses[0].port
+        thresholds = gc.get_threshold()
         with server.manager.find(ONE).rows.applying:
             waiting = [asyncio.create_task(status_line()) for _ in range(WAITING_MAX + 1)]
             await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
             await caller.write(2, range(3))
             await until(lambda: json_at(server, "stacks?q=anchor_rows"), lambda page: page["threads"])
             assert await text_at(server.pages_url + "healthz") == "OK"
+            assert gc.get_threshold() > thresholds
         assert sorted(await asyncio.gather(*waiting)) == [200] * WAITING_MAX + [503]
+        assert gc.get_threshold() == thresholds
     assert "kudu-storage pages" not in [thread.name for thread in threading.enumerate()]
     async with served(tmp_path, webserver_port=port) as (again, _):
         assert again.pages_url == server.pages_url
