@@ -7,7 +7,7 @@ Kudu has no such service, and is never called so: a group rests only with peers 
 
 B1  Each call names all tablets, and both sides ask their cores each time: there is no list that could be out of date.
 B2  A follower is woken when a call does not name it, or none came for two heartbeats. A leader is woken when the answer
-    names it, or none comes. Both are told how long the silence has lasted, so they notice a failure no later for it.
+    names it, or none comes. Both are told how long the silence has lasted: a follower stands no later for resting.
 B3  A follower that was woken by silence alone rests again with the next call, at no cost to its leader.
 May not touch: files. Runs on one loop's thread.
 """
@@ -37,6 +37,8 @@ from kudu_storage.rpc.services import CallRefused, Request, Service
 SERVICE: Final = "kudu_storage.HeartbeatService"
 # Some 100,000 tablets' ids.
 REQUEST_BYTES_MAX: Final = 4 << 20
+# So many leaders are woken by one call that fails. When a server has died, elections for what it led are more urgent.
+WAKES_MAX: Final = 64
 _HEARTBEAT: Final = Method(SERVICE, "Heartbeat")
 _ADVANCE: Final = Method(SERVICE, "AdvanceSafeTime")
 _request_pb: Any = message_class("kudu_storage.HeartbeatRequestPB")
@@ -112,10 +114,10 @@ class Heartbeats:
             on_done(error)
 
     def _answered(self, peer: str, tablet_ids: list[str], sent_s: float, outcome: Reply | RpcError) -> None:
-        awake = set(tablet_ids)
+        awake = set(tablet_ids[:WAKES_MAX])
         if isinstance(outcome, Reply):
             with suppress(BadFrame):
-                awake.intersection_update(parse(_response_pb, outcome.message).awake_tablet_ids)
+                awake = set(tablet_ids).intersection(parse(_response_pb, outcome.message).awake_tablet_ids)
         self._wake(awake, peer, sent_s)
 
     def _wake(self, tablet_ids: Iterable[str], peer: str, heard_s: float) -> None:

@@ -106,7 +106,7 @@ def test_a_real_replica_takes_our_messages_for_those_of_a_replica(cluster: oracl
         told = await answer(replicate)
         assert isinstance(told, UpdateResponse) and told.error is UpdateError.INVALID_TERM     # it was parsed
         # A gap before the first operation: Kudu, too, refuses it without a word about the log.
-        assert await answer(replace(replicate, preceding=behind, seq=7)) == SendFailed(them, 7)
+        assert await answer(replace(replicate, preceding=behind, seq=7)) == SendFailed(them, 7, SendFailure.REFUSED)
         await a.transport.stop()
 
         other = Node(Endpoint("a", "127.0.0.1:0"), "no such tablet")
