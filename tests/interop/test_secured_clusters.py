@@ -1,6 +1,8 @@
 """Clusters that require Kerberos, encryption and tables' tokens, of our servers and real ones, with a real KDC."""
 from __future__ import annotations
 
+from pathlib import Path
+
 import oracle
 import pytest
 from conversation import talk
@@ -11,6 +13,7 @@ from kudu_storage.errors import RpcError
 from kudu_storage.rpc import Credentials
 
 ENFORCING = "--tserver_enforce_access_control"
+PASSWORDS = ("--ipki_private_key_password_cmd=echo first", "--tsk_private_key_password_cmd=echo second")
 
 
 @pytest.fixture(scope="module")
@@ -42,6 +45,18 @@ def until_token_opens(servers, credentials):
     oracle.wait_for("servers to take the token", lambda: all(map(opens, servers)))
 
 
+def hand_keys_over(cluster, successor):
+    """A master of the other kind takes the folder. Tokens of either are good at the other's servers."""
+    old, credentials = cluster.master, token_of(cluster.master)
+    old.stop()
+    cluster.master, successor.address = successor, old.address
+    successor.start()
+    renewed = token_of(successor)
+    assert renewed.held.ca_certificates == credentials.held.ca_certificates
+    for each in (credentials, renewed):
+        until_token_opens(cluster.servers, each)
+
+
 def load(cluster, replicas):
     said = cluster.loadgen(f"--table_num_replicas={replicas}", "--table_num_hash_partitions=2", "--num_threads=1",
                            "--num_rows_per_thread=2000", "--keep_auto_table", "--run_scan", timeout_s=120)
@@ -50,7 +65,7 @@ def load(cluster, replicas):
 
 def test_our_tablet_server_replicates_and_copies_in_a_secured_real_cluster(kudu, realm, flags, tmp_path):
     flags.append("--rpc_encrypt_loopback_connections")
-    with oracle.MiniCluster(kudu, tmp_path, 1, ours=1, master_flags=flags,
+    with oracle.MiniCluster(kudu, tmp_path, 1, ours=1, master_flags=[*flags, PASSWORDS[0]],
                             tserver_flags=[*flags, ENFORCING]) as cluster:
         until_token_opens(cluster.servers, token_of(cluster.master))
         load(cluster, 1)
@@ -60,6 +75,7 @@ def test_our_tablet_server_replicates_and_copies_in_a_secured_real_cluster(kudu,
             kudu.run("tablet", "change_config", "move_replica", master, tablet,
                      next(server.uuid for server in cluster.tservers if server is not to), to.uuid, check=True)
         assert "Total count 2000" in kudu.run("perf", "table_scan", master, table, check=True).stdout
+        hand_keys_over(cluster, oracle.OurMaster(kudu, cluster.master.folder, cluster.master.flags))
 
         ours = cluster.ours[0].address
         assert kudu.run("tserver", "get_flags", ours).returncode == 0
@@ -70,3 +86,28 @@ def test_our_tablet_server_replicates_and_copies_in_a_secured_real_cluster(kudu,
         assert "unauthorized access" in kudu.run("tserver", "status", ours).stderr
         realm.kdc.log_out()
         assert "requires authentication" in kudu.run("tserver", "status", ours).stderr
+
+
+def test_real_clients_and_a_real_tablet_server_work_in_a_secured_cluster_of_ours(kudu, realm, flags, tmp_path):
+    with oracle.MiniCluster(kudu, tmp_path, 1, ours=2, our_master=True, master_flags=[*flags, PASSWORDS[1]],
+                            tserver_flags=[*flags, ENFORCING]) as cluster:
+        until_token_opens(cluster.servers, token_of(cluster.master))
+        load(cluster, 3)
+        assert len(cluster.checksums()) == 2
+        realm.log_in(user="mallory")
+        assert "unauthorized access" in kudu.run("table", "list", cluster.master_address).stderr
+        realm.log_in()
+        folder = realm.kdc.folder
+        (folder / "hosts").write_text("127.0.0.1 127.0.0.1\n")     # else Java wants a ticket for kudu/localhost
+        options = [f"-Djava.security.krb5.conf={folder}/krb5.conf", f"-Djdk.net.hosts.file={folder}/hosts",
+                   f"-Dkudu.krb5ccname={folder}/tickets"]
+        assert kudu.run_java(Path(__file__).with_name("SecuredRows.java"), cluster.master_address, f"{folder}/tickets",
+                             options=options) == ["owner alice", "by token 20", "refused true"]
+        realm.log_in()
+        hand_keys_over(cluster, oracle.Server(kudu, "kudu-master", cluster.master.folder, cluster.master.flags))
+
+
+def test_our_master_with_default_flags_makes_keys_for_tablet_servers_that_check_tokens(kudu, tmp_path):
+    with oracle.MiniCluster(kudu, tmp_path, 1, ours=1, our_master=True, tserver_flags=[ENFORCING]) as cluster:
+        load(cluster, 1)
+        until_token_opens(cluster.servers, token_of(cluster.master))
