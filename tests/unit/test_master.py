@@ -188,6 +188,9 @@ async def test_lies_about_health_cost_no_replica(tmp_path: Path) -> None:
         (outsider,), orders = servers.values(), leader.orders["ChangeConfig"]
         truth = await until(lambda: leader.replicas.get(tablet.id))
         await leader.beat()
+        for truth.stats.live_row_count, server in ((77, leader), (5, follower)):
+            await server.beat([truth])
+            assert (await caller.done("GetTableStatistics", table={"table_name": "t"})).live_row_count == 77
         known, lie = tablet.known, copy_of(truth)
         lie.consensus_state.committed_config.peers[2].health_report.overall_health = Health.FAILED_UNRECOVERABLE
         usurped, later = copy_of(lie), copy_of(lie)

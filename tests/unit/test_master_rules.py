@@ -114,9 +114,16 @@ def test_reports_in_any_order_end_at_the_newest_leader_and_configuration() -> No
         assert (entry.state, Known.of(entry.consensus_state)) == (entry.RUNNING, (2, b"b", 7, (b"b", b"c", b"d")))
 
 
+def test_a_configuration_that_a_tool_has_rewritten_counts_once_it_has_a_leader() -> None:
+    entry = TabletEntry(state="RUNNING", consensus_state=report(2, "a", 5, "abc").consensus_state)
+    before, after = (reports.learned(entry, Known.of(entry.consensus_state), Known.of(one.consensus_state), one)
+                     for one in (report(3, "", 5, "b"), report(3, "b", 5, "b")))
+    assert before is None and Known.of(after.consensus_state) == (3, b"b", 5, (b"b",))
+
+
 def test_what_cannot_be_is_not_believed() -> None:
     known = Known.of(report(2, "a", 5, "abc").consensus_state)
-    for one in (report(2, "b", 5, "abc"), report(3, "b", 5, "b"), report(3, "b", 6, "abb"), report(3, "", 6, "")):
+    for one in (report(2, "b", 5, "abc"), report(3, "b", 6, "abb"), report(3, "", 6, "")):
         assert not reports.is_credible(known, b"b", one.consensus_state)
 
 

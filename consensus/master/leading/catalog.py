@@ -65,7 +65,7 @@ class Tablet:
     """entry: a SysTabletsEntryPB; `known` and `is_gone` follow from it. The rest is what this term has seen."""
 
     __slots__ = ("disk_bytes", "entry", "failed", "id", "incoming", "is_gone", "known", "partition", "replicas",
-                 "row_count", "shunned", "table", "version")
+                 "row_count", "shunned", "table", "version", "was_fine")
 
     def __init__(self, tablet_id: bytes, table: Table, entry: Any) -> None:
         self.id, self.table, self.entry = tablet_id, table, entry
@@ -75,6 +75,7 @@ class Tablet:
         self.disk_bytes = 0
         self.row_count: int | None = 0      # None: its leader does not count
         self.replicas: list[Replica] = []   # as its leader sees them, while they are not what the table asks for
+        self.was_fine: tuple[int, bytes] | None = None      # else the schema version and the state that it reported
         self.incoming = b""                 # the server that is being added
         self.failed = _NO_SERVERS           # servers that report their replica's failure
         self.shunned = _NO_SERVERS          # servers that did not make or keep a replica
@@ -150,7 +151,7 @@ class Catalog:
         if tablet is None:
             tablet = self.tablets[tablet_id] = Tablet(tablet_id, self.tables[entry.table_id], entry)
         known, is_gone = Known.of(entry.consensus_state), entry.state in GONE or tablet.table.is_removed
-        tablet.entry = entry
+        tablet.entry, tablet.was_fine = entry, None
         if (known, is_gone) != (tablet.known, tablet.is_gone):
             self._count(tablet, -1)
             tablet.known, tablet.is_gone, tablet.incoming, tablet.replicas = known, is_gone, b"", []

@@ -28,6 +28,7 @@ from kudu_storage.common.partition import Partition
 # A write that is under way when the term ends is usually committed by the next leader. Its caller waits so long for
 # that, since a second attempt would be refused for what the first has done.
 _OUTCOME_S: Final = 3.0
+_TOLD_AT_A_TIME: Final = 200        # tablets; the loop has a turn between two such parts
 _OVER: Final = "operation requested can only be executed on a leader master, but this master is no longer the leader"
 
 
@@ -86,7 +87,9 @@ class Leader:
         tablets = self.catalog.tablets
         before = {key: tablets[key].known for kind, key, _ in changes if kind is Entry.TABLET and key in tablets}
         self.catalog.apply(changes)
-        for kind, entry_id, entry in changes:
+        for number, (kind, entry_id, entry) in enumerate(changes, 1):
+            if number % _TOLD_AT_A_TIME == 0:
+                await asyncio.sleep(0)
             if entry is not None and kind is Entry.TABLET:
                 self._tell(tablets[entry_id], before.get(entry_id))
             elif entry is not None and kind is Entry.TABLE and entry.state == TableState.ALTERING:

@@ -33,12 +33,13 @@ async def take_report(leader: Leader, server: TServer, report: Any) -> None:
     """A TabletReportPB. Raises MasterRefusal."""
     replicas, strangers = report.updated_tablets, 0
     for first in range(0, len(replicas), _AT_A_TIME):
+        if first:
+            await asyncio.sleep(0)
         async with leader.lock:
             part, tablets = replicas[first:first + _AT_A_TIME], leader.catalog.tablets
             found = {tablet: one for one in part if (tablet := tablets.get(one.tablet_id)) is not None}
             strangers += len(part) - len(found)
             await _take(leader, server, found)
-            await asyncio.sleep(0)
     if not report.is_incremental:
         server.reported_term = leader.term
         if strangers:
@@ -50,6 +51,9 @@ async def _take(leader: Leader, server: TServer, replicas: dict[Tablet, Any]) ->
     changes: list[Change] = []
     believed = []
     for tablet, report in replicas.items():
+        if _has_only_sizes(server, tablet, report):
+            _take_sizes(tablet, report.stats)
+            continue
         told = _believed(leader, server, tablet, report)
         if told is not None:
             believed.append((tablet, told, report))
@@ -64,8 +68,14 @@ async def _take(leader: Leader, server: TServer, replicas: dict[Tablet, Any]) ->
         if table.state == TableState.ALTERING:
             leader.due.set()
         leader.orders.alter(tablet)
-        if told.leader == server.uuid and told[:3] == tablet.known[:3]:     # U2
+        if told.leader == server.uuid and told == tablet.known:     # U2
             _take_leaders_word(leader, tablet, report)
+
+
+def _has_only_sizes(server: TServer, tablet: Tablet, report: Any) -> bool:
+    """Most reports come from the leaders of healthy tablets that are being written to."""
+    return server.uuid == tablet.known.leader and not tablet.failed and not report.HasField("error") and \
+        tablet.was_fine == (tablet.table.entry.version, report.consensus_state.SerializeToString())
 
 
 def _believed(leader: Leader, server: TServer, tablet: Tablet, report: Any) -> Known | None:
@@ -90,14 +100,20 @@ def _believed(leader: Leader, server: TServer, tablet: Tablet, report: Any) -> K
     return told
 
 
-def _take_leaders_word(leader: Leader, tablet: Tablet, report: Any) -> None:
-    stats, state = report.stats, report.consensus_state
+def _take_sizes(tablet: Tablet, stats: Any) -> None:
     if stats.HasField("on_disk_size"):
         tablet.disk_bytes = stats.on_disk_size
         tablet.row_count = stats.live_row_count if stats.HasField("live_row_count") else None
+
+
+def _take_leaders_word(leader: Leader, tablet: Tablet, report: Any) -> None:
+    _take_sizes(tablet, report.stats)
+    state = report.consensus_state
     replicas = replication.replicas_of(state.committed_config)
     is_fine = state.HasField("pending_config") or replication.is_whole(replicas, tablet.table.entry.num_replicas)
     tablet.replicas = [] if is_fine else replicas
+    tablet.was_fine = (report.schema_version, state.SerializeToString()) \
+        if is_fine and tablet.version == report.schema_version and tablet not in tablet.table.being_made else None
     leader.orders.mend(tablet)
 
 

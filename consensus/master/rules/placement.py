@@ -52,7 +52,8 @@ class Placer:
         taken, minority = Counter(locations), max(1, (count + len(locations) - 1) // 2)
         chosen = []
         for _ in range(count):
-            best = min(left, key=lambda one: max(taken[one.location] + 1, minority))
+            below = max(minority, min(taken[location] for location in {one.location for one in left}) + 1)
+            best = next(one for one in left if taken[one.location] < below)
             left.remove(best)
             taken[best.location] += 1
             chosen.append(best.server)

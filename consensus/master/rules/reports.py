@@ -49,8 +49,6 @@ def is_credible(known: Known, reporter: bytes, state: Any) -> bool:
             config.ByteSize() > _PEER_BYTES_MAX * len(told.members) or \
             not any(peer.member_type == peer.VOTER for peer in config.peers):
         return False
-    if told.config_index == known.config_index and set(told.members) != set(known.members):
-        return False
     if told.term == known.term and told.leader and known.leader not in (b"", told.leader):      # R2
         return False
     return bool(known.members) and reporter in known.members + told.members
@@ -58,7 +56,8 @@ def is_credible(known: Known, reporter: bytes, state: Any) -> bool:
 
 def learned(entry: Any, known: Known, told: Known, report: Any) -> Any:
     """The tablet's entry behind a credible report; None: it stays as it is."""
-    has_config = told.config_index > known.config_index
+    # Tools that repair a cluster rewrite configurations and keep their index; a new leader's is the one in use.
+    has_config = (told.config_index, told.term if told.leader else 0) > (known.config_index, known.term)
     members = told.members if has_config else known.members
     has_leader = told.leader in members and (told.term > known.term or (told.term == known.term and not known.leader))
     begins = entry.state == TabletState.CREATING and report.state == _RUNNING and bool(told.leader)
