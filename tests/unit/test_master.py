@@ -22,7 +22,14 @@ from consensus.master.rules.entries import copy_of
 from consensus.master.rules.replication import Health
 from consensus.tserver.server import TabletServer
 from kudu_storage._native.base.disk import RecordingDisk
-from kudu_storage.errors import ConnectionLost, DirectoryLocked, InvalidArgument, RemoteError, Unsupported
+from kudu_storage.errors import (
+    ConnectionLost,
+    CorruptionError,
+    DirectoryLocked,
+    InvalidArgument,
+    RemoteError,
+    Unsupported,
+)
 from kudu_storage.rpc import Method
 
 QUICK = {"raft_heartbeat_interval_ms": 100, "webserver_enabled": False}
@@ -188,7 +195,8 @@ async def test_lies_about_health_cost_no_replica(tmp_path: Path) -> None:
         (outsider,), orders = servers.values(), leader.orders["ChangeConfig"]
         truth = await until(lambda: leader.replicas.get(tablet.id))
         await leader.beat()
-        for truth.stats.live_row_count, server in ((77, leader), (5, follower)):
+        for count, server in ((77, leader), (5, follower)):
+            truth.stats.live_row_count = count
             await server.beat([truth])
             assert (await caller.done("GetTableStatistics", table={"table_name": "t"})).live_row_count == 77
         known, lie = tablet.known, copy_of(truth)
@@ -309,6 +317,10 @@ async def test_folders_ports_and_flags_that_make_no_master(tmp_path: Path) -> No
         for group in ("n", "mno"):
             with pytest.raises(InvalidArgument, match=f"belongs to the masters {master.address},"):
                 await stage.master(group=group)
+        segment = next((tmp_path / "m" / "wals").glob("*/wal-*"))
+        segment.write_bytes(b"damage" + segment.read_bytes()[6:])
+        with pytest.raises(CorruptionError, match=segment.name):
+            await stage.master()
 
 
 def test_the_command_ends_when_the_other_masters_do_not_come(tmp_path: Path) -> None:
@@ -351,3 +363,23 @@ async def test_one_master_becomes_three_and_the_first_is_removed(tmp_path: Path)
         await caller.done("RemoveMaster", rpc_addr=host_port(first.address))
         connected = await caller.done("ConnectToMaster")
         assert (len(connected.master_addrs), connected.cluster_id) == (2, first.seat.cluster_id)
+
+
+@in_loop
+async def test_a_leader_with_a_full_disk_leaves_the_work_to_the_others_and_comes_back(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        masters = [await stage.master(name, "abc", disk=RecordingDisk(), **NO_SERVERS) for name in "abc"]
+        await until(lambda: all(master.seat.cluster_id for master in masters))
+        full, callers = await stage.leading(masters), {master: stage.caller(master) for master in masters}
+        full.base.disk.fail("write", 1, errno.ENOSPC, onwards=True)
+
+        async def create() -> Any:
+            return await callers[await stage.leading(masters)].call("CreateTable", name="t",
+                                                                    schema={"columns": COLUMNS})
+
+        await until_answer(create, lambda answer: answer.error.code != answer.error.NOT_THE_LEADER)
+        other = await stage.leading([master for master in masters if master is not full])
+        assert list(other.leader.catalog.by_name) == [b"t"]
+        full.base.disk.fail("write", 0, 0)
+        await until(lambda: full.seat.tablet and
+                    full.seat.tablet.rows.applied_index >= other.seat.tablet.rows.applied_index)
