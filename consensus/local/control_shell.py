@@ -9,7 +9,7 @@ import contextlib
 import json
 import os
 from collections.abc import Iterator
-from typing import IO, Any, Final
+from typing import IO, TYPE_CHECKING, Any, Final
 
 from google.protobuf import json_format
 
@@ -19,6 +19,9 @@ from consensus.local.layout import LocalServer
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduStorageError, NotFound, Unsupported
 from kudu_storage.protos import enum_name, message_class
+
+if TYPE_CHECKING:
+    from consensus.local.issuer import Issuer
 
 MESSAGE_BYTES_MAX: Final = 1 * MIB
 _CODES: Final = ((NotFound, "NOT_FOUND"), (Unsupported, "NOT_SUPPORTED"), (InvalidArgument, "INVALID_ARGUMENT"),
@@ -45,6 +48,7 @@ class _Shell:
     def __init__(self, engine: str) -> None:
         self._engine = engine
         self._cluster: LocalCluster | None = None
+        self._issuer: Issuer | None = None
         self._root = ""
 
     def answer(self, request: Any) -> dict[str, Any]:
@@ -80,13 +84,16 @@ class _Shell:
             case "set_daemon_flag":
                 cluster.set_flag(_daemon(cluster, asked), _text(asked.flag), _text(asked.value))
             case "create_jwt":
-                raise Unsupported("this test cluster has no provider of JSON Web Tokens")
+                if self._issuer is None:
+                    raise Unsupported("tokens need jwks_options in create_cluster, and the extra `security`")
+                return {verb: {"jwt": self._issuer.token(_text(asked.account_id), _text(asked.subject),
+                                                         is_valid=asked.is_valid_key)}}
             case _:
                 raise NotFound("kdc not found")
         return {}
 
     def _create(self, asked: Any) -> None:
-        """The options for a KDC and for tokens are passed over: harnesses send them with every cluster."""
+        """The options for a KDC are passed over: harnesses send them with every cluster."""
         if self._cluster is not None:
             raise InvalidArgument("cluster already created")
         for wanted, service in ((asked.enable_kerberos, "Kerberos"), (asked.enable_ranger, "Ranger"),
@@ -94,10 +101,18 @@ class _Shell:
             if wanted:
                 raise Unsupported(f"this test cluster starts no {service}", advice="Kudu's own `test mini_cluster`")
         root = _text(asked.cluster_root) or os.environ.get("TEST_TMPDIR") or None
+        self.close()        # a refused request may have left its issuer
+        master_flags = ["--default_num_replicas=3"]     # as in Kudu, however few tablet servers there are
+        if asked.mini_oidc_options.jwks_options:
+            with contextlib.suppress(ImportError):      # Python's harness always asks, and few tests want a token
+                from consensus.local.issuer import Issuer
+
+                self._issuer = Issuer()
+                master_flags += self._issuer.flags
         cluster = LocalCluster(
             asked.num_tservers if asked.HasField("num_tservers") else 1,
             masters=asked.num_masters if asked.HasField("num_masters") else 1, temp_root=root, engine=self._engine,
-            master_flags=["--default_num_replicas=3", *map(_text, asked.extra_master_flags)],   # however few servers
+            master_flags=[*master_flags, *map(_text, asked.extra_master_flags)],
             tserver_flags=map(_text, asked.extra_tserver_flags), web=True, log_to_stderr=True)
         if root is not None:
             os.makedirs(root, exist_ok=True)
@@ -109,6 +124,9 @@ class _Shell:
             cluster.close()
             with contextlib.suppress(OSError):      # it stays if it holds files of the caller's
                 os.rmdir(self._root)
+        if self._issuer is not None:
+            self._issuer.close()
+            self._issuer = None
 
 
 def _daemon(cluster: LocalCluster, asked: Any) -> LocalServer:

@@ -41,6 +41,9 @@ class JwtVerifier:
                 raise jwt.InvalidTokenError("the key set has no key of its id")
             claims = jwt.decode(token, key.key, [key.algorithm_name], {"verify_aud": False, "require": ["sub"]})
             return str(claims["sub"].encode().decode())     # JSON can hold halves of characters
+        except jwt.InvalidSignatureError:       # in Kudu's words, which its clients' tests look for
+            raise AuthenticationRefused("JWT verification failed: failed to verify signature: VerifyFinal failed",
+                                        code=RpcCode.FATAL_INVALID_JWT) from None
         except (jwt.PyJWTError, ValueError, RecursionError) as error:
             raise AuthenticationRefused(f"JWT verification failed: {str(error)!a:.200}",
                                         code=RpcCode.FATAL_INVALID_JWT) from None

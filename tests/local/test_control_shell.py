@@ -1,6 +1,7 @@
 """`test mini_cluster`. Upstream's own harnesses drive it in tests/upstream."""
 from __future__ import annotations
 
+import contextlib
 import io
 import json
 import os
@@ -14,8 +15,11 @@ from typing import Any
 import pytest
 
 from consensus.local.control_shell import MESSAGE_BYTES_MAX, serve
+from consensus.local.issuer import Issuer
+from consensus.security.options import SecurityOptions
+from consensus.security.web_tokens import JwtVerifier
 from kudu_storage.client import connect
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.errors import AuthenticationRefused, InvalidArgument
 
 
 def served(data: bytes, *, is_json: bool) -> bytes:
@@ -61,6 +65,14 @@ def test_a_wrong_request_gets_an_error_and_the_next_is_served() -> None:
             ('{"destroyCluster": {}}', None), ('{"getMasters": {}}', "NOT_FOUND")]
     lines = served("".join(f"{request}\n" for request, _ in talk).encode(), is_json=True).splitlines()
     assert [json.loads(line).get("error", {}).get("code") for line in lines] == [code for _, code in talk]
+
+
+def test_a_server_takes_only_the_valid_token() -> None:
+    with contextlib.closing(Issuer()) as issuer:
+        verifier = JwtVerifier(SecurityOptions(jwks_file_path=issuer.flags[1].partition("=")[2]))
+        assert verifier.user_of(issuer.token("account", "ada", is_valid=True).encode()) == "ada"
+        with pytest.raises(AuthenticationRefused, match="failed to verify signature"):
+            verifier.user_of(issuer.token("account", "ada", is_valid=False).encode())
 
 
 def test_protobuf_stands_behind_its_length() -> None:
