@@ -118,7 +118,7 @@ class LocalCluster:
     def close(self) -> None:
         """End all servers: in order if the folder is kept, else at once, and the folder is removed."""
         try:
-            if self._keeper is not None and self._kept is not None:
+            if self._keeper is not None and self._kept is not None and self._keeper.owner == os.getpid():
                 self.stop(*self.servers)
         finally:
             self._release()

@@ -35,8 +35,8 @@ class Keeper:
         with theirs:
             process = subprocess.Popen([sys.executable, "-P", "-c", _PROGRAM, json.dumps(given)], stdin=theirs.fileno(),
                                        stdout=subprocess.DEVNULL, start_new_session=True)
-        self.pid = process.pid
-        self.close = weakref.finalize(self, _end, os.getpid(), process, self._socket, temporary)
+        self.pid, self.owner = process.pid, os.getpid()
+        self.close = weakref.finalize(self, _end, self.owner, process, self._socket, temporary)
         self._socket.settimeout(_ANSWER_S)
         self._lock, self._numbers = threading.Lock(), itertools.count()
 
