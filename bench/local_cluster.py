@@ -1,0 +1,80 @@
+"""How long a local cluster takes to start and how much memory it holds, with our servers and with real ones.
+
+    KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench/local_cluster.py [--runs 5] [--masters 1]
+
+`up` counts from the command's start to its line "ready". The fixture counts from its first import in a new process to a
+cluster that takes tables. Memory is the proportional set size of the servers and their keeper, with one table.
+Real tablet servers call a master that was not yet up again after a second; here they do after 50 ms.
+"""
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import re
+import statistics
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+FLAGS = {"ours": [], "real": ["heartbeat_interval_ms=50"]}
+
+
+def measure_up(engine: str, masters: int) -> dict[str, float]:
+    command = [sys.executable, "-m", "kudu_storage", "up", "3", "--rpc-base-port=0", f"--masters={masters}",
+               f"--engine={engine}", *(f"--tserver-flag={flag}" for flag in FLAGS[engine])]
+    began, before = time.monotonic(), os.times()
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as up:
+        if not any(line.startswith("ready ") for line in up.stdout):
+            sys.exit("the cluster did not start")
+        seconds = time.monotonic() - began
+        up.terminate()
+    return {"up 3, s": seconds, "up 3 and down, CPU s": sum(os.times()[2:4]) - sum(before[2:4])}
+
+
+def measure_fixture(engine: str, masters: int) -> dict[str, float]:
+    began = time.monotonic()
+    from consensus.local import LocalCluster
+
+    with LocalCluster(3, masters=masters, engine=engine, tserver_flags=FLAGS[engine], partitions=True) as cluster:
+        figures = {"fixture, s": time.monotonic() - began}
+        from consensus.local.tables import create_table
+
+        with cluster.connect() as client:
+            began = time.monotonic()
+            create_table(client, "t", {"id": "int64 key"}, replicas=3)
+            figures["table of 3 replicas, s"] = time.monotonic() - began
+        pids = [server.pid for server in cluster.servers]
+        pids.append(from_proc(pids[0], "status", "PPid"))
+        figures["memory, MiB"] = sum(from_proc(pid, "smaps_rollup", "Pss") for pid in pids) / 1024
+    return figures
+
+
+def from_proc(pid: int, file: str, name: str) -> int:
+    return int(re.search(rf"^{name}:\s*(\d+)", Path(f"/proc/{pid}/{file}").read_text(), re.MULTILINE)[1])
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--runs", type=int, default=5)
+    parser.add_argument("--masters", type=int, default=1)
+    parser.add_argument("--fixture-of", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.fixture_of:
+        print(json.dumps(measure_fixture(options.fixture_of, options.masters)))
+        return
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)     # an installed package has its bytecode
+    runs = {engine: [] for engine in (FLAGS if "KUDU_BIN_DIR" in os.environ else ["ours"])}
+    for _ in range(options.runs + 1):       # the first run warms the caches
+        for engine, figures in runs.items():
+            told = subprocess.check_output([sys.executable, *sys.argv, f"--fixture-of={engine}"])
+            figures.append(measure_up(engine, options.masters) | json.loads(told))
+    print(f"{'median (least to most)':26}", *(f"{engine:28}" for engine in runs), f"load {os.getloadavg()[0]:.1f}")
+    for name in runs["ours"][0]:
+        columns = ([run[name] for run in figures[1:]] for figures in runs.values())
+        print(f"{name:26}", *(f"{statistics.median(v):.2f} ({min(v):.2f} to {max(v):.2f})".ljust(28) for v in columns))
+
+
+if __name__ == "__main__":
+    main()

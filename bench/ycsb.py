@@ -1,0 +1,100 @@
+"""YCSB's workloads A to F through its Kudu binding, with a leader killed half-way: our servers beside real ones.
+
+    KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench/ycsb.py YCSB [--records 100000] [--seconds 30] [--threads 8]
+
+YCSB is a checkout of github.com/brianfrankcooper/YCSB at the tag 0.17.0: Maven Central does not have the binding.
+Three tablet servers with default flags hold four tablets of three replicas. The gap is the longest operation that ended
+after the kill. The binding reports failed writes as done, so they are counted from its log. Needs a JDK and mvn.
+"""
+from __future__ import annotations
+
+import argparse
+import re
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[1]
+sys.path[:0] = [str(ROOT / "tests/support")]
+
+from maven import class_path  # noqa: E402
+from oracle import VERSION, wait_for  # noqa: E402
+
+from consensus.local import LocalCluster  # noqa: E402
+
+JARS = (f"org.apache.kudu:kudu-client:{VERSION}", "site.ycsb:core:0.17.0", "org.slf4j:slf4j-simple:1.7.36")
+BINDING = "kudu/src/main/java/site/ycsb/db/KuduYCSBClient.java"
+CLASSES = ROOT / "build/ycsb"
+WORKLOADS = {       # in the order that YCSB advises: those that insert come last
+    "a": {"readproportion": 0.5, "updateproportion": 0.5},
+    "b": {"readproportion": 0.95, "updateproportion": 0.05},
+    "c": {"readproportion": 1},
+    "f": {"readproportion": 0.5, "readmodifywriteproportion": 0.5},
+    "d": {"readproportion": 0.95, "insertproportion": 0.05, "requestdistribution": "latest"},
+    "e": {"scanproportion": 0.95, "insertproportion": 0.05, "maxscanlength": 100},
+}
+COMMON = {"db": "site.ycsb.db.KuduYCSBClient", "workload": "site.ycsb.workloads.CoreWorkload",
+          "readproportion": 0, "updateproportion": 0, "requestdistribution": "zipfian",
+          "operationcount": 0, "kudu_pre_split_num_tablets": 4, "kudu_table_num_replicas": 3}
+TABLE = "usertable"
+OPERATIONS_PER_S_MAX = 100_000      # YCSB wants a count of operations, and sizes its space of keys by it
+
+
+def command(cluster: LocalCluster, phase: str, **properties: object) -> list[str]:
+    properties = {**COMMON, "kudu_master_addresses": cluster.master_addresses, **properties}
+    return ["java", "-cp", f"{CLASSES}:{class_path(JARS)}", "site.ycsb.Client", phase,
+            *(part for name, value in properties.items() for part in ("-p", f"{name}={value}"))]
+
+
+def row_count(cluster: LocalCluster) -> int:
+    with cluster.connect() as client:
+        return client.table(TABLE).scanner().set_read_mode("snapshot").count()
+
+
+def run_workload(cluster: LocalCluster, name: str, seconds: int, threads: int) -> str:
+    path = cluster.folder / f"ycsb-{name}.txt"
+    running = command(cluster, "-t", **WORKLOADS[name], recordcount=row_count(cluster), threadcount=threads,
+                      operationcount=seconds * OPERATIONS_PER_S_MAX, maxexecutiontime=seconds, measurementtype="raw")
+    with path.open("wb") as out, subprocess.Popen(running, stdout=out, stderr=out) as ycsb:
+        try:
+            wait_for("YCSB to begin", lambda: "Maximum execution time specified" in path.read_text())
+            time.sleep(seconds / 2)
+            cluster.kill_leader(TABLE)
+            killed_ms = time.time() * 1000
+            ycsb.wait(seconds + 120)
+        finally:
+            ycsb.kill()
+    cluster.restore()
+    said = path.read_text()
+    later_us = [int(us) for ms, us in re.findall(r"^(?!CLEANUP)[A-Z-]+,(\d+),(\d+)$", said, re.MULTILINE)
+                if int(ms) >= killed_ms]
+    if not later_us:
+        sys.exit(f"no operation ended after the kill:\n{said[-3000:]}")
+    rate = float(re.search(r"Throughput\(ops/sec\), ([\d.]+)", said)[1])
+    failed = said.count("Write operation failed") + sum(map(int, re.findall(r"Return=(?!OK)\w+, (\d+)", said)))
+    return f"{rate:8.0f} operations/s   gap {max(later_us) / 1e6:5.2f} s   {failed} failed"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("ycsb", type=Path)
+    parser.add_argument("--records", type=int, default=100_000)
+    parser.add_argument("--seconds", type=int, default=30, help="of each workload")
+    parser.add_argument("--threads", type=int, default=8)
+    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS)
+    parser.add_argument("--engines", nargs="+", choices=("ours", "real"), default=("ours", "real"))
+    options = parser.parse_args()
+    subprocess.run(["javac", "-nowarn", "-cp", class_path(JARS), "-d", CLASSES, options.ycsb / BINDING], check=True)
+    for engine in options.engines:
+        with LocalCluster(3, engine=engine) as cluster:
+            loaded = subprocess.run(command(cluster, "-load", recordcount=options.records, kudu_sync_ops="false"),
+                                    stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+            if loaded.returncode or row_count(cluster) != options.records:
+                sys.exit(f"the rows were not loaded:\n{loaded.stdout[-3000:]}")
+            for name in options.workloads:
+                print(engine, name.upper(), run_workload(cluster, name, options.seconds, options.threads), flush=True)
+
+
+if __name__ == "__main__":
+    main()
