@@ -92,7 +92,7 @@ class Faults:
             await self.progress()
 
     async def strand_leader(self, group: Group) -> None:
-        """The leader logs writes that no follower gets. They are replaced, in its memory or after its restart."""
+        """The leader logs writes that no follower gets. It wakes up to have them replaced, and may be killed."""
         kill(group.followers)
         await self._some_moment()
         with paused([group.leader]):

@@ -5,6 +5,7 @@ Named files and small folders run without workers, and so does a run with `-n 0`
 from __future__ import annotations
 
 import gc
+import itertools
 import os
 import random
 from collections.abc import Generator
@@ -17,6 +18,11 @@ WORKERS_MAX = 12            # each one collects all tests
 FILES_MIN = 8
 # These begin first, so that no long file is left for the end. Files that wait alternate with files that compute.
 LONGEST = (
+    "sim/test_simulator", "cluster/test_faults", "interop/test_rowset_interop", "interop/test_client_failover",
+    "crash/test_log_crash", "interop/test_replica_interop", "interop/test_java_client", "crash/test_block_crash",
+    "interop/test_table_commands", "soak/test_soak", "crash/test_rowset_crash", "interop/test_history_interop",
+    "sim/test_mutations", "unit/test_replica_group", "sim/test_stack", "unit/test_docs_samples",
+    "unit/test_maintenance_load", "unit/test_predicate_scans",
 )
 
 
@@ -54,5 +60,15 @@ def pytest_collection() -> Generator[None, object, object]:
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if hasattr(config, "workerinput"):
-        places = {f"tests/{name}.py": place for place, name in enumerate(LONGEST)}
-        items.sort(key=lambda item: places.get(item.nodeid.partition("::")[0], len(places)))
+        places: dict[str, float] = {f"tests/{name}.py": place for place, name in enumerate(LONGEST)}
+        files = dict.fromkeys(map(_file_of, items))
+        for folder, in_folder in itertools.groupby(files, os.path.dirname):
+            # The other files of a folder are spread over the run, or all workers would wait for servers at once.
+            others = [file for file in in_folder if file not in places]
+            end = 1.0 if folder == "tests/unit" else 0.8        # the run ends with short files
+            places |= {file: len(LONGEST) + end * number / len(others) for number, file in enumerate(others)}
+        items.sort(key=lambda item: (places[_file_of(item)], _file_of(item)))
+
+
+def _file_of(item: pytest.Item) -> str:
+    return item.nodeid.partition("::")[0]

@@ -15,7 +15,7 @@ from kudu_storage._native.wal.operations import Operation
 
 MS = 1000
 # Short enough for tests, long enough that a busy machine does not look like a dead leader.
-TIMING = Timing(heartbeat_us=60 * MS, election_timeout_us=400 * MS, backoff_us_max=2000 * MS, late_us=200 * MS)
+TIMING = Timing(heartbeat_us=60 * MS, election_timeout_us=1000 * MS, backoff_us_max=3000 * MS, late_us=200 * MS)
 DEADLINE_S = 30.0
 
 
@@ -104,13 +104,13 @@ class Group:
             except Exception:
                 continue
 
-    async def level(self) -> None:
+    async def level(self, deadline_s: float = DEADLINE_S) -> None:
         """Until all have applied the same."""
         def is_level() -> bool:
             states = [r.status() for r in self.replicas.values()]
             return len({(s.last, s.applied_index) for s in states}) == 1 \
                 and states[0].last.index == states[0].applied_index
-        await until(is_level, "all replicas level")
+        await until(is_level, "all replicas level", deadline_s)
 
     def values(self, name: str) -> list[str]:
         machine = self.replicas[name].machine

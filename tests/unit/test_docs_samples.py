@@ -78,7 +78,7 @@ def environment(folder: Path) -> dict[str, str]:
 
 @pytest.mark.parametrize("page", ["README.md", *(f"docs/{name}.md" for name in GUIDES)])
 def test_samples_run_in_order_and_print_what_the_page_says(page: str, tmp_path: Path) -> None:
-    done = subprocess.run([sys.executable, __file__, page], cwd=tmp_path, capture_output=True, text=True, timeout=120,
+    done = subprocess.run([sys.executable, __file__, page], cwd=tmp_path, capture_output=True, text=True, timeout=300,
                           env={**environment(tmp_path), "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
                           check=False)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -473,7 +473,7 @@ def test_a_snapshot_whose_sender_loses_its_connection_goes_on_behind_the_last_pi
             assert leader._log.first_index > 1
             monkeypatch.setattr(copying.Inbox, "take", take_and_forget)
             await group.start(behind)
-            await group.level()
+            await group.level(90)       # each of some thirty pieces waits for an election timeout
             assert group.values(behind) == group.values(leader.name)
     run(main())
     assert len(offsets) > 5 and offsets == [10_000 * i for i in range(len(offsets))]
