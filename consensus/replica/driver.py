@@ -18,6 +18,7 @@ It costs some calls a batch, whatever is in it: no line here runs once an operat
 """
 from __future__ import annotations
 
+import errno
 import logging
 from asyncio import AbstractEventLoop, Future, TimerHandle, wait
 from collections import deque
@@ -46,7 +47,7 @@ from consensus.replica.ports import (
 )
 from consensus.replica.rounds import Call
 from consensus.transport.ports import Vouching
-from kudu_storage.errors import Collected, KuduStorageError
+from kudu_storage.errors import Collected, CorruptionError, KuduStorageError
 
 _log = logging.getLogger(__name__)
 # Operations of one batch: few enough that applying them does not hold up a heartbeat for long.
@@ -351,10 +352,13 @@ class Driver:
     def _fetched(self, to: str, request: UpdateRequest, done: Future[Slice]) -> None:
         if self.failure is not None or done.cancelled():
             return
-        error = done.exception()
+        error, state = done.exception(), self.raft.state
+        still_leads = state.leadership is not None and state.term == request.term
         if error is None and done.result().runs:
-            if self.raft.state.leadership is not None and self.raft.state.term == request.term:
+            if still_leads:
                 self._send_slice(to, request, done.result())
+        elif error is not None and still_leads and state.timing.kudu_rules and _is_damage(error):
+            self.fail(error)        # another replica leads and brings the peer level; the master replaces this one
         elif isinstance(error, KuduStorageError) or error is None:
             failure = SendFailure.COLLECTED if isinstance(error, Collected) else SendFailure.UNREACHABLE
             self.feed(SendFailed(to, request.seq, failure))
@@ -427,6 +431,10 @@ class Driver:
 
 class StoppedError(Exception):
     """The replica was closed; not a failure."""
+
+
+def _is_damage(error: BaseException) -> bool:
+    return isinstance(error, CorruptionError) or getattr(error, "errno", None) == errno.EIO
 
 
 def _with_call(r: Any, call: object) -> Any:

@@ -41,6 +41,11 @@ class LogMarks:
         if self._totals:
             self.total_bytes = self._totals[-1]
 
+    def forget_before(self, index: int) -> None:
+        """No earlier place will be asked for."""
+        at = max(bisect_right(self._ends, index) - 1, 0)
+        del self._ends[:at], self._totals[:at], self._times[:at]
+
     def total_at(self, index: int) -> int:
         """Bytes up to `index`, as far as whole batches go."""
         at = bisect_right(self._ends, index)

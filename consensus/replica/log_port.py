@@ -206,6 +206,7 @@ class LogPort:
 
     def _write_commits(self) -> None:
         self._commit_timer = None
+        self._found = None      # an idle leader would keep its last batch, however large
         if self._fd >= 0:
             self._writer.hurry()
 

@@ -38,7 +38,8 @@ COMMON_FLAGS: Final = (
          lacking="another block manager"),
     Flag("rpc_bind_addresses", "127.0.0.1", "Where to listen: host[:port], with commas. Port 0: any free one."),
     Flag("rpc_advertised_addresses", "", "Where others reach this server. Default: where it listens."),
-    Flag("rpc_max_message_size", RPC_FRAME_BYTES_MAX, "Bytes of the largest request or answer.", least=MIB),
+    # Batches of replication, of copies and of scans must fit.
+    Flag("rpc_max_message_size", RPC_FRAME_BYTES_MAX, "Bytes of the largest request or answer.", least=16 * MIB),
     Flag("rpc_negotiation_timeout_ms", 3000, "Time for a caller to introduce itself.", least=1),
     Flag("rpc_default_keepalive_time_ms", 65_000, "Idle connections end after this time; -1: never.", least=-1),
     Flag("trusted_subnets", "", "Served without TLS or authentication, with commas. Default: private and local ones."),

@@ -20,6 +20,7 @@ REPLICA_FLAGS: Final = (
     Flag("log_compression_codec", "lz4", "lz4, snappy, zlib or no_compression.",
          choices=("lz4", "snappy", "zlib", "no_compression", "none")),
     Flag("log_cache_size_limit_mb", 16, "Of each tablet's recent operations in memory.", least=1, most=1024),
+    Flag("global_log_cache_size_limit_mb", 1024, "Of all tablets' recent operations in memory.", least=1),
     Flag("log_max_segments_to_retain", 80, "Of each log, for replicas that lag.", least=1),
     Flag("raft_heartbeat_interval_ms", 500, "Between a leader's heartbeats.", least=1),
     Flag("leader_failure_max_missed_heartbeat_periods", 3.0, "Missed heartbeats before an election.", least=1),
@@ -39,6 +40,7 @@ def tablet_options(flags: Flags) -> TabletOptions:
         timing=replace(TABLET_TIMING, heartbeat_us=heartbeat_us,
                        election_timeout_us=int(heartbeat_us * flags["leader_failure_max_missed_heartbeat_periods"]),
                        follower_failed_us=flags["follower_unavailable_considered_failed_sec"] * 1000 * MS),
+        log_cache_bytes=flags["global_log_cache_size_limit_mb"] * MIB,
         history_seconds=flags["tablet_history_max_age_sec"],
         limits=RowLimits(flags["max_cell_size_bytes"], flags["max_encoded_key_size_bytes"]),
         retained_segments_max=flags["log_max_segments_to_retain"], maintenance=flags["enable_maintenance_manager"])

@@ -23,6 +23,10 @@ from kudu_storage.tablet.sole_leader import WEIGH_EVERY_BYTES
 
 # How often a follower looks whether a flush has made room.
 ROOM_S: Final = 0.05
+# Rows take several times their bytes in the log. What all tablets have not told yet must stay a small part of the
+# budget, so each tells its weight so often in its share of that.
+WEIGHINGS_A_SHARE: Final = 64
+WEIGH_EVERY_BYTES_MIN: Final = 16 << 10
 
 
 class Host(Protocol):
@@ -49,7 +53,7 @@ class TabletMachine:
         self._applier = store.applier
         self._host = host
         self._weigh = weigh
-        self._weigh_at_bytes = WEIGH_EVERY_BYTES
+        self._weigh_at_bytes = WEIGH_EVERY_BYTES_MIN
         self._is_due = False            # a turn is under way, or the loop is about to begin one
         self._in_pool = False
         self._is_stopped = False        # the next operation is applied alone
@@ -86,6 +90,7 @@ class TabletMachine:
             return
         shared, applier = self._shared, self._applier
         if not shared.scheduler.has_room and not self._host.is_leader:
+            shared.log_caches.empty(self._store.log)
             shared.loop.call_later(ROOM_S, self._turn)
             return
         if self._is_stopped:
@@ -107,7 +112,8 @@ class TabletMachine:
         """In the pool."""
         done = self._applier.apply(self._committed)
         if self._applier.applied_bytes >= self._weigh_at_bytes:
-            self._weigh_at_bytes = self._applier.applied_bytes + WEIGH_EVERY_BYTES
+            step = max(self._shared.scheduler.share_bytes // WEIGHINGS_A_SHARE, WEIGH_EVERY_BYTES_MIN)
+            self._weigh_at_bytes = self._applier.applied_bytes + min(step, WEIGH_EVERY_BYTES)
             self._weigh()
         return done
 

@@ -23,7 +23,7 @@ from consensus.tablet.shared import Shared
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock, system_us
 from kudu_storage.common.hybrid_time import to_micros
-from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
+from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.replicated import STALE, Proposal, append_proposals, timestamp_of
 from kudu_storage.replicated.admission import Admission, why_not_altered
@@ -32,8 +32,6 @@ from kudu_storage.rpc.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Request, Trace
 from kudu_storage.tablet.metadata import SchemaChange
 
-# An operation travels to the peers in one frame.
-OPERATION_BYTES_MAX: Final = RPC_FRAME_BYTES_MAX - 2 * MIB
 CLIENT_ID_BYTES_MAX: Final = 256
 # Of writes that wait by L1. More are told to come again.
 HELD_BYTES_MAX: Final = 16 * MIB
@@ -235,6 +233,8 @@ class Proposer:
         return 0
 
     def _has(self, change: SchemaChange) -> bool:
+        if self._ended_by is not None:
+            raise self._not_leading()
         view = self._store.rows.view
         if view.schema_version > change.version:
             raise TabletRefusal(TabletError.TABLET_HAS_A_NEWER_SCHEMA, AppStatus.INVALID_ARGUMENT,
@@ -277,7 +277,8 @@ class Proposer:
 
     def _new_admission(self) -> Admission:
         store = self._store
-        return Admission(store.metadata.message, store.rows.view.layout, store.applier.auto_counter)
+        return Admission(store.metadata.message, store.rows.view.layout, store.applier.auto_counter,
+                         self._shared.frame_bytes_max)
 
     def role_changed(self) -> None:
         """Whatever term this replica led is over (L3)."""

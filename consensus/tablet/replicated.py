@@ -27,7 +27,7 @@ from consensus.tablet import answers
 from consensus.tablet.admin import TabletAdmin
 from consensus.tablet.machine import TabletMachine
 from consensus.tablet.opening import OpenedTablet
-from consensus.tablet.proposer import OPERATION_BYTES_MAX, Proposer, stamp
+from consensus.tablet.proposer import Proposer, stamp
 from consensus.tablet.shared import Shared
 from consensus.tablet.upkeep import Upkeep
 from consensus.transport.ports import TabletCopier
@@ -42,6 +42,8 @@ _log = logging.getLogger(__name__)
 ASK_AGAIN_S: Final = 0.1
 # The cache is told what peers have after so many bytes were applied.
 EVICT_EVERY_BYTES: Final = 64 << 10
+# An operation travels to the peers in one frame, of which so much is left for the rest of the request.
+ENVELOPE_BYTES: Final = 2 << 20
 
 
 class ReplicatedTablet:
@@ -76,7 +78,7 @@ class ReplicatedTablet:
             timing=shared.options.timing, clock=shared.member_clock, random=shared.random,
             transport=cast(Network, self._transport),       # without snapshots, which a member does not ask for
             make_machine=lambda _: self._machine, owner=self._events, stamp=partial(stamp, shared.clock),
-            payload_bytes_max=OPERATION_BYTES_MAX)
+            payload_bytes_max=shared.frame_bytes_max - ENVELOPE_BYTES)
         self._transport.admin = TabletAdmin(self.member, copier)
         self._transport.on_failure = self.peer_failures.failed
         self.stages = self.member.watcher = self._machine.stages
@@ -132,6 +134,7 @@ class ReplicatedTablet:
         await self._machine.quiet()
         await self.member.driver.quiet()
         self.member.port.close()
+        self._shared.log_caches.empty(self.store.log)
         await asyncio.to_thread(self.store.close)
         return self.member.last_op_id(False)
 
@@ -200,7 +203,8 @@ class ReplicatedTablet:
             store, applied = self.store, self._machine.applied
             self._evict_at_bytes = store.applier.applied_bytes + EVICT_EVERY_BYTES
             store.kept.peers_need = needed = self.member.raft.retention_index()
-            store.log.writer.evict(min(applied, needed - 1) if self.is_leader else applied)
+            self._shared.log_caches.evict(store.log, min(applied, needed - 1) if self.is_leader else applied)
+            self.member.marks.forget_before(applied)
 
 
 class _Events:

@@ -9,8 +9,10 @@ from typing import Any
 from consensus.raft.timing import TABLET_TIMING, Timing
 from consensus.replica.clock import LoopClock, SystemRandom
 from consensus.tablet.apply_pool import ApplyPool
+from consensus.tablet.log_caches import LogCaches
 from consensus.transport import Endpoint
 from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.fs import Disk
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.replicated import BlockCache
@@ -30,6 +32,7 @@ class TabletOptions:
         limits: of rows. All servers of a cluster need the same, or their replicas refuse different rows.
         retained_segments_max: of a log, for peers that lag.
         maintenance: whether the scheduler flushes, compacts and collects.
+        log_cache_bytes: of all logs together.
     """
 
     log: Mapping[str, Any] = field(default_factory=dict)
@@ -38,6 +41,7 @@ class TabletOptions:
     limits: RowLimits = field(default_factory=RowLimits)
     retained_segments_max: int = 80
     maintenance: bool = True
+    log_cache_bytes: int = 1024 * MIB
 
 
 class Shared:
@@ -53,6 +57,9 @@ class Shared:
         self.options = options
         self.disk = disk
         self.cache = BlockCache(cache_bytes)
+        self.log_caches = LogCaches(options.log_cache_bytes)
+        # What bounds a write and its answer. Peers and clients may not share a limit above the usual one.
+        self.frame_bytes_max = min(endpoint.peers.options.frame_bytes_max, RPC_FRAME_BYTES_MAX)
         self.member_clock = LoopClock(self.loop, clock)
         self.random = SystemRandom()
         self.pool = ApplyPool(self.loop, "apply")

@@ -4,6 +4,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from kudu_storage.common.hybrid_clock import system_us
+from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.embedded.maintained import MaintainedTablet
 from kudu_storage.errors import CorruptionError, KuduStorageError, LogPoisoned, NoSpace, NoSuchBlock
 from kudu_storage.replicated.store import ReplicaStore
@@ -13,6 +15,7 @@ from kudu_storage.tablet.scheduler import Scheduler
 
 # What another attempt would meet again. A flush that finds its data directory full is tried again.
 _FATAL: Final = (CorruptionError, NoSuchBlock, LogPoisoned)
+_SWEEP_US: Final = 60_000_000
 
 
 class Upkeep(MaintainedTablet):
@@ -28,6 +31,7 @@ class Upkeep(MaintainedTablet):
         self._scheduler = scheduler
         self._look_at_peers = look_at_peers
         self._fail = fail
+        self._sweep_at_us = 0
 
     def weigh(self) -> None:
         """Tell the scheduler what the rows and the log take, so that a flush begins in time."""
@@ -36,6 +40,7 @@ class Upkeep(MaintainedTablet):
     def facts(self) -> TabletFacts | None:
         if self._store.kept.peers_need <= self._store.rows.applied_index:
             self._look_at_peers()       # they may have caught up while nothing was applied
+        self._forget_answers()
         try:
             return super().facts()
         except CorruptionError as error:
@@ -53,6 +58,14 @@ class Upkeep(MaintainedTablet):
         except KuduStorageError:
             self._check()
             raise
+
+    def _forget_answers(self) -> None:
+        """Writes make old answers go. A tablet that gets no more would keep them for ever."""
+        now_us = system_us()
+        if now_us >= self._sweep_at_us:
+            self._sweep_at_us = now_us + _SWEEP_US
+            with self._store.rows.applying:
+                self._store.results.sweep(from_micros(now_us))
 
     def _check(self) -> None:
         if self._store.rows.failure is not None:

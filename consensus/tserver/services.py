@@ -22,6 +22,7 @@ from kudu_storage.errors import BadFrame, InvalidArgument, KuduStorageError, Rep
 from kudu_storage.fs.consensus_metadata import OPID_INDEX_NONE
 from kudu_storage.fs.superblock import NOTHING_DURABLE, READY, STATES, TYPE, from_message
 from kudu_storage.protos import enum_name, message_class
+from kudu_storage.replicated.admission import why_too_large
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import Handler, Request, Service, parse_message
 
@@ -136,7 +137,10 @@ def _new_superblock(message: Any) -> Any:
         supports_live_row_count=True, extra_config=message.extra_config,
         dimension_label=printable(message.dimension_label) if message.HasField("dimension_label") else None)
     try:
-        if not from_message(superblock).schema.key_column_count:
+        schema = from_message(superblock).schema
+        if (too_large := why_too_large(schema)) is not None:
+            raise InvalidArgument(too_large)
+        if not schema.key_column_count:
             raise InvalidArgument("it has no key")
         if not all(column.HasField("id") for column in message.schema.columns):
             raise InvalidArgument("its columns have no ids")

@@ -13,16 +13,18 @@ from google.protobuf.message import DecodeError
 from kudu_storage._native.applying.proposals import Proposal, WriteCheck
 from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage.common.cell_text import column_text
-from kudu_storage.common.limits import MIB
+from kudu_storage.common.limits import KIB, MIB, RPC_FRAME_BYTES_MAX, SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.common.partition import Partition, PartitionSchema
 from kudu_storage.common.row_codec import map_columns, same_type
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, Contradiction, KuduStorageError
 from kudu_storage.protos import message_class
 
-# If each of them is refused as a duplicate, the answer still fits into one frame.
+# If each of them is refused, the answer still fits into a frame of the usual size.
 ROWS_MAX: Final = 1_500_000
-SCHEMA_BYTES_MAX: Final = 1 * MIB
+# Of a tablet's, which each header of its log holds, and so of a client's.
+SCHEMA_BYTES_MAX: Final = SEGMENT_HEADER_BYTES_MAX - KIB
+_SCHEMA_BYTES_KEPT: Final = 1 * MIB
 _SCHEMAS_KEPT: Final = 16
 _TEXTS: Final = {
     "cut_off": "Not enough data: the operations end within row {row}",
@@ -51,7 +53,7 @@ class Unfit(NamedTuple):
 class Admission:
     """For one layout of one tablet. auto_counter: the last number that the log has given to a row."""
 
-    def __init__(self, superblock: Any, layout: RowLayout, auto_counter: int) -> None:
+    def __init__(self, superblock: Any, layout: RowLayout, auto_counter: int, frame_bytes_max: int) -> None:
         """Raises BadFormat, Unsupported: the superblock's partition makes no sense."""
         self._tablet_id = superblock.tablet_id
         self._layout = layout
@@ -63,7 +65,8 @@ class Admission:
         self._check = WriteCheck(
             layout, [(level.columns, level.bucket_count, level.seed, bucket)
                      for level, bucket in zip(dimensions, partition.hash_buckets, strict=True)],
-            table.range_columns, partition.range_start, partition.range_end, ROWS_MAX)
+            table.range_columns, partition.range_start, partition.range_end,
+            ROWS_MAX * frame_bytes_max // RPC_FRAME_BYTES_MAX)
         self._check.auto_counter = auto_counter
         self._schemas: dict[bytes, tuple[Projection, bytes]] = {}       # by the client's SchemaPB
 
@@ -86,7 +89,7 @@ class Admission:
         own = {column.name: replace(column, id=None, comment="") for column in tablet}
         head: Any = message_class("kudu.tserver.WriteRequestPB")(tablet_id=self._tablet_id)
         Schema(tuple(own[name] for name in client.names)).to_pb(head.schema)
-        if len(self._schemas) == _SCHEMAS_KEPT:
+        while len(self._schemas) == _SCHEMAS_KEPT or sum(map(len, self._schemas)) > _SCHEMA_BYTES_KEPT:
             del self._schemas[next(iter(self._schemas))]
         self._schemas[data] = Projection(client, self._layout), head.SerializeToString()
         return None
@@ -133,4 +136,12 @@ def why_not_altered(old: Schema, new: Schema) -> str | None:
             return f"the new column {column_text(column)} needs a default"
         if column.auto_incrementing and not column.is_key:
             return f"column {column_text(column)} is auto-incrementing and not of the key"
-    return None
+    return why_too_large(new)
+
+
+def why_too_large(schema: Schema) -> str | None:
+    """None: a tablet's log can hold this schema."""
+    message: Any = message_class("kudu.SchemaPB")()
+    schema.to_pb(message)
+    size = message.ByteSize()
+    return f"a schema of {size} bytes; {SCHEMA_BYTES_MAX} is the limit" if size > SCHEMA_BYTES_MAX else None

@@ -97,6 +97,10 @@ class LogApplier:
         with self._maintenance.alone(), rows.applying:
             return [self._apply(part, last, 0)]
 
+    def close(self) -> None:
+        """Let go of the stores that rows were applied to."""
+        del self._follower
+
     def _next_batches(self, last: int) -> list[Any]:
         first = self._rows.applied_index + 1
         part = self._cached(first, unwritten=True)

@@ -3,6 +3,7 @@
  O1  An operation is applied if it or a later one has a COMMIT. All behind that stay pending, until the group says what
      becomes of them.
  O2  A replica that has voted and has no log any more is damaged, not new: it may have acknowledged operations.
+     The log's folder is there before the first vote, its first segment not before the first operation.
 """
 from __future__ import annotations
 
@@ -67,7 +68,8 @@ def prepare_log_folder(files: TabletFiles, superblock: Superblock, consensus: Co
     is_there = folder.is_dir()
     if is_there and list_segments(folder):
         return
-    if is_flushed(superblock) or consensus.message.committed_config.opid_index > 0 \
+    had_segments = is_there and any(folder.glob("index.*"))
+    if had_segments or is_flushed(superblock) or consensus.message.committed_config.opid_index > 0 \
             or (consensus.current_term and not is_there):
         raise MissingSegment("the replica has taken part in its group, and its log is gone", path=str(folder),
                              advice="a copy of another replica")

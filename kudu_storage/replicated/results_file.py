@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from kudu_storage._native.applying.write_results import WriteResults
 from kudu_storage._native.base.disk import Disk
-from kudu_storage.errors import NotFound
+from kudu_storage.errors import LimitExceeded, NotFound
 from kudu_storage.fs.pb_container import read_single, write_single
 from kudu_storage.protos import message_class
 
@@ -30,7 +30,7 @@ def read_results(log_folder: str) -> WriteResults:
 
 
 def write_results(log_folder: str, results: WriteResults, disk: Disk) -> None:
-    """Durable on return, unless the disk is full: that must not stop the collection that makes room.
+    """Durable on return, unless the disk is full or they outgrow a record: that must not stop the log's collection.
 
     Raises DiskError.
     """
@@ -41,7 +41,7 @@ def write_results(log_folder: str, results: WriteResults, disk: Disk) -> None:
         return
     try:
         write_single(os.path.join(log_folder, FILE), message, disk=disk)
-    except OSError as error:
-        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+    except (OSError, LimitExceeded) as error:
+        if isinstance(error, OSError) and error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise
         logging.getLogger(__name__).warning("request ids are not kept beyond the next start: %s", error)

@@ -79,7 +79,8 @@ class ReplicaStore:
             tenant.delete_garbage()
             self.maintenance.clean_up()
             opened.callback(self.holder.close)
-            opened.callback(self.rows.close)
+            opened.callback(self.rows.release)
+            opened.callback(self.applier.close)
             self._opened = opened.pop_all()
 
     def sizes(self) -> tuple[int, int]:

@@ -107,7 +107,7 @@ class TabletRows:
         self._history = History() if history is None else history
         self._history_mark = self._history.mark
         self._latest = Snapshot(applied + 1)            # may lag behind _applied; latest() renews it
-        self._closed = False
+        self._closed = self._is_released = False
         self._is_numbered = is_numbered
         self._process = _process
         self._counts_before: dict[str, int] = {}        # of appliers before a schema change
@@ -122,8 +122,11 @@ class TabletRows:
 
     @property
     def view(self) -> View:
-        """The view as of now; one reference, which is replaced as a whole (T6)."""
-        return self._view
+        """As of now; one reference, which is replaced as a whole (T6). Raises TabletClosed after release()."""
+        view = self._view
+        if self._is_released:
+            raise TabletClosed("the tablet is closed")
+        return view
 
     @property
     def memory_bytes(self) -> int:
@@ -138,7 +141,7 @@ class TabletRows:
     def counts(self) -> dict[str, int]:
         """Rows applied since the tablet was opened, by what became of them."""
         if self._writes is None:
-            return {}
+            return dict(self._counts_before)
         return {name: count + self._counts_before.get(name, 0) for name, count in self._writes.applier.counts.items()}
 
     # -- whether it can be used ----------------------------------------------------------------------------------------
@@ -148,6 +151,13 @@ class TabletRows:
 
     def close(self) -> None:
         self._closed = True
+
+    def release(self) -> None:
+        """close(), and give up memory and blocks now: the collector of cycles does not know how large they are."""
+        with self.applying:
+            self._closed = self._is_released = True     # first, so that no reader takes the empty view for the rows
+            self._counts_before, self._writes = self.counts(), None
+            self._view = View(self._view.layout, self._view.schema_version, ())
 
     @property
     def is_of_this_process(self) -> bool:
@@ -324,7 +334,7 @@ class TabletRows:
         """A snapshot and the view to read it from. Raises InvalidArgument below the history mark."""
         while True:
             seen = snapshot()
-            view = self._view
+            view = self.view
             if seen.all_before >= self._history_mark:
                 return seen, view
             if snapshot != self.latest:             # else the mark passed it just now: there is a newer one

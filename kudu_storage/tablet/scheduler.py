@@ -315,6 +315,11 @@ class Scheduler:
                 self._wake()
 
     @property
+    def share_bytes(self) -> int:
+        """The budget, divided among the tablets."""
+        return self._budget_bytes // max(len(self._members), 1)
+
+    @property
     def has_room(self) -> bool:
         return not self._full
 

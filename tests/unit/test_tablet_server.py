@@ -131,6 +131,26 @@ async def test_a_tombstone_votes_by_its_last_operation_until_the_tablet_is_delet
 
 
 @in_loop
+async def test_a_replica_that_has_voted_and_has_no_operation_yet_runs_after_a_restart(tmp_path: Path) -> None:
+    async with serving(tmp_path / "b") as other:
+        async with serving(tmp_path / "a") as server:
+            assert await server.create(1, [server, other]) is None
+            assert await server.votes(1, "b", 1)
+        async with serving(tmp_path / "a") as server:
+            assert await server.states() == {1: "RUNNING"}
+
+
+@in_loop
+async def test_a_write_that_could_not_travel_to_peers_or_be_answered_is_refused(tmp_path: Path) -> None:
+    async with serving(tmp_path, rpc_max_message_size=16 << 20) as server:
+        await server.fill(1)
+        for limit, rows in (14 << 20, {"indirect_data": bytes((16 << 20) - 200)}), (480_000, {"rows": b"\1\0" * 10**6}):
+            response = await server.call("Write", tablet_id=ONE.encode(), schema={"columns": COLUMNS},
+                                         row_operations=rows)
+            assert str(limit) in response.error.status.message
+
+
+@in_loop
 async def test_nothing_holds_a_tombstoned_tablet(tmp_path: Path) -> None:
     async with serving(tmp_path) as server:
         await server.fill(1)

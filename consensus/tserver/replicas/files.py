@@ -144,7 +144,7 @@ class ReplicaFiles:
             return NotFound("the replica has a log and no superblock", path=self._superblock_path(tablet_id))
         if stored.data_state == READY and stored.consensus is None:
             return NotFound("the replica's consensus metadata are missing", path=self.consensus_path(tablet_id))
-        if stored.data_state == READY and stored.consensus.current_term and not stored.log_bytes:
+        if stored.data_state == READY and stored.consensus.current_term and stored.log_bytes is None:
             return NotFound("the replica's log is missing", path=f"{self._logs}/{tablet_id}")
         return None
 

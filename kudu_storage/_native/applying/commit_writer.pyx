@@ -31,6 +31,8 @@ cdef enum:
 cdef enum:
     # Behind so many bytes of results, refusals name no column: long names must not make an answer outgrow its frame.
     DETAILED_BYTES_MAX = 256 * 1024
+    # Behind so many, no reason is longer than that of a duplicate, by which the rows of a write are limited.
+    WORDY_BYTES_MAX = 1024 * 1024
 
 cdef struct Failure:
     int64_t number
@@ -161,6 +163,8 @@ cdef class CommitWriter:
         cdef const char* reason = _logged_reason_of(verdict, row.op, row.states[subject] == CELL_NULL
                                                     if 0 <= subject < self.layout.info.column_count else False)
         cdef const size_t* starts = <const size_t*> self.subject_starts.data
+        if self.results.size >= WORDY_BYTES_MAX and verdict != VERDICT_PRESENT and verdict != VERDICT_ABSENT:
+            reason = b"invalid row"
         cdef size_t size = strlen(reason), more = 0
         if subject >= 0 and self.results.size < DETAILED_BYTES_MAX:
             more = starts[subject + 1] - starts[subject]

@@ -18,6 +18,9 @@ from collections import namedtuple
 
 Applied = namedtuple("Applied", "last timestamp commits ordered stopped answers")
 
+cdef enum:
+    SCRATCH_BYTES_KEPT = 256 << 10
+
 cdef struct Answer:
     int64_t term
     uint64_t timestamp
@@ -52,6 +55,8 @@ cdef class LogFollower:
             PyBuffer_Release(&view)
             buffer_free(&run.commits)
             buffer_free(&run.answers)
+            _free_if_large(&self.writes.applier.commit.results)
+            _free_if_large(&self.writes.applier.commit.failures)
 
     cdef int _apply(self, Run* run) except APPLY_RAISED nogil:
         cdef LogEntry entry
@@ -93,6 +98,12 @@ cdef class LogFollower:
         write.index, write.timestamp, write.first_ahead = entry.index, entry.timestamp, -1
         write.may_be_flushed = entry.index <= self.writes.found_until
         return self.writes.apply(entry.request, &write)
+
+
+cdef inline void _free_if_large(ByteBuffer* scratch) noexcept:
+    """A server's tablets must not each keep the room that their largest write took."""
+    if scratch.capacity > SCRATCH_BYTES_KEPT:
+        buffer_free(scratch)
 
 
 cdef void _note(LogFollower self, Run* run, const LogEntry* entry) noexcept nogil:

@@ -5,6 +5,7 @@ X1  Each replica notes each write that it applies or replays, so all know the sa
 X2  A request is new, answered or stale, and never new again while its client is known. It becomes stale when its client has
     said that it has the answer, or RESPONSE_S after it was applied.
 X3  A client is forgotten CLIENT_S after its last write.
+X4  Long answers take about twice LONG_BYTES_KEPT at most. Beyond that the oldest become stale early, each by itself.
 Times are those of operations. The GIL guards the table: nothing here lets go of it in the middle of a change.
 """
 from libc.stdint cimport uint64_t
@@ -21,4 +22,5 @@ cdef Slice request_id_of(Slice message) noexcept nogil
 cdef class WriteResults:
     cdef dict clients               # by id
     cdef uint64_t swept             # when what is too old was dropped last
+    cdef Py_ssize_t long_bytes      # of long answers; those dropped since they were last counted are still in it
     cdef int note(self, Slice request_id, uint64_t timestamp, bytes response) except -1

@@ -17,6 +17,9 @@ cdef enum:
     RESPONSE_S = 600            # Kudu's --remember_responses_ttl_ms
     CLIENT_S = 3600             # and --remember_clients_ttl_ms
     SWEEP_S = 60
+    SHORT_BYTES_MAX = 256
+    LONG_BYTES_KEPT = 50 << 20  # the longest answer fits
+    STUB_BYTES = 8              # of an answer that became stale early: its timestamp
 
 cdef uint64_t SECOND = (<uint64_t> 1000000) << 12       # of hybrid time
 # Fields of ResourceMetricsPB, by the kind of row.
@@ -113,6 +116,29 @@ cdef _Client _client(WriteResults self, bytes client_id, int64_t stale_below, ui
     return client
 
 
+cdef int _count(WriteResults self, bytes response) except -1:
+    """X4, for an answer that was added."""
+    cdef _Client client
+    if len(response) > SHORT_BYTES_MAX:
+        self.long_bytes += len(response)
+    if self.long_bytes <= 2 * LONG_BYTES_KEPT:
+        return 0
+    found = []
+    for client_id, client in self.clients.copy().items():
+        client.prune(0)
+        found += [(timestamp_of(kept), client_id, number) for number, kept in client.responses.items()
+                  if len(kept) > SHORT_BYTES_MAX]
+    self.long_bytes = 0
+    for _, client_id, number in sorted(found, reverse=True):
+        client = self.clients[client_id]
+        response = client.responses[number]
+        if self.long_bytes + len(response) <= LONG_BYTES_KEPT:
+            self.long_bytes += len(response)
+        else:
+            client.responses[number] = response[len(response) - STUB_BYTES:]
+    return 0
+
+
 cdef class WriteResults:
     def __cinit__(self):
         self.clients = {}
@@ -136,7 +162,7 @@ cdef class WriteResults:
             client.prune(0)
         if timestamp > self.swept + SWEEP_S * SECOND:
             self.sweep(timestamp)
-        return 0
+        return _count(self, response)
 
     def sweep(self, uint64_t now):
         cdef _Client client
@@ -151,7 +177,8 @@ cdef class WriteResults:
         cdef _Client client = self.clients.get(client_id)
         if client is None:
             return None
-        return STALE if number < client.stale_below else client.responses.get(number)
+        response = client.responses.get(number)
+        return STALE if number < client.stale_below or (response is not None and len(response) == STUB_BYTES) else response
 
     def remembered(self):
         cdef _Client client
@@ -163,6 +190,8 @@ cdef class WriteResults:
 
     def remember(self, bytes client_id not None, int64_t stale_below, uint64_t heard, dict responses not None):
         _client(self, client_id, stale_below, heard).responses.update(responses)
+        for response in responses.values():
+            _count(self, response)
 
 
 # -- of a whole log ----------------------------------------------------------------------------------------------------

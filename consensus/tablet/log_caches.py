@@ -1,0 +1,35 @@
+"""One limit for the log caches of all tablets of a server. Runs on one loop's thread.
+
+A leader caches what a peer lacks, so a dead server would cost a full cache in each tablet that it shares with this one.
+What a cache gives up is read from the disk.
+"""
+from __future__ import annotations
+
+from typing import Final
+
+from kudu_storage import Log
+
+_ALL: Final = 1 << 62
+
+
+class LogCaches:
+    """used_bytes: as of each log's last eviction."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self.used_bytes = 0
+        self._bytes_max = bytes_max
+        self._sizes: dict[Log, int] = {}
+
+    def evict(self, log: Log, index: int) -> None:
+        """Operations up to `index` are not needed soon. Above the limit the largest caches are emptied too."""
+        log.writer.evict(index)
+        size = log.writer.state["cache_bytes"]
+        self.used_bytes += size - self._sizes.get(log, 0)
+        self._sizes[log] = size
+        while self.used_bytes > self._bytes_max:
+            self.empty(max(self._sizes, key=self._sizes.__getitem__))
+
+    def empty(self, log: Log) -> None:
+        """Of all that is written. Call it before the log is closed, too."""
+        log.writer.evict(_ALL)
+        self.used_bytes -= self._sizes.pop(log, 0)

@@ -1,0 +1,132 @@
+"""Replicated tablets at their limits: long answers, large operations, and the memory that a server keeps for them."""
+from __future__ import annotations
+
+import gc
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from tablet_group import OPTIONS, group, in_loop, level, until
+from write_requests import SCHEMA, STRING, alter_request, inserts, request_id, write_request
+
+from consensus.tablet import upkeep
+from consensus.transport.codes import AppStatus, TabletRefusal
+from kudu_storage.common.limits import KIB, MIB, RPC_FRAME_BYTES_MAX
+from kudu_storage.common.row_codec import RowOp
+from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.errors import CorruptionError, RemoteError, TabletClosed
+from kudu_storage.replicated import STALE
+from kudu_storage.replicated.admission import ROWS_MAX
+
+ROOMY = replace(OPTIONS, log={})
+
+
+def without_keys(count):
+    """Each row takes three bytes, and its refusal many more."""
+    request = write_request([(RowOp.INSERT, ())])
+    request.row_operations.rows *= count
+    return request
+
+
+async def fill(node, count):
+    for key in range(count):
+        assert not (await node.write(inserts((key, "x" * 40_000)))).HasField("error")
+
+
+@in_loop
+async def test_the_longest_answers_arrive_and_only_the_newest_are_remembered(tmp_path):
+    async with group(tmp_path, 1, options=ROOMY) as (node,):
+        short = await node.write(inserts((1, "one")), request_id(0))
+        for number in range(1, 5):
+            errors = (await node.write(without_keys(ROWS_MAX), request_id(number))).per_row_errors
+            assert len(errors) == ROWS_MAX and errors[-1].error.code == AppStatus.INVALID_ARGUMENT
+        ((*_, responses),) = node.tablet.store.results.remembered()
+        assert len(responses[4]) > ROWS_MAX and sum(map(len, responses.values())) < 2 * RPC_FRAME_BYTES_MAX
+        assert await node.write(inserts((1, "one")), request_id(0)) == short
+        with pytest.raises(RemoteError, match="stale"):
+            await node.write(without_keys(ROWS_MAX), request_id(1))
+
+
+@in_loop
+async def test_an_idle_tablet_forgets_old_answers(tmp_path, monkeypatch):
+    async with group(tmp_path, 1) as (node,):
+        await node.write(inserts((1, "one")), request_id(0))
+        node.tablet._upkeep.facts()
+        assert node.tablet.store.results.find(b"c", 0)
+        later = upkeep.system_us() + 700_000_000
+        monkeypatch.setattr(upkeep, "system_us", lambda: later)
+        node.tablet._upkeep.facts()
+        assert node.tablet.store.results.find(b"c", 0) is STALE
+
+
+@in_loop
+async def test_a_schema_too_large_for_the_log_is_refused_and_the_tablet_goes_on(tmp_path):
+    added = [ColumnSchema(f"c{n}", STRING, id=n, read_default=b"x" * 60_000, write_default=b"x" * 60_000)
+             for n in range(2, 80)]
+    async with group(tmp_path, 1, options=ROOMY) as (node,):
+        with pytest.raises(TabletRefusal, match="is the limit"):
+            await node.tablet.alter_schema(alter_request(Schema((*SCHEMA, *added)), 1))
+        await fill(node, 1)
+
+
+@in_loop
+async def test_logs_cached_for_a_dead_peer_stay_within_the_servers_limit(tmp_path):
+    async with group(tmp_path, options=replace(ROOMY, log_cache_bytes=256 * KIB)) as (a, b, c):
+        await c.tablet.close()
+        await fill(a, 30)
+        assert a.log.writer.state["cache_bytes"] < 400 * KIB and len(a.tablet.member.marks._ends) < 5
+        await c.open()
+        await level(a, b, c)
+        assert len(c.rows()) == 30
+        await until(lambda: a.tablet.member.port._found is None)
+    assert a.shared.log_caches.used_bytes == 0
+
+
+@in_loop
+async def test_a_follower_without_memory_caches_no_log(tmp_path):
+    async with group(tmp_path, 2, options=ROOMY) as (a, b):
+        b.shared.scheduler._full = True
+        await fill(a, 10)
+        await until(lambda: not b.log.writer.state["cache_bytes"])
+        b.shared.scheduler._full = False
+        await until(lambda: len(b.rows()) == 10)
+
+
+@in_loop
+async def test_memory_is_counted_in_steps_that_fit_the_budget(tmp_path, monkeypatch):
+    async with group(tmp_path, 1, options=ROOMY) as (node,):
+        told = []
+        node.shared.scheduler.memory_budget_bytes = 2 * MIB
+        monkeypatch.setattr(node.shared.scheduler, "weighed", lambda _, memory, log: told.append(memory))
+        await fill(node, 4)
+        assert told[-1:] == [node.tablet.rows.memory_bytes]
+
+
+@in_loop
+async def test_a_closed_replica_lets_go_of_its_rows_without_the_garbage_collector(tmp_path):
+    async with group(tmp_path, 1) as (node,):
+        await fill(node, 2)
+        await node.open()
+        rows = node.tablet.rows
+        memory = rows.view.memory[0].rows
+        gc.collect()        # of what the replay left
+        await node.tablet.close()
+        references = sys.getrefcount(memory)
+        assert references == 2, gc.get_referrers(memory)
+        with pytest.raises(TabletClosed):
+            rows.read_point(rows.latest)
+
+
+@in_loop
+async def test_a_leader_that_cannot_read_its_log_for_a_peer_fails(tmp_path):
+    async with group(tmp_path) as (a, b, c):
+        await c.tablet.close()
+        await fill(a, 6)
+        a.log.writer.evict(a.applied)
+        path = [path for path in sorted(Path(a.log.path).glob("wal-*")) if b"xxxx" in path.read_bytes()][3]
+        path.write_bytes(path.read_bytes().replace(b"xxxx", b"yyyy"))
+        await c.open()
+        assert isinstance(await until(lambda: a.tablet.failure), CorruptionError)
+        await b.lead()
+        await until(lambda: len(c.rows()) == 6)
