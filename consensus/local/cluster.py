@@ -127,7 +127,8 @@ class LocalCluster:
         """Undo all faults and changes of flags. Tables stay."""
         self.heal()
         self.resume(*self.servers)
-        self.kill(*(server for server in self.servers if server.changed_flags))
+        if changed := [server for server in self.servers if server.changed_flags]:
+            self.kill(*changed)
         self.crashed()
         if any(server.pid is None for server in self.servers):
             self.start()
@@ -286,6 +287,9 @@ class LocalCluster:
 
     def _own(self, servers: Iterable[LocalServer]) -> list[LocalServer]:
         servers = list(servers)
+        if not servers:     # a test would pass without its fault
+            raise InvalidArgument("this needs the servers that it is meant for",
+                                  advice="*cluster.servers for all of them; close() ends the cluster")
         for server in servers:
             if server not in self.servers:
                 raise InvalidArgument(f"{server!r:.80} is no server of this cluster",

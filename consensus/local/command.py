@@ -13,6 +13,7 @@ import click
 
 from consensus.local.cluster import LocalCluster
 from consensus.local.layout import count_of, kept_ports
+from consensus.server.flags import IGNORED
 
 _MASTER_PORT: Final = 7051
 _LOOK_S: Final = 0.5
@@ -59,6 +60,8 @@ def up(tservers: int | None, folder: Path | None, masters: int | None, rpc_base_
     with _until_signal(), LocalCluster(
             tservers, masters=masters, folder=folder, base_port=rpc_base_port, engine=engine, flags=flag,
             master_flags=master_flag, tserver_flags=tserver_flag, web=True) as cluster:
+        for warning in _ignored_flags(cluster):
+            click.echo(warning, err=True)
         click.echo(_greeting(cluster, is_kept=folder is not None))
         while any(server.pid for server in cluster.servers):
             time.sleep(_LOOK_S)
@@ -74,6 +77,12 @@ def _until_signal() -> Iterator[None]:
         for number in (signal.SIGINT, signal.SIGTERM):
             handlers.callback(signal.signal, number, signal.signal(number, signal.default_int_handler))
         yield
+
+
+def _ignored_flags(cluster: LocalCluster) -> list[str]:
+    """Servers say this only in their logs."""
+    return [f"{server.name}: --{line.partition('--')[2]}" for server in (*cluster.masters[:1], *cluster.tservers[:1])
+            for line in server.log(server.log_start).splitlines() if IGNORED in line]
 
 
 def _greeting(cluster: LocalCluster, *, is_kept: bool) -> str:

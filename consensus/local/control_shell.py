@@ -70,7 +70,8 @@ class _Shell:
             case "start_cluster":
                 cluster.start()
             case "stop_cluster":
-                cluster.kill(*cluster.servers)
+                for server in cluster.servers:
+                    cluster.kill(server)
             case "destroy_cluster":
                 self.close()
             case "start_daemon":

@@ -86,8 +86,6 @@ class Keyring:
         self.terms.keytab, self.identity = keytab, Identity(keytab.user, "kerberos", keytab.principal)
         self._credentials.set_server(keytab, None)
         _log.info("logged in as %s, the user %s", keytab.principal, keytab.user)
-        if not self.terms.require_authentication:
-            _log.warning("callers may still claim any name; try: --rpc_authentication=required")
 
     def make_keys(self) -> None:
         """Unless it has them. Blocks; from any thread."""

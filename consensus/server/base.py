@@ -21,7 +21,7 @@ from consensus.server.common_flags import addresses_of
 from consensus.server.flags import Flags
 from consensus.server.folders import open_folders
 from consensus.server.generic import GenericService
-from consensus.server.security_flags import mentions_tls, security_options
+from consensus.server.security_flags import mentions_tls, security_options, undone_by_claims
 from consensus.server.traces import Traces
 from consensus.server.web import WebPort
 from consensus.transport.addresses import check_callable, is_wildcard, join_address
@@ -90,6 +90,9 @@ class ServerBase:
         is_local = all(host == "localhost" or is_loopback(host) for host, _ in self._bind)
         await asyncio.to_thread(self.keyring.open, may_wait=is_local and not mentions_tls(self.flags))
         self.access = self._access_lists()      # a keytab names another service user
+        if idle := undone_by_claims(self.flags):
+            _log.warning("callers may still claim any name, in spite of --%s; try: --rpc_authentication=required",
+                         " and --".join(idle))
 
     def _tune_scheduler(self) -> None:
         flags, limit = self.flags, self.flags["memory_limit_hard_bytes"]
@@ -106,7 +109,8 @@ class ServerBase:
             _log.warning("%s", warning)
         self.loop = asyncio.get_running_loop()
         await self._open_keyring()
-        self.uuid, self.tenant = await asyncio.to_thread(open_folders, self.roots, flags["block_manager"], self.disk)
+        self.uuid, self.tenant = await asyncio.to_thread(open_folders, self.roots, flags["block_manager"],
+                                                         flags["umask"], self.disk)
         self._opened.push_async_callback(asyncio.to_thread, self.tenant.close)
         self._opened.push_async_callback(asyncio.to_thread, self.scheduler.stop)
         self.traces.uuid = self.uuid

@@ -2,7 +2,8 @@
 
  F1  The last value of a flag counts; a flag file stands for its lines at the place where it is named.
  F2  An unknown flag is a warning, so that the command line of a real server can be kept. A value that demands what this
-     server lacks is an error: a server must not run without the protection that it was asked for.
+     server lacks is an error: a server must not run without the protection that it was asked for. So is a
+     misspelling of such a flag, of a sensitive one, or of one that protects.
  F3  A line of a flag file that cannot be a flag is an error with its number. gflags would skip all that follows it.
 Reads flag files, nothing else.
 """
@@ -22,6 +23,7 @@ from kudu_storage.errors import InvalidArgument, Unsupported
 
 Value: TypeAlias = bool | int | float | str
 REDACTED: Final = "<redacted>"
+IGNORED: Final = "is not a flag of this server and is ignored"
 FILE_BYTES_MAX: Final = 1 * MIB
 FILES_MAX: Final = 100      # of one command line; files that name each other end here
 _TRUTH: Final = {**dict.fromkeys(("true", "t", "yes", "y", "1"), True),
@@ -37,7 +39,7 @@ class Flag:
 
     help: empty for a flag that is taken and changes nothing here.
     least, most: of a number. choices: of text, in lower case; empty: any.
-    runtime: SetFlag may change it. sensitive: --redact hides its value.
+    runtime: SetFlag may change it. sensitive: --redact hides its value. protects: it secures the server.
     lacking: what this server would need for a value other than the default or the choices (F2).
     """
 
@@ -50,6 +52,7 @@ class Flag:
     runtime: bool = False
     lacking: str = ""
     sensitive: bool = False
+    protects: bool = False
 
     def parse(self, text: str) -> Value:
         """Raises InvalidArgument."""
@@ -164,9 +167,7 @@ class Flags:
         elif switch is not None and name != switch.name:
             raise InvalidArgument(f"--{name} takes no value", advice=f"--{switch.name}=false")
         elif name not in self.known and name not in ("flagfile", "fromenv", "tryfromenv"):
-            if name.lower() in self.known:      # it may be one that must not be passed over (F2)
-                raise InvalidArgument(f"--{name} is written --{name.lower()}")
-            self.warnings.append(f"--{name} is not a flag of this server and is ignored{self._guess(name)}")
+            self._pass_over(name)
         elif text is None:
             raise InvalidArgument(f"--{name} needs a value", advice=f"--{name}=VALUE")
         elif name == "flagfile":
@@ -176,6 +177,15 @@ class Flags:
             self.given[name] = self.known[name].parse(text)
         else:
             self._take_environment(_items(text), must_be_there=name == "fromenv")
+
+    def _pass_over(self, name: str) -> None:
+        """F2."""
+        if name.lower() in self.known:
+            raise InvalidArgument(f"--{name} is written --{name.lower()}")
+        meant = self._closest(name)
+        if meant is not None and (meant.protects or meant.sensitive or meant.lacking):
+            raise InvalidArgument(f"there is no flag --{name}{self._guess(name)}")
+        self.warnings.append(f"--{name} {IGNORED}{self._guess(name)}")
 
     def _take_environment(self, names: Iterable[str], *, must_be_there: bool) -> None:
         for name in names:
@@ -197,9 +207,13 @@ class Flags:
                 error.path = error.path or f"{path} line {number}"
                 raise
 
-    def _guess(self, name: str) -> str:
+    def _closest(self, name: str) -> Flag | None:
         close = difflib.get_close_matches(name[:100], self.known, n=1, cutoff=0.9)
-        return f"; did you mean --{close[0]}?" if close else ""
+        return self.known[close[0]] if close else None
+
+    def _guess(self, name: str) -> str:
+        meant = self._closest(name)
+        return "" if meant is None else f"; did you mean --{meant.name}?"
 
 
 def _items(text: str) -> list[str]:

@@ -2,11 +2,15 @@
 
  D1  Folders of logs and metadata are laid out only if all folders are empty: a server that came up with its old uuid
      and without its logs or its votes would break the promises that it gave. Data folders can be added.
+ D2  The outermost folders lose the permissions of --umask, which shuts other users out of rows and the masters' keys.
+     The process's own umask stays, since the server may run in another program.
 """
 from __future__ import annotations
 
 import logging
 import os
+import re
+import stat
 from pathlib import Path
 
 from kudu_storage.errors import DirectoryLocked, DiskError, InvalidArgument, NotFound, Unsupported
@@ -22,9 +26,11 @@ _log = logging.getLogger(__name__)
 _SERVER = "server"
 
 
-def open_folders(roots: ServerRoots, block_manager: str, disk: Disk | None) -> tuple[str, Tenant]:
+def open_folders(roots: ServerRoots, block_manager: str, umask: str, disk: Disk | None) -> tuple[str, Tenant]:
     """The server's uuid, and its hold on the directories. Raises InvalidArgument, NotFound, DirectoryLocked,
     CorruptionError, Unsupported, DiskError."""
+    if not re.fullmatch("0*[0-7]{1,2}", umask):
+        raise InvalidArgument(f"--umask takes an octal number from 000 to 077, not {umask!r:.80}")
     if not any(os.path.exists(root / INSTANCE) for root in all_roots(roots)):
         _lay_out(roots, block_manager, disk)
     uuid = server_instance(roots).uuid
@@ -40,11 +46,23 @@ def open_folders(roots: ServerRoots, block_manager: str, disk: Disk | None) -> t
     except DirectoryLocked as error:
         raise DirectoryLocked("another server or tool has this folder open", path=error.path,
                               advice="stop it first, or give this server folders of its own") from error
+    for root in all_roots(roots):
+        if os.path.exists(root / INSTANCE):
+            _restrict(root, int(umask, 8))
     for directory in tenant.directories:
         if directory.failure is not None:
             _log.error("this data folder is not used, and replicas that need it fail: %s", directory.failure)
     tenant.delete_garbage()
     return uuid, tenant
+
+
+def _restrict(root: Path, umask: int) -> None:
+    try:
+        mode = stat.S_IMODE(root.stat().st_mode)
+        if mode & umask:
+            root.chmod(mode & ~umask)
+    except OSError as error:
+        _log.warning("other users may be able to read %s, in spite of --umask: %s", root, error.strerror)
 
 
 def _add_new_data_roots(roots: ServerRoots, disk: Disk | None) -> None:

@@ -8,10 +8,12 @@ from consensus.security.options import LEVELS, SecurityOptions
 from consensus.server.flags import Flag, Flags
 
 _DEFAULTS: Final = SecurityOptions()
+_BY_NAME: Final = ("keytab_file", "enable_jwt_token_auth", "superuser_acl", "user_acl",
+                   "tserver_enforce_access_control")
 
 
 def _flag(name: str, text: str, **limits: Any) -> Flag:
-    return Flag(name, getattr(_DEFAULTS, name), text, **limits)
+    return Flag(name, getattr(_DEFAULTS, name), text, protects=True, **limits)
 
 
 SECURITY_FLAGS: Final = (
@@ -44,6 +46,13 @@ def security_options(flags: Flags) -> SecurityOptions:
     """Raises InvalidArgument."""
     return SecurityOptions(**{each.name: flags[each.name] for each in fields(SecurityOptions)
                               if each.name in flags.known})
+
+
+def undone_by_claims(flags: Flags) -> list[str]:
+    """The flags that were given to keep callers out, and do not, because names need no proof."""
+    if flags["rpc_authentication"] == "required":
+        return []
+    return [name for name in _BY_NAME if name in flags.given and flags[name] != flags.known[name].default]
 
 
 def mentions_tls(flags: Flags) -> bool:

@@ -36,7 +36,9 @@ FLAGS: Final = (
     Flag("scanner_max_count", _SCANS.scanner_max_count, "Open scanners. Not Kudu's.", least=1),
     Flag("scanner_memory_limit_mb", _SCANS.scanner_memory_limit_mb, "Of all scanners. Not Kudu's.", least=1),
     Flag("scanner_max_threads", _SCANS.scanner_max_threads, "Threads that scan. Not Kudu's.", least=1),
-    Flag("tserver_enforce_access_control", False, "Rows are read and written only with a master's token."),
+    Flag("tserver_enforce_access_control", False, "Rows are read and written only with a master's token.",
+         protects=True),
+    Flag("ipki_private_key_password_cmd", "", sensitive=True),      # a master's; it looks like a misspelling here
 
     Flag("enable_txn_system_client_init", False, lacking="multi-row transactions"),
 )

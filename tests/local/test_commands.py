@@ -103,6 +103,11 @@ def test_nothing_is_left_after_sigkill(victim: str, temporary: Path) -> None:
     assert not list(temporary.iterdir())
 
 
+def test_an_ignored_flag_is_shown(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    with until_ready(*COMMAND, "up", 0, "--dir", tmp_path, "--rpc-base-port=0", "--flag", "max_num_column=9"):
+        assert re.search("master-1: --max_num_column .* did you mean --max_num_columns", capfd.readouterr().err)
+
+
 def test_forks_of_the_owner_neither_end_the_cluster_nor_keep_it(temporary: Path) -> None:
     program = """if True:
         import os, sys

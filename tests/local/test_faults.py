@@ -133,6 +133,8 @@ def test_it_can_be_asked_within_a_running_loop(cluster: LocalCluster) -> None:
 def test_what_is_not_in_the_cluster_is_refused(cluster: LocalCluster, table: Table) -> None:
     first = cluster.tservers[0]
     for call, text in ((lambda: cluster.kill(first, 2), "no server of this"),
+                       *((getattr(cluster, fault), "needs the servers") for fault in
+                         ("kill", "stop", "restart", "pause", "resume")),
                        (lambda: cluster.partition(first, [first]), "one side"),
                        (lambda: cluster.kill_leader(table, 1), "has 1 tablet")):
         with pytest.raises(InvalidArgument, match=text):

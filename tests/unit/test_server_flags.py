@@ -32,6 +32,13 @@ def test_an_unknown_flag_is_a_warning_and_takes_its_value_along() -> None:
     assert "did you mean --fs_data_dirs?" in flags.warnings[1]
 
 
+@pytest.mark.parametrize("argument", ["--rpc_authenticaton=required", "--rpc_encrpytion=required", "--users_acl=a",
+                                      "--encrypt_data_at_res", "--webserver_certificate_files=c"])
+def test_a_misspelled_protection_is_not_passed_over(argument: str) -> None:
+    with pytest.raises(InvalidArgument, match="did you mean"):
+        flags_of(argument)
+
+
 @pytest.mark.parametrize("argument", ["--rpc_tls_ciphersuites=TLS_AES_256_GCM_SHA384", "--enable_multi_tenancy",
                                       "--encrypt_data_at_rest", "--use_hybrid_clock=false", "--time_source=builtin"])
 def test_what_the_server_lacks_is_refused_by_name(argument: str) -> None:
