@@ -48,6 +48,7 @@ _SCHEMA: Final = Schema((ColumnSchema("entry_type", BY_NAME["INT8"], is_key=True
                          ColumnSchema("entry_id", BY_NAME["STRING"], is_key=True),
                          ColumnSchema("metadata", BY_NAME["STRING"])))
 _ROWS_IN_LOOP_MAX: Final = 200      # more are encoded by a thread
+_SPARE_BYTES: Final = 512           # for a table's later states, times and name
 
 
 def entry_class(kind: Entry) -> Any:
@@ -102,15 +103,22 @@ class SysCatalog:
             text = f"an error occurred while writing to the sys-catalog: {refusal.text}"
             raise (MasterRefusal(text) if refusal.status is AppStatus.INVALID_ARGUMENT else not_leading(text)) from None
 
+    def check_room(self, table: Any) -> None:
+        """Raises MasterRefusal for an entry that is too large to be settled or deleted later."""
+        self._check_size(Entry.TABLE, table.ByteSize() + _SPARE_BYTES)
+
+    def _check_size(self, kind: Entry, size_bytes: int) -> None:
+        if size_bytes > self._cell_bytes_max:
+            raise MasterRefusal(f"the {kind.name.lower()}'s entry in the catalog would need {size_bytes} bytes; the "
+                                f"masters' --max_cell_size_bytes is {self._cell_bytes_max}")
+
     def _encode(self, changes: Sequence[Change]) -> bytes:
         operations = []
         for kind, entry_id, message in changes:
             cells = {0: bytes([kind]), 1: entry_id}
             if message is not None:
                 cells[2] = message.SerializeToString()
-                if len(cells[2]) > self._cell_bytes_max:        # C1
-                    raise MasterRefusal(f"the {kind.name.lower()}'s entry in the catalog would have {len(cells[2])} "
-                                        f"bytes; the masters' --max_cell_size_bytes is {self._cell_bytes_max}")
+                self._check_size(kind, len(cells[2]))       # C1
             operations.append((RowOp.DELETE_IGNORE if message is None else RowOp.UPSERT, cells))
         rows, indirect = encode_row_operations(operations, _SCHEMA)
         return bytes(message_class("kudu.tserver.WriteRequestPB")(

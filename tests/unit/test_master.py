@@ -279,6 +279,57 @@ async def test_what_is_too_large_is_refused_with_its_limit(tmp_path: Path) -> No
         assert await caller.names() == []
 
 
+@in_loop
+async def test_the_largest_table_that_is_taken_can_be_deleted(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        caller = stage.caller(await stage.master(**NO_SERVERS, max_cell_size_bytes=4096))
+        for size in range(2048, 0, -4):
+            columns = [*COLUMNS, {"name": "w", "type": "STRING", "read_default_value": bytes(size)}]
+            if not (await caller.call("CreateTable", name="t", schema={"columns": columns})).HasField("error"):
+                break
+        await caller.done("DeleteTable", table={"table_name": "t"})
+
+
+@in_loop
+async def test_replicas_begin_with_one_schema_though_the_table_is_altered_between_them(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        master = await stage.master()
+        (server, *_), caller = (await stage.simulated(3)).values(), stage.caller(master)
+        table, orders = await caller.create("t"), server.orders["CreateTablet"]
+        await until(lambda: orders)
+        await caller.done("AlterTable", table=table, alter_schema_steps=[step("drop_column", name="v")])
+        await master.stop()
+        await server.master.channel.close()
+        server.master = caller = stage.caller(await stage.master())
+        await server.register()
+        await until(lambda: len(orders) > 1)
+        assert orders[-1].schema == orders[0].schema == (await caller.done("GetTableSchema", table=table)).schema
+
+
+@pytest.mark.parametrize("flags", [{}, {"user_acl": "alice"}, {"superuser_acl": "admin"}])
+@in_loop
+async def test_lists_of_users_without_proof_of_names_are_warned_of(flags: dict[str, str], tmp_path: Path,
+                                                                   caplog: pytest.LogCaptureFixture) -> None:
+    async with Stage(tmp_path) as stage:
+        await stage.master(**flags)
+    assert ("may still claim any name" in caplog.text) == bool(flags)
+
+
+@pytest.mark.parametrize(("flags", "mode"), [({}, 0o700), ({"umask": "027"}, 0o750)])
+@in_loop
+async def test_other_users_cannot_read_keys_or_rows(flags: dict[str, str], mode: int, tmp_path: Path) -> None:
+    folders = [tmp_path / name for name in ("m", "data", "1")]
+    for folder in folders:
+        folder.mkdir()
+        folder.chmod(0o755)
+    async with Stage(tmp_path) as stage:
+        await stage.master(fs_data_dirs=tmp_path / "data", **flags)
+        await stage.tserver("1", **flags)
+        with pytest.raises(InvalidArgument, match="--umask takes"):
+            await stage.master("n", umask="777")
+    assert {folder.stat().st_mode & 0o777 for folder in folders} == {mode}
+
+
 # -- its folder --------------------------------------------------------------------------------------------------------
 @in_loop
 async def test_the_only_master_answers_while_its_disk_is_full_and_writes_when_it_is_not(tmp_path: Path) -> None:

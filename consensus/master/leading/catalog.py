@@ -16,6 +16,7 @@ from consensus.master.rules.placement import shares_of
 from consensus.master.rules.refusals import MasterRefusal, quoted, table_not_found
 from consensus.master.rules.replication import Replica
 from consensus.master.rules.reports import Known
+from consensus.master.rules.tables import for_clients
 from consensus.master.sys_catalog import Change, Entry
 from consensus.server.generic import printable
 from kudu_storage.common.partition import Partition
@@ -32,6 +33,7 @@ class Table:
         self.progress_at = 0.0      # when one of those last changed
         self._tablets: set[Tablet] = set()
         self._in_order: list[Tablet] | None = None
+        self._layout: tuple[Any, tuple[Any, Any]] | None = None      # with the entry that it follows from
 
     def __str__(self) -> str:
         return f"table {self.name!r} ({printable(self.id)})"
@@ -43,6 +45,14 @@ class Table:
     @property
     def is_removed(self) -> bool:
         return bool(self.entry.state == TableState.REMOVED)
+
+    @property
+    def layout(self) -> tuple[Any, Any]:
+        """The SchemaPB and PartitionSchemaPB that clients get. The first stays the same while a tablet is being made,
+        so replicas that are created before and after an alteration read their log's first rows alike."""
+        if self._layout is None or self._layout[0] is not self.entry:
+            self._layout = self.entry, for_clients(self.entry)
+        return self._layout[1]
 
     @property
     def tablets(self) -> list[Tablet]:

@@ -30,7 +30,7 @@ def is_alter_done(leader: Leader, message: Any, response: Any) -> None:
 
 def table_schema(leader: Leader, message: Any, response: Any) -> None:
     table = leader.catalog.find(message.table)
-    entry, (schema, partition_schema) = table.entry, tables.for_clients(table.entry)
+    entry, (schema, partition_schema) = table.entry, table.layout
     response.MergeFrom(type(response)(
         schema=schema, partition_schema=partition_schema, num_replicas=entry.num_replicas, table_id=table.id,
         table_name=table.name, owner=entry.owner, comment=entry.comment, extra_configs=tables.configs_of(entry)))

@@ -59,11 +59,12 @@ class Orders:
         entry, table, members = tablet.entry, tablet.table.entry, tablet.known.members
         if entry.state != TabletState.CREATING:
             return
+        schema, partition_schema = tablet.table.layout
         tablet.shunned |= {server}
         await self._errands.call(
             server, _ADMIN, "CreateTablet", TabletError.TABLET_ALREADY_EXISTS, table_id=tablet.table.id,
-            tablet_id=tablet.id, table_name=tablet.table.name, schema=table.schema, partition=entry.partition,
-            partition_schema=table.partition_schema, config=entry.consensus_state.committed_config,
+            tablet_id=tablet.id, table_name=tablet.table.name, schema=schema, partition=entry.partition,
+            partition_schema=partition_schema, config=entry.consensus_state.committed_config,
             extra_config=table.extra_config, dimension_label=entry.dimension_label, table_type=table.table_type)
         tablet.shunned -= {server}
         made_at[server] = time.monotonic()
