@@ -101,4 +101,5 @@ def table_maker(cluster: LocalCluster, test_name: str) -> Iterator[Callable[...,
     with cluster.connect() as cleaner:      # the test may have closed the other one
         for table in made:
             with contextlib.suppress(NotFound):
-                cleaner.delete_table(cleaner.open_table("", table.id).name)
+                # By the masters' default, a deleted table may keep its name from the next test.
+                cleaner.soft_delete_table(cleaner.open_table("", table.id).name, reserve_seconds=0)

@@ -14,6 +14,9 @@ _COLUMN: Final = re.compile(r"(\w+)(?: ?\( ?(\d{1,9})(?: ?, ?(\d{1,9}))? ?\))?(?
 def create_table(client: Client, name: str, columns: Mapping[str, str] | Schema, *, buckets: int = 1,
                  replicas: int | None = None, partitioning: Partitioning | None = None) -> Table:
     """buckets: tablets, by a hash of the key. replicas: None for the masters' default."""
+    if not isinstance(columns, (Mapping, Schema)):
+        raise InvalidArgument(f"columns are a dict or a Schema, not {columns!r:.80}",
+                              advice='{"id": "int64 key", ...}, name="orders"')
     schema = schema_of(columns) if isinstance(columns, Mapping) else columns
     if partitioning is None:
         partitioning = Partitioning().set_range_partition_columns(schema.primary_keys())

@@ -13,6 +13,7 @@ import pytest
 from oracle import require_kudu, wait_for
 
 from consensus.local import LocalCluster
+from consensus.local.fixtures import table_maker
 from consensus.local.tables import create_table
 from kudu_storage.client import Table
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, RowErrors, ServerFailed, Timeout
@@ -128,6 +129,14 @@ def test_it_can_be_asked_within_a_running_loop(cluster: LocalCluster) -> None:
         return cluster.leader().kind
 
     assert asyncio.run(ask()) == "master"
+
+
+def test_a_fixtures_table_frees_its_name_where_deleted_tables_are_kept() -> None:
+    with LocalCluster(1, master_flags={"default_deleted_table_reserve_seconds": 600}) as keeping:
+        for make in (one for _ in range(2) for one in table_maker(keeping, "test")):
+            assert make({"id": "int64 key"}, name="orders").name == "orders"
+            with pytest.raises(InvalidArgument, match="a dict or a Schema"):
+                make("orders")
 
 
 def test_what_is_not_in_the_cluster_is_refused(cluster: LocalCluster, table: Table) -> None:
