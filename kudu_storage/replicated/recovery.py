@@ -28,6 +28,7 @@ from kudu_storage.fs.superblock import Superblock
 from kudu_storage.protos import message_class
 from kudu_storage.replay.recovered_rows import no_rows, recover_rows
 from kudu_storage.replay.rowsets_on_disk import is_flushed, newest_flushed
+from kudu_storage.replicated.log_start import finish_collection
 from kudu_storage.replicated.results_file import read_results
 from kudu_storage.tablet.limits import RowLimits
 from kudu_storage.tablet.metadata import SchemaChange, SuperblockChange, TabletMetadata
@@ -67,6 +68,7 @@ def prepare_log_folder(files: TabletFiles, superblock: Superblock, consensus: Co
         disk.sync_dir(str(folder.parent))
     is_there = folder.is_dir()
     if is_there and list_segments(folder):
+        finish_collection(str(folder), disk)
         return
     had_segments = is_there and any(folder.glob("index.*"))
     if had_segments or is_flushed(superblock) or consensus.message.committed_config.opid_index > 0 \
