@@ -13,8 +13,9 @@ from kudu_storage.tablet.maintenance_facts import TabletFacts
 from kudu_storage.tablet.maintenance_policy import Action
 from kudu_storage.tablet.scheduler import Scheduler
 
-# What another attempt would meet again. A flush that finds its data directory full is tried again.
+# What another attempt would meet again.
 _FATAL: Final = (CorruptionError, NoSuchBlock, LogPoisoned)
+_FLUSHES: Final = ("flush_memrowset", "flush_deltas")
 _SWEEP_US: Final = 60_000_000
 
 
@@ -55,7 +56,10 @@ class Upkeep(MaintainedTablet):
         except _FATAL as error:
             self._fail(error)
             raise
-        except KuduStorageError:
+        except KuduStorageError as error:
+            # A flush that the disk refuses is tried again, until its rows hold up the writes of all other tablets.
+            if isinstance(error, OSError) and action.kind in _FLUSHES and not self._scheduler.has_room:
+                self._fail(error)
             self._check()
             raise
 

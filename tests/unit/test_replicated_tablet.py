@@ -16,8 +16,9 @@ from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_storage._native.base.disk import RecordingDisk
 from kudu_storage.common.row_codec import RowOp, encode_row_operations
 from kudu_storage.common.schema import Schema
-from kudu_storage.errors import MissingSegment, RemoteError, ServerTooBusy
+from kudu_storage.errors import MissingSegment, NoSpace, RemoteError, ServerTooBusy
 from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.tablet.maintenance_policy import Action
 
 
 def outcome(response):
@@ -279,3 +280,19 @@ async def test_a_replica_that_lost_its_log_does_not_pass_for_new(tmp_path, with_
             shutil.rmtree(node.log.path)
         with pytest.raises(MissingSegment, match="its log is gone"):
             await node.open()
+
+
+@in_loop
+async def test_a_flush_without_space_fails_its_replica_only_at_the_memory_limit(tmp_path):
+    async with group(tmp_path, 1) as (node,):
+        node.shared.disk = disk = RecordingDisk()
+        await node.open()
+        await node.lead()
+        outcome(await node.write(inserts((1, "one"))))
+        await asyncio.to_thread(node.log.flush)
+        disk.fail("write", 1, errno.ENOSPC, onwards=True)
+        for is_full in False, True:
+            node.shared.scheduler._full = is_full
+            with pytest.raises(NoSpace):
+                await asyncio.to_thread(node.tablet._upkeep.run, Action("flush_memrowset", node.tablet.tablet_id))
+            assert isinstance(node.tablet.failure, NoSpace) == is_full
