@@ -162,8 +162,7 @@ class ReplicatedTablet:
 
     def hold_files(self, owner: str) -> HeldFiles:
         """Its files as of now, for a copy. Blocks."""
-        self.rows.require_usable()
-        return self.store.holder.hold(owner)
+        return self.store.hold_files(owner)
 
     # -- reading -------------------------------------------------------------------------------------------------------
     @property

@@ -209,15 +209,19 @@ class TabletCopy:
 
     async def _fetch_superblock(self, begun: Begun) -> Any:
         """One that is too large for a message comes as the file that it is."""
+        return await self._disk.run(_parse_superblock, await self._fetch_whole(begun, SUPERBLOCK), self._source.address)
+
+    async def _fetch_whole(self, begun: Begun, file: FileId) -> bytes:
+        """A container with one record, into memory."""
         parts: list[bytes] = []
         size, total = 0, None
         while total is None or size < total:
-            piece = await self._source.fetch(begun.session_id, SUPERBLOCK, size, self._options.piece_bytes, total)
+            piece = await self._source.fetch(begun.session_id, file, size, self._options.piece_bytes, total)
             if piece.total > PB_RECORD_BYTES_MAX:
-                raise CopyRefused(f"the source has a superblock of {piece.total} bytes")
+                raise CopyRefused(f"the source has a {file} of {piece.total} bytes")
             parts.append(piece.data)
             size, total = size + len(piece.data), piece.total
-        return await self._disk.run(_parse_superblock, b"".join(parts), self._source.address)
+        return b"".join(parts)
 
     # -- files ---------------------------------------------------------------------------------------------------------
     async def _fetch_all(self, begun: Begun, superblock: Any) -> None:

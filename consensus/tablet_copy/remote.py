@@ -11,7 +11,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from consensus.tablet_copy.wire import SERVICE, Piece, check_piece, copy_error, data_id_of
+from consensus.tablet_copy.wire import SERVICE, Piece, check_piece, copy_error, data_id_of, offers_results
 from consensus.transport.addresses import split_address
 from kudu_storage.common.tablet_files import FileId
 from kudu_storage.errors import (
@@ -52,6 +52,7 @@ class Begun(NamedTuple):
     sequences: tuple[int, ...]
     term: int
     config: Any             # a RaftConfigPB
+    has_write_results: bool = False
 
 
 class RemoteSource:
@@ -83,7 +84,7 @@ class RemoteSource:
             raise BadFrame("the source sent no superblock")
         return Begun(found.session_id, found.responder_uuid.decode("latin-1"),
                      None if found.superblock_is_too_large else found.superblock, tuple(found.wal_segment_seqnos),
-                     found.initial_cstate.current_term, found.initial_cstate.committed_config)
+                     found.initial_cstate.current_term, found.initial_cstate.committed_config, offers_results(found))
 
     async def fetch(self, session_id: bytes, file: FileId, offset: int, wanted: int, total: int | None = None) -> Piece:
         """At most `wanted` bytes, checked. total: how long the file was, if that is known. Raises CopySessionLost,

@@ -30,11 +30,12 @@ from consensus.tablet_copy.wire import (
     encode_piece,
     file_of,
     missing,
+    offer_of_results,
     piece_bytes,
     refusal,
 )
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.tablet_files import FileId
+from kudu_storage.common.tablet_files import WRITE_RESULTS, FileId
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound
 from kudu_storage.protos import message_class
 from kudu_storage.rpc.codes import RpcCode
@@ -171,7 +172,11 @@ class TabletCopyService:
         else:
             response.superblock.CopyFrom(held.superblock)
         data: bytes = response.SerializeToString()
-        return data
+        try:
+            held.open(WRITE_RESULTS)
+        except NotFound:
+            return data
+        return data + offer_of_results()
 
     def _use(self, session: _Session) -> None:
         session.used_at = asyncio.get_running_loop().time()

@@ -29,6 +29,7 @@ _EXTENSION: Final = 102
 _BLOCK, _SEGMENT, _SUPERBLOCK = 1, 2, 3
 _error_pb: Any = message_class("kudu.tserver.TabletCopyErrorPB")
 _data_id_pb: Any = message_class("kudu.tserver.DataIdPB")
+_extras_pb: Any = message_class("kudu_storage.CopyExtrasPB")
 _CRC: Final = struct.Struct("<I")
 
 
@@ -108,6 +109,15 @@ def missing(file: FileId) -> CallRefused:
     """The session does not hold it."""
     code = CopyCode.WAL_SEGMENT_NOT_FOUND if file.kind is FileKind.SEGMENT else CopyCode.BLOCK_NOT_FOUND
     return refusal(code, Status.NOT_FOUND, f"{file} not found")
+
+
+def offer_of_results() -> bytes:
+    """What follows a BeginTabletCopySessionResponsePB whose session holds WRITE_RESULTS."""
+    return bytes(_extras_pb(has_write_results=True).SerializeToString())
+
+
+def offers_results(begun: Any) -> bool:
+    return bool(_extras_pb.FromString(begun.SerializePartialToString()).has_write_results)
 
 
 # -- pieces ------------------------------------------------------------------------------------------------------------

@@ -24,6 +24,8 @@ class FileId(NamedTuple):
 
 
 SUPERBLOCK = FileId(FileKind.SUPERBLOCK)
+# What a server of ours remembers of recent writes. Kudu's calls have no kind for it, and no segment has this number.
+WRITE_RESULTS = FileId(FileKind.SEGMENT, 0)
 
 
 def block(block_id: int) -> FileId:

@@ -108,6 +108,11 @@ class HeldFiles:
         self._read: set[int] = set()        # segments that were read to their end
         self._anchor = anchor
 
+    def add(self, file: FileId, data: bytes) -> None:
+        """One more file, which the tablet has in memory."""
+        with self._lock:
+            self._files[file] = _Bytes(data)
+
     def open(self, file: FileId) -> _Readable:
         """For as long as the reader refers to it. Raises NotFound: it is not held, or not any more."""
         with self._lock:

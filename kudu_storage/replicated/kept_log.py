@@ -23,7 +23,7 @@ from kudu_storage._native.wal.writer import Append
 from kudu_storage.errors import NoSpace, TabletFailed
 from kudu_storage.fs.layout import segment_name
 from kudu_storage.replicated.log_start import write_log_start
-from kudu_storage.replicated.results_file import write_results
+from kudu_storage.replicated.results_file import results_bytes, write_results
 from kudu_storage.tablet.rows import IN_FLIGHT_OWNER, TabletRows
 from kudu_storage.wal.anchors import Anchor, AnchorKind
 from kudu_storage.wal.log import Log
@@ -134,7 +134,7 @@ class KeptLog:
             if not plan.remove:
                 return 0
             self.sync_log()
-            write_results(self.log.path, self._results, self._disk)
+            write_results(self.log.path, results_bytes(self._results), self._disk)
             if self._alterations:
                 write_log_start(self.log.path, plan.keep[0].sequence, self._disk)
             self._versions.clear()

@@ -1,5 +1,5 @@
 """The answers to recent writes, beside the log: written before segments are collected, which would take the request ids
-with them. The file is hidden, and so no segment for Kudu's servers. Blocks on the disk."""
+with them, and by a copy. The file is hidden, and so no segment for Kudu's servers. Blocks on the disk."""
 from __future__ import annotations
 
 import errno
@@ -10,11 +10,12 @@ from typing import Any, Final
 from kudu_storage._native.applying.write_results import WriteResults
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import LimitExceeded, NotFound
-from kudu_storage.fs.pb_container import read_single, write_single
+from kudu_storage.fs.pb_container import container_bytes, read_single, replace_file
 from kudu_storage.protos import message_class
 
 FILE: Final = ".kudu-storage.write-results"
 _TYPE: Final = "kudu_storage.WriteResultsPB"
+_log = logging.getLogger(__name__)
 
 
 def read_results(log_folder: str) -> WriteResults:
@@ -29,19 +30,25 @@ def read_results(log_folder: str) -> WriteResults:
     return results
 
 
-def write_results(log_folder: str, results: WriteResults, disk: Disk) -> None:
-    """Durable on return, unless the disk is full or they outgrow a record: that must not stop the log's collection.
-
-    Raises DiskError.
-    """
+def results_bytes(results: WriteResults) -> bytes | None:
+    """What the file holds. None: there are no answers, or more than a record takes."""
     message: Any = message_class(_TYPE)()
     for client_id, stale_below, heard, responses in results.remembered():
         message.clients.add(client_id=client_id, stale_below=stale_below, heard=heard, responses=responses)
-    if not message.clients:
+    try:
+        return container_bytes(_TYPE, [message.SerializeToString()]) if message.clients else None
+    except LimitExceeded as error:
+        _log.warning("request ids are kept in memory only: %s", error)
+        return None
+
+
+def write_results(log_folder: str, data: bytes | None, disk: Disk | None) -> None:
+    """Durable on return, unless the disk is full: that must not stop the log's collection. Raises DiskError."""
+    if data is None:
         return
     try:
-        write_single(os.path.join(log_folder, FILE), message, disk=disk)
-    except (OSError, LimitExceeded) as error:
-        if isinstance(error, OSError) and error.errno not in (errno.ENOSPC, errno.EDQUOT):
+        replace_file(os.path.join(log_folder, FILE), data, disk=disk)
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise
-        logging.getLogger(__name__).warning("request ids are not kept beyond the next start: %s", error)
+        _log.warning("request ids are not kept beyond the next start: %s", error)

@@ -12,7 +12,8 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.memrowset.memrowset import RowScan
 from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage.copies.held_files import FileHolder
+from kudu_storage.common.tablet_files import WRITE_RESULTS
+from kudu_storage.copies.held_files import FileHolder, HeldFiles
 from kudu_storage.embedded.openable import check_group, check_ready
 from kudu_storage.errors import BadFormat, KuduStorageError
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
@@ -23,6 +24,7 @@ from kudu_storage.fs.tenancy import open_tenant
 from kudu_storage.replicated.applying import LogApplier
 from kudu_storage.replicated.kept_log import KeptLog
 from kudu_storage.replicated.recovery import highest_row_number, prepare_log_folder, recover_replica
+from kudu_storage.replicated.results_file import results_bytes
 from kudu_storage.tablet.disk_rowset import BATCH_ROWS
 from kudu_storage.tablet.limits import RowLimits
 from kudu_storage.tablet.maintenance import Maintenance
@@ -82,6 +84,15 @@ class ReplicaStore:
             opened.callback(self.rows.release)
             opened.callback(self.applier.close)
             self._opened = opened.pop_all()
+
+    def hold_files(self, owner: str) -> HeldFiles:
+        """For a copy, with the answers to recent writes: its log may lack them, and it may lead when a retry comes."""
+        self.rows.require_usable()
+        held = self.holder.hold(owner)
+        results = results_bytes(self.results)
+        if results is not None:
+            held.add(WRITE_RESULTS, results)
+        return held
 
     def sizes(self) -> tuple[int, int]:
         """Bytes on disk, the log's among them, and live rows."""

@@ -23,6 +23,7 @@ import copies
 import pytest
 from copies import SOURCE
 from tablet_calls import COLUMNS, SERVICES, WAIT_S, Caller, code, tablet_id, until
+from write_requests import request_id
 
 from consensus.tserver.flags import FLAGS
 from consensus.tserver.server import TabletServer
@@ -32,7 +33,7 @@ from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.file_system import check_file_system
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.protos import message_class
-from kudu_storage.rpc import ConnectionOptions, Method, Request, Server, Service, ServiceRegistry
+from kudu_storage.rpc import CallOptions, ConnectionOptions, Method, Proxy, Request, Server, Service, ServiceRegistry
 
 ALONE = ("--tserver_master_addrs=", "--rpc_bind_addresses=127.0.0.1:0")
 ONE = tablet_id(1).decode()
@@ -177,6 +178,29 @@ async def test_a_copy_replaces_a_tombstone_or_a_replica_of_no_later_term(tmp_pat
             assert await target.copy(1, source, term=0) == "INVALID_CONFIG"
         assert await target.states() == {1: "RUNNING"}
     assert not check_file_system(server_roots(tmp_path / "b")).orphaned
+
+
+@in_loop
+async def test_a_copy_knows_the_request_ids_of_log_that_was_collected(tmp_path: Path) -> None:
+    async def attempt(server: Served) -> Any:
+        request = server.request("Write", tablet_id=tablet_id(1), schema={"columns": COLUMNS})
+        options = CallOptions(timeout_s=WAIT_S, request_id=request_id(1))
+        return (await Proxy(server.channel, SERVICES["Write"]).call("Write", request, options)).message
+
+    async with serving(tmp_path / "a") as source:
+        await source.fill(1)
+        first = await attempt(source)
+        index = source.server.manager.running(ONE).rows.applied_index
+    async with serving(tmp_path / "a") as source, serving(tmp_path / "b") as target:     # it begins another segment
+        await source.write(1, range(1))
+        await source.flush()
+        tablet = source.server.manager.running(ONE)
+        tablet._look_at_peers()
+        await asyncio.to_thread(tablet.store.kept.collect_log)
+        assert tablet.store.log.first_index > index
+        assert await target.copy(1, source) is None
+        await target.server.ready()
+        assert (await attempt(target)).timestamp == first.timestamp > 0
 
 
 @in_loop

@@ -17,10 +17,13 @@ from consensus.tablet_copy.client import CopyOptions, CopyProgress, DiskThread, 
 from consensus.tablet_copy.remote import Begun, RemoteSource
 from consensus.tserver.replicas.replica import Host, Replica, State
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.tablet_files import WRITE_RESULTS
 from kudu_storage.copies.copied_files import CopiedFiles
 from kudu_storage.copies.rules import TOMBSTONED
 from kudu_storage.errors import KuduStorageError, RpcError
+from kudu_storage.fs.layout import WALS
 from kudu_storage.fs.superblock import READY
+from kudu_storage.replicated.results_file import write_results
 
 _log = logging.getLogger(__name__)
 
@@ -95,6 +98,10 @@ class _ServersCopy(TabletCopy):
         self._owner.tell(None)
 
     async def finish(self, begun: Begun) -> None:
+        if begun.has_write_results:
+            shared = self._owner.host.shared
+            await self._disk.run(write_results, str(shared.roots.wal_root / WALS / self.tablet_id),
+                                 await self._fetch_whole(begun, WRITE_RESULTS), shared.disk)
         await self._replica.stop()                  # C1
         await super().finish(begun)
         await self._disk.run(self._target.close)    # a tablet is open or being copied, never both
