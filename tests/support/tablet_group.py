@@ -143,9 +143,12 @@ async def group(folder, count=3, schema=SCHEMA, options=OPTIONS, **fields):
         for node in nodes:
             lay_out(node.roots, {other.uuid: other.endpoint.address for other in nodes}, schema, **fields)
         await asyncio.gather(*[node.open() for node in nodes])
-        await until(lambda: all(node.applied for node in nodes))
-        await nodes[0].lead()
-        await level(*nodes)
+        # The first election is the replicas' own. If it fails, the next would be a whole timeout later.
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(until(lambda: all(node.applied for node in nodes)), 1)
+        while not nodes[0].tablet.is_leader or any(node.applied != nodes[0].log.last.index for node in nodes):
+            await nodes[0].lead()
+            await level(*nodes)
         yield nodes
 
 

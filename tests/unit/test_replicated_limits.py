@@ -126,6 +126,7 @@ async def test_a_leader_that_cannot_read_its_log_for_a_peer_fails(tmp_path):
         a.log.writer.evict(a.applied)
         path = [path for path in sorted(Path(a.log.path).glob("wal-*")) if b"xxxx" in path.read_bytes()][3]
         path.write_bytes(path.read_bytes().replace(b"xxxx", b"yyyy"))
+        await a.write(inserts())        # the leader may still have, in memory, the request that it made last for c
         await c.open()
         assert isinstance(await until(lambda: a.tablet.failure), CorruptionError)
         await b.lead()

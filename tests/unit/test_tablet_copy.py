@@ -6,7 +6,7 @@ import random
 import threading
 import tomllib
 from collections.abc import Callable
-from importlib.metadata import EntryPoint
+from importlib.metadata import EntryPoint, EntryPoints
 from pathlib import Path
 from typing import Any
 
@@ -588,7 +588,7 @@ def test_the_commands_copy_a_tablet_and_make_it_a_replica_of_its_own(tmp_path: P
 def test_commands_are_plugged_in_by_entry_point(monkeypatch: pytest.MonkeyPatch) -> None:
     declared = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]["entry-points"]
     points = [EntryPoint(name, value, plugged.ENTRY_POINTS) for name, value in declared[plugged.ENTRY_POINTS].items()]
-    monkeypatch.setattr(plugged, "entry_points", lambda group: points if group == plugged.ENTRY_POINTS else [])
+    monkeypatch.setattr(plugged, "entry_points", EntryPoints(points).select)
     shown = CliRunner().invoke(local_replica, ["--help"]).stdout
     assert "copy_from_remote" in shown and "dump" in shown
     assert CliRunner().invoke(local_replica, ["copy_from_remote", "--help"]).exit_code == 0

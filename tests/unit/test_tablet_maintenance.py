@@ -161,7 +161,7 @@ def test_a_closed_tablet_has_no_facts(tmp_path: Path) -> None:
 def test_a_table_that_is_not_to_be_compacted_is_not(tmp_path: Path) -> None:
     rng, model = random.Random(11), Model()
     with Tablet.create(tmp_path / "t", model_schema(), **OPTIONS) as tablet:
-        tablet.maintained._config.disable_compaction = True
+        tablet.maintenance.extra_config.disable_compaction = True
         scheduler = eager(tablet)
         for _ in range(3):
             writes(tablet, model, rng)
