@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,8 @@ from commands import Ended, run_ours
 VARYING = re.compile(r"(?<=finished in )\d+s|(?<=disk, )\S+(?= rows)|(?<=\()\S+(?= from disk)")
 NO_CONNECTION = re.compile(r"(Client connection negotiation failed|cannot connect to|Could not connect|finding the).*?"
                            r"( \(UNAVAILABLE\)|$|\")", re.MULTILINE)
+TABLET = re.compile(r"^Tablet \w{32} of table '(\w+)'.*?(?=^Tablet \w{32} of table|^The cluster doesn't have)",
+                    re.MULTILINE | re.DOTALL)
 
 
 @pytest.fixture(scope="module")
@@ -37,8 +39,19 @@ def both(cluster: oracle.MiniCluster, *arguments: str) -> tuple[Ended, Ended]:
     return Ended(done.returncode, done.stdout, done.stderr), run_ours(*given)
 
 
+def both_at_rest(cluster: oracle.MiniCluster, content: Callable[[str], Any], *arguments: str) -> tuple[Ended, Ended]:
+    """Tablets elect other leaders meanwhile, so the real tool is asked before and behind ours."""
+    def attempt() -> tuple[Ended, Ended] | None:
+        found = both(cluster, *arguments)
+        return found if content(found[0].stdout) == content(both(cluster, *arguments)[0].stdout) else None
+
+    return oracle.wait_for("a report that stays", attempt)
+
+
 def steady(text: str) -> str:
-    """Threads of the real tool also order the servers of a version."""
+    """Threads of the real tool also order the servers of a version, and the tables whose tablets it describes."""
+    by_table = iter(sorted(TABLET.finditer(text), key=lambda found: found[1]))
+    text = TABLET.sub(lambda _: next(by_table)[0], text)
     text = re.sub(r"master@[^\n]*", lambda found: ", ".join(sorted(found[0].split(", "))), text)
     return NO_CONNECTION.sub(r"...\2", VARYING.sub("N", text))
 
@@ -86,14 +99,13 @@ def test_a_dead_server_leaves_tablets_under_replicated_or_unavailable(cluster: o
         "table", "list", cluster.master_address, "-tables=one", "-list_tablets").stdout)
     server.kill()
     try:
-        # Tablets elect other leaders meanwhile, so the real tool is asked before and behind ours.
-        theirs, ours = oracle.wait_for("a report that stays", lambda: (
-            found if (found := both(cluster))[0] == both(cluster)[0] else None))
+        theirs, ours = both_at_rest(cluster, steady)
         assert "unavailable" in ours.stdout and "TS unavailable" in ours.stdout
         assert steady(ours.stdout) == steady(theirs.stdout)
         assert (ours.returncode, ours.stderr) == (theirs.returncode, theirs.stderr) == (
             1, "Runtime error: ksck discovered errors\n")
-        theirs, ours = both(cluster, "-ksck_format=json_compact", "-sections=tserver_summaries,table_summaries")
+        theirs, ours = both_at_rest(cluster, lambda text: ordered(json.loads(steady(text))),
+                                    "-ksck_format=json_compact", "-sections=tserver_summaries,table_summaries")
         assert ordered(json.loads(steady(ours.stdout))) == ordered(json.loads(steady(theirs.stdout)))
     finally:
         server.start(f"--tserver_master_addrs={cluster.master_address}")
