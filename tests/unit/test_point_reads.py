@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -235,7 +236,13 @@ def test_reads_beside_writes_flushes_and_compactions(tablet: Tablet) -> None:
     for step in range(3):
         write(tablet, "insert", records(step))
     tablet.flush()
-    together(change, reader(1), reader(2), reader(3))
+    # Behind each system call the writer waits for the readers' turns to end: minutes in all, with turns of 5 ms.
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(2e-4)
+    try:
+        together(change, reader(1), reader(2), reader(3))
+    finally:
+        sys.setswitchinterval(interval)
 
 
 # -- damage ------------------------------------------------------------------------------------------------------------
