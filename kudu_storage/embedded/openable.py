@@ -21,6 +21,13 @@ def check_ready(superblock: Superblock, path: Path) -> None:
                           advice="it was deleted, or is half a copy: another replica")
 
 
+def check_superblock(superblock: Superblock, tablet_id: str, path: Path) -> None:
+    """Raises BadFormat for the metadata of another tablet, and what check_ready() raises."""
+    if superblock.tablet_id != tablet_id:
+        raise BadFormat(f"the metadata of another tablet, {superblock.tablet_id}", path=str(path))
+    check_ready(superblock, path)
+
+
 def check_group(superblock: Superblock, directories: Sequence[DataDirectory], roots: ServerRoots) -> None:
     """Raises InvalidArgument if blocks may lie in directories that were not named, here or where they were opened."""
     known = {directory.uuid for directory in directories}
@@ -38,9 +45,7 @@ def openable_superblock(files: TabletFiles, uuid: str) -> Superblock:
     if files.superblock_path is None:
         raise NotFound("the replica's tablet metadata is missing", path=str(files.wal_dir))
     superblock = read_superblock(files.superblock_path)
-    if superblock.tablet_id != files.tablet_id:
-        raise BadFormat(f"the metadata of another tablet, {superblock.tablet_id}", path=str(files.superblock_path))
-    check_ready(superblock, files.superblock_path)
+    check_superblock(superblock, files.tablet_id, files.superblock_path)
     if files.recovery_dir is not None:
         raise Unsupported("a server was stopped while it rewrote the log", path=str(files.recovery_dir),
                           advice="start and stop the server, or read it with kudu-storage replay")

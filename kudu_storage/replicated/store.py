@@ -14,8 +14,8 @@ from kudu_storage._native.memrowset.memrowset import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.tablet_files import WRITE_RESULTS
 from kudu_storage.copies.held_files import FileHolder, HeldFiles
-from kudu_storage.embedded.openable import check_group, check_ready
-from kudu_storage.errors import BadFormat, KuduStorageError
+from kudu_storage.embedded.openable import check_group, check_superblock
+from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles
 from kudu_storage.fs.roots import ServerRoots
@@ -55,9 +55,7 @@ class ReplicaStore:
         with contextlib.ExitStack() as opened:
             tenant = opened.enter_context(open_tenant(roots, tablet_id, disk=disk))
             superblock, consensus = read_superblock(path), read_consensus_metadata(self.cmeta_path)
-            if superblock.tablet_id != tablet_id:
-                raise BadFormat(f"the metadata of another tablet, {superblock.tablet_id}", path=str(path))
-            check_ready(superblock, path)
+            check_superblock(superblock, tablet_id, path)
             check_group(superblock, tenant.directories, roots)
             prepare_log_folder(files, superblock, consensus, self.disk)
             self.log = Log.open(files.wal_dir, create=True, tablet_id=tablet_id, schema=superblock.schema,
