@@ -35,7 +35,7 @@ Row = dict[str, float]
 
 def build_limit(folder: Path) -> Path:
     program = folder / "replicate_limit"
-    subprocess.run(["gcc", "-O2", "-I", str(ROOT / "kudu_storage/_native"), "-o", str(program),
+    subprocess.run(["gcc", "-O2", "-I", str(ROOT / "kudu_storage/_native/base"), "-o", str(program),
                     str(ROOT / "bench/c/replicate_limit.c")], check=True)
     return program
 
