@@ -26,7 +26,7 @@ ROOT = Path(__file__).parent
 DEBUG = os.environ.get("KUDU_STORAGE_DEBUG") == "1"
 SANITIZE = os.environ.get("KUDU_STORAGE_SANITIZE", "")
 GENERATED = Path(os.environ.get("KUDU_STORAGE_CYTHON_DIR", "build/cython"))
-CIMPORT = re.compile(r"^\s*from\s+(kudu_storage[\w.]*)\s+cimport\s+(\w*)", re.MULTILINE)
+CIMPORT = re.compile(r"^\s*from\s+((?:kudu_storage|consensus)[\w.]*)\s+cimport\s+(\w*)", re.MULTILINE)
 
 
 def extensions() -> list[Extension]:
@@ -50,7 +50,7 @@ def extensions() -> list[Extension]:
             extra_link_args=link_args,
             define_macros=[("KUDU_STORAGE_DEBUG", "1" if DEBUG else "0")],
         )
-        for source in sorted((ROOT / "kudu_storage").rglob("*.pyx"))
+        for package in ("kudu_storage", "consensus") for source in sorted((ROOT / package).rglob("*.pyx"))
     ]
 
 

@@ -58,10 +58,10 @@ def mutated(mutation: Mutation, into: Path) -> None:
     if text.count(mutation.old) != 1 or not mutation.old:
         times = text.count(mutation.old)
         raise BadMutation(f"{mutation.what}: the text to replace is {times} times in {mutation.path}")
-    shutil.copytree(ROOT / "consensus", into / "consensus", ignore=shutil.ignore_patterns("__pycache__"))
-    if mutation.path.startswith("kudu_storage/"):
-        shutil.copytree(BUILT / "kudu_storage", into / "kudu_storage",
-                        ignore=shutil.ignore_patterns("__pycache__", "*.pyx", "*.proto"))
+    unneeded = shutil.ignore_patterns("__pycache__", "*.pyx", "*.proto")
+    shutil.copytree(BUILT / "consensus", into / "consensus", ignore=unneeded)
+    if mutation.path.startswith("kudu_storage/") or mutation.path.endswith(".pyx"):
+        shutil.copytree(BUILT / "kudu_storage", into / "kudu_storage", ignore=unneeded)
     (into / mutation.path).write_text(text.replace(mutation.old, mutation.new))
     if mutation.path.endswith(".pyx"):
         _build(mutation, into)
@@ -71,8 +71,8 @@ def _build(mutation: Mutation, into: Path) -> None:
     """The one module whose source is there."""
     for name in ("setup.py", "pyproject.toml", "README.md", "LICENSE", "NOTICE"):
         shutil.copy(ROOT / name, into / name)
-    for pattern in ("*.pxd", "*.h"):
-        for source in (ROOT / "kudu_storage").rglob(pattern):
+    for pattern in ("kudu_storage/**/*.pxd", "kudu_storage/**/*.h", "consensus/**/*.pxd"):
+        for source in ROOT.glob(pattern):
             shutil.copy(source, into / source.relative_to(ROOT))
     for built in (into / mutation.path).parent.glob(Path(mutation.path).stem + ".*.so"):
         built.unlink()

@@ -168,7 +168,8 @@ CONSENSUS_ROOMS = {"raft": set(), "transport": {"raft"}, "replica": {"raft", "tr
                    "tserver": {"security", "raft", "transport", "replica", "tablet_copy", "tablet", "server", "pages"}}
 
 
-@pytest.mark.parametrize("path", sorted(ROOT.glob("consensus/*/**/*.py")), ids=lambda p: str(p.relative_to(ROOT)))
+@pytest.mark.parametrize("path", [p for p in SOURCES if ROOT / "consensus" in p.parents[1:]],
+                         ids=lambda p: str(p.relative_to(ROOT)))
 def test_arrows_within_consensus_point_left(path: Path) -> None:
     room = path.relative_to(ROOT).parts[1]
     for name in re.findall(r"^\s*(?:from|import)\s+consensus\.(\w+)", path.read_text(), re.MULTILINE):

@@ -1,0 +1,6 @@
+"""Work that follows a native callback of an event loop, without another turn of that loop. See follow_ups.pyx."""
+
+# A callback of `loop` begins in this thread. True: it is the outermost one, and must end with run_follow_ups().
+cdef bint begin_callback(loop) except -1
+cdef int run_follow_ups() except -1
+cpdef int follow_up(loop, callback) except -1
