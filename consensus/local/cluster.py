@@ -18,6 +18,7 @@ from consensus.local.engines import GivenFlags, arguments_of, find_engine
 from consensus.local.keeper.handle import Keeper
 from consensus.local.layout import LocalServer, lay_out, server_names
 from consensus.server.flags import text_of
+from kudu_storage.common import own_process
 from kudu_storage.errors import InvalidArgument, ServerFailed, Timeout
 
 if TYPE_CHECKING:
@@ -236,7 +237,8 @@ class LocalCluster:
         self.servers = lay_out(self.folder, self._names, self._base_port, self._held, relayed=self._is_relayed,
                                web=self._has_web)
         if self.engine == "ours":
-            import_module("consensus.local.probes")
+            with own_process.importing():
+                import_module("consensus.local.probes")
 
     def _release(self) -> None:
         keeper, self._keeper, self._sides = self._keeper, None, {}

@@ -4,6 +4,7 @@ from __future__ import annotations
 import click
 
 from consensus.server.command import ServerCommand
+from kudu_storage.common import own_process
 
 
 @click.command("run", cls=ServerCommand, flags_module="consensus.master.flags", options_metavar="")
@@ -14,8 +15,9 @@ def run(arguments: tuple[str, ...]) -> None:
     It takes the flags of kudu-master. One that it does not know is a warning; one that demands a feature that it lacks
     is an error.
     """
-    from consensus.master.server import Master
-    from consensus.server.process import run_until_signal
+    with own_process.importing():
+        from consensus.master.server import Master
+        from consensus.server.process import run_until_signal
 
     master = Master(*arguments)
     run_until_signal(master, master.flags, "master")

@@ -4,6 +4,7 @@ from __future__ import annotations
 import click
 
 from consensus.server.command import ServerCommand
+from kudu_storage.common import own_process
 
 
 @click.command("run", cls=ServerCommand, flags_module="consensus.tserver.flags", options_metavar="")
@@ -14,8 +15,9 @@ def run(arguments: tuple[str, ...]) -> None:
     It takes the flags of kudu-tserver. One that it does not know is a warning; one that demands security or a feature
     that it lacks is an error.
     """
-    from consensus.server.process import run_until_signal
-    from consensus.tserver.server import TabletServer
+    with own_process.importing():
+        from consensus.server.process import run_until_signal
+        from consensus.tserver.server import TabletServer
 
     server = TabletServer(*arguments)
     run_until_signal(server, server.flags, "tserver")

@@ -11,6 +11,7 @@ import click
 
 from kudu_storage import __version__
 from kudu_storage.cli.flags import to_gnu_spelling
+from kudu_storage.common import own_process
 
 # name -> (module, attribute, one-line help shown without importing the module)
 COMMANDS: dict[str, tuple[str, str, str]] = {
@@ -44,14 +45,15 @@ class LazyGroup(click.Group):
         return sorted([*COMMANDS, *PLUGGED])
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name in PLUGGED:
-            from kudu_storage.cli.plugged import plugged_command
+        with own_process.importing():
+            if cmd_name in PLUGGED:
+                from kudu_storage.cli.plugged import plugged_command
 
-            return plugged_command(cmd_name)
-        if cmd_name not in COMMANDS:
-            return None
-        module, attribute, _ = COMMANDS[cmd_name]
-        command = getattr(importlib.import_module(module), attribute)
+                return plugged_command(cmd_name)
+            if cmd_name not in COMMANDS:
+                return None
+            module, attribute, _ = COMMANDS[cmd_name]
+            command = getattr(importlib.import_module(module), attribute)
         assert isinstance(command, click.Command)
         return command
 
@@ -70,9 +72,11 @@ def root() -> None:
 
 
 def main(argv: list[str] | None = None) -> None:
-    """Entry point: never returns, exits with the codes above."""
+    """Entry point: never returns, exits with the codes above. argv: from a program that runs a command itself."""
     from kudu_storage.errors import KuduStorageError
 
+    if argv is None:
+        own_process.claim()
     arguments = to_gnu_spelling(sys.argv[1:] if argv is None else argv)
     try:
         root.main(args=arguments, prog_name="kudu-storage")

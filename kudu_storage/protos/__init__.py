@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import threading
 from functools import cache
-from importlib.resources import files
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ def pool() -> DescriptorPool:
 
 def _load() -> DescriptorPool:
     try:
-        data = files(__name__).joinpath(_DESCRIPTORS).read_bytes()
+        data = Path(__file__).with_name(_DESCRIPTORS).read_bytes()
     except FileNotFoundError:
         raise ImportError(
             f"kudu_storage/protos/{_DESCRIPTORS} is missing: the package was not built. Install it with pip, or in a "

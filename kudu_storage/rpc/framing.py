@@ -370,7 +370,8 @@ def encode_varint(value: int) -> bytes:
 
 _NO_ERROR, _IS_ERROR = b"\x10\x00", b"\x10\x01"
 _SHORT_VARINTS_END: Final = 1 << 14
-_SHORT_VARINTS: Final = tuple(_plain_varint(value) for value in range(_SHORT_VARINTS_END))
+_BYTES: Final = [bytes([value]) for value in range(256)]
+_SHORT_VARINTS: Final = (*_BYTES[:128], *[low + high for high in _BYTES[1:128] for low in _BYTES[128:]])
 # A method keeps what follows the call id in its headers, for so many different timeouts.
 _TAILS_MAX: Final = 64
 

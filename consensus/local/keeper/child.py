@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
-import gc
 import importlib
 import os
 import signal
@@ -11,6 +10,7 @@ import sys
 import traceback
 from typing import Final, NoReturn
 
+from kudu_storage.common import own_process
 from kudu_storage.errors import KuduStorageError
 
 SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)      # that the keeper handles
@@ -21,14 +21,13 @@ _prctl: Final = ctypes.CDLL(None).prctl
 
 def preload() -> None:
     """In the keeper: do once what each server would do first."""
-    gc.disable()        # a collection leaves holes in pages, which forks would fill and so copy
-    for module, name in _OURS.values():
-        getattr(importlib.import_module(module), name)
-    for module in ("consensus.server.process", "encodings.idna"):
-        importlib.import_module(module)
-    importlib.import_module("kudu_storage.protos").pool()
-    gc.freeze()
-    gc.enable()
+    own_process.claim()
+    with own_process.importing():       # a collection would also leave holes in pages, which forks fill and so copy
+        for module, name in _OURS.values():
+            getattr(importlib.import_module(module), name)
+        for module in ("consensus.server.process", "encodings.idna"):
+            importlib.import_module(module)
+        importlib.import_module("kudu_storage.protos").pool()
 
 
 def become(keeper: int, name: str, command: list[str], environment: dict[str, str], log: str | None) -> NoReturn:
@@ -63,6 +62,11 @@ def _leave(keeper: int, log: str | None) -> None:
     if log is not None:
         os.dup2(os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644), 2)
     os.dup2(2, 1)
+    close_inherited()
+
+
+def close_inherited() -> None:
+    """All descriptors but the three standard ones."""
     for descriptor in map(int, os.listdir("/proc/self/fd")):
         if descriptor > 2:
             with contextlib.suppress(OSError):      # one was the listing's own
