@@ -221,6 +221,8 @@ class Driver:
                 kind = type(event)
                 if kind in _TIMELESS:
                     clock = raft.state.clock
+                    if type(event) is LogDurable:
+                        self._callers.logged(event.batch)
                 elif type(event) is Proposals:
                     if event is self._proposals:
                         self._proposals = None
@@ -282,7 +284,8 @@ class Driver:
             self._clock.observe(effect.timestamp)
         self._machine.begin(effect.runs, effect.payload)
         if effect.token is not None:
-            self._callers.appended(effect)
+            own = effect.runs[0]
+            self._callers.appended(effect.batch, own.term, own.first, own.last, effect.token)
         for run in effect.runs:
             if run.config is not None:
                 self._owner.config_activated(run.config)

@@ -14,7 +14,6 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-from consensus.raft import effects as fx
 from consensus.raft.configuration import Config
 from consensus.raft.core import Raft
 from consensus.raft.inputs import Input, LogCut, LogDurable
@@ -191,14 +190,17 @@ class Member:
             raise ReplicaClosed(self._ended_by)
 
     # -- ports.Callers -------------------------------------------------------------------------------------------------
-    def appended(self, effect: fx.Append) -> None:
-        run = effect.runs[0]
-        if isinstance(effect.token, list):
-            self._rounds.appended(run.term, run.first, run.last, effect.token)
+    def appended(self, batch: int, term: int, first: int, last: int, token: object) -> None:
+        if isinstance(token, list):
+            self._rounds.appended(term, first, last, token)
             if self.watcher is not None:
-                self.watcher.proposed(effect.batch, run.last, effect.token)
-        elif isinstance(effect.token, asyncio.Future):
-            self._rounds.appended(run.term, run.first, run.last, [Call(effect.token, 1, False)])
+                self.watcher.proposed(batch, last, token)
+        elif isinstance(token, asyncio.Future):
+            self._rounds.appended(term, first, last, [Call(token, 1, False)])
+
+    def logged(self, batch: int) -> None:
+        if self.watcher is not None:
+            self.watcher.logged(batch)
 
     def committed(self) -> None:
         self._reads.retry()
@@ -227,8 +229,6 @@ class Member:
 
     # -- what the log port asks and tells ------------------------------------------------------------------------------
     def _durable(self, batch: int) -> None:
-        if self.watcher is not None:
-            self.watcher.logged(batch)
         self.driver.feed(LogDurable(batch))
 
     def _cut(self, after: int) -> None:

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from consensus.raft.configuration import Config
-from consensus.raft.effects import Append, RoleChanged
+from consensus.raft.effects import RoleChanged
 from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import (
     Message,
@@ -164,8 +164,11 @@ class Callers(Protocol):
     """Whom the driver tells what became of requests to the core. From the loop; no call may block. A `token` is what a
     request was made with."""
 
-    def appended(self, effect: Append) -> None:
-        """Operations of this leader have their place in the log; `effect.token` says whose they are."""
+    def appended(self, batch: int, term: int, first: int, last: int, token: object) -> None:
+        """Operations of this leader have their place in the log; `token` says whose they are."""
+
+    def logged(self, batch: int) -> None:
+        """All batches up to this one are durable here. The core is told next."""
 
     def committed(self) -> None:
         """The commit index went up."""

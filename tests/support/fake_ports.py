@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import Any
 
 from consensus.raft import Config, Raft, Recovered, Run, Timing, voters
-from consensus.raft.effects import Append
 from consensus.raft.messages import Payload, UpdateRequest
 from consensus.raft.refusals import Refusal
 from consensus.replica.clock import LoopClock
@@ -127,8 +126,8 @@ class FakeOwner:
         self.tokens: list[Any] = []         # of operations that have their place in the log
         self.lagging: list[str] = []        # peers that need a copy
 
-    def appended(self, effect: Append) -> None:
-        self.tokens.append(effect.token)
+    def appended(self, batch: int, term: int, first: int, last: int, token: object) -> None:
+        self.tokens.append(token)
 
     def answered(self, token: object, refusal: Refusal | None) -> None:
         self.said.append(f"refused {refusal.name}" if refusal is not None else "done")
@@ -145,7 +144,7 @@ class FakeOwner:
     def address_of(self, peer: str) -> str:
         return peer
 
-    committed = read_ready = not_leading = _ignore
+    logged = committed = read_ready = not_leading = _ignore
     role_changed = voted = config_activated = config_committed = alerted = health_changed = _ignore
 
 
