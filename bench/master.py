@@ -24,7 +24,7 @@ from kudu_storage import client as kudu
 
 # isort: split
 from master_calls import MasterCaller, SimulatedServer
-from tablet_calls import until
+from waiting import until_answer
 
 TABLETS_A_TABLE = 100
 LOOKUPS = 2000
@@ -69,7 +69,7 @@ async def scale(master: oracle.Server, options: argparse.Namespace) -> dict[str,
         figures[name] = (processor_seconds(master.pid) - before) * factor
 
     async def serving() -> None:
-        await until(lambda: caller.call("ListTables"), lambda answer: not answer.HasField("error"))
+        await until_answer(lambda: caller.call("ListTables"), lambda answer: not answer.HasField("error"))
 
     async with contextlib.AsyncExitStack() as stack:
         await serving()

@@ -3,7 +3,8 @@ from __future__ import annotations
 
 import random
 
-from tablet_group import SERVICE, group, in_loop
+from tablet_group import SERVICE, group
+from waiting import in_loop
 from write_requests import NUMBERED, request_id, write_request
 
 from consensus.transport.codes import AppStatus

@@ -11,8 +11,7 @@ from typing import Any
 import oracle
 import pytest
 from master_calls import COLUMNS, LOWER, SPLIT, UPPER, Fields, MasterCaller, hashed, named, random_range, rows, step
-from tablet_calls import until
-from tablet_group import in_loop
+from waiting import in_loop, until_answer
 
 from consensus.master import Master
 
@@ -74,7 +73,8 @@ async def compared(real: str, folder: Path) -> AsyncIterator[Both]:
     async with Master(*FLAGS, fs_wal_dir=folder, rpc_bind_addresses="127.0.0.1:0", webserver_enabled=False) as master:
         both = Both(real, master.address)
         for caller in both.masters:
-            await until(lambda caller=caller: caller.call("ListTables"), lambda answer: not answer.HasField("error"))
+            await until_answer(lambda caller=caller: caller.call("ListTables"),
+                               lambda answer: not answer.HasField("error"))
         yield both
         for caller in both.masters:
             await caller.channel.close()

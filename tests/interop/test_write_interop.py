@@ -1,7 +1,6 @@
 """Writes, good and bad, to a real tablet server and to ours: the same answers, and replicas that agree."""
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import random
 import secrets
@@ -10,7 +9,8 @@ from dataclasses import replace
 
 import oracle
 import pytest
-from tablet_group import SERVICE, in_loop
+from tablet_group import SERVICE
+from waiting import Seldom, in_loop, until_answer
 from write_requests import INT64, NUMBERED, STRING, fill_config, inserts, request_id, wider, write_request
 
 from consensus.transport.addresses import split_address
@@ -66,13 +66,14 @@ class Replica:
         return "done", [error.row_index for error in answer.per_row_errors], answer.resource_metrics
 
     async def lead(self):
-        for attempt in range(3000):
-            if (await self.write(write_request([], self.schema)))[0] == "done":
-                return
-            if attempt % 30 == 5:
+        seldom = Seldom()
+
+        async def leads():
+            if seldom.is_due():
                 await self.call(CONSENSUS, "RunLeaderElection", **self.named)
-            await asyncio.sleep(0.01)
-        pytest.fail("it does not lead")
+            return (await self.write(write_request([], self.schema)))[0] == "done"
+
+        await until_answer(leads)
 
     async def checksum(self):
         scan = {"tablet_id": self.named["tablet_id"], "read_mode": 2,

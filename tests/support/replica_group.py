@@ -1,13 +1,13 @@
 """Groups of RaftReplicas in one event loop, on real logs, with short timeouts."""
 from __future__ import annotations
 
-import asyncio
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from replica_process import free_addresses
+from waiting import WAIT_S, until
 
 from consensus import MemoryNetwork, RaftReplica, StateMachine
 from consensus.raft import Timing
@@ -16,7 +16,6 @@ from kudu_storage._native.wal.operations import Operation
 MS = 1000
 # Short enough for tests, long enough that a busy machine does not look like a dead leader.
 TIMING = Timing(heartbeat_us=60 * MS, election_timeout_us=1000 * MS, backoff_us_max=3000 * MS, late_us=200 * MS)
-DEADLINE_S = 30.0
 
 
 class Register(StateMachine):
@@ -40,14 +39,6 @@ class Register(StateMachine):
 
     def restore(self, data: bytes) -> None:
         self.values = json.loads(data)
-
-
-async def until(condition: Callable[[], Any], what: str = "", deadline_s: float = DEADLINE_S) -> None:
-    """Wait for a condition. AssertionError after the deadline."""
-    end = asyncio.get_running_loop().time() + deadline_s
-    while not condition():
-        assert asyncio.get_running_loop().time() < end, f"not within {deadline_s} s: {what or condition}"
-        await asyncio.sleep(0.001)
 
 
 class Group:
@@ -104,7 +95,7 @@ class Group:
             except Exception:
                 continue
 
-    async def level(self, deadline_s: float = DEADLINE_S) -> None:
+    async def level(self, deadline_s: float = WAIT_S) -> None:
         """Until all have applied the same."""
         def is_level() -> bool:
             states = [r.status() for r in self.replicas.values()]

@@ -164,6 +164,7 @@ async def serving(*tablets: Tablet, **options: int) -> AsyncIterator[tuple[Serve
     bugs: list[dict[str, Any]] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: bugs.append(context))
     readable = {tablet.tablet_id: EmbeddedReadable(tablet) for tablet in tablets}
+    options.setdefault("scanner_time_budget_ms", 60_000)        # else a slow machine makes shorter answers
     service = ScanService(running, HybridClock(), ScanOptions(**options))
     server = Server(ServiceRegistry([Service(SERVICE, service.handlers())]))
     address = "{}:{}".format(*await server.start("127.0.0.1"))

@@ -4,10 +4,11 @@ Its tablets have the columns `key` (int64) and `value` (int64), and ids that are
 """
 from __future__ import annotations
 
-import asyncio
 import struct
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any, TypeVar
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from waiting import WAIT_S, Seldom, until_answer
 
 from consensus.transport.addresses import split_address
 from consensus.transport.codes import TabletError
@@ -15,14 +16,12 @@ from kudu_storage.protos import enum_name, pool
 from kudu_storage.rpc import CallOptions, Channel, ConnectionOptions, Proxy
 from kudu_storage.rpc.proxy import typed_method
 
-WAIT_S = 60.0
 SERVICES = {method.name: service for service in (
     "kudu.tserver.TabletServerService", "kudu.tserver.TabletServerAdminService", "kudu.tserver.TabletCopyService",
     "kudu.consensus.ConsensusService", "kudu.server.GenericService")
     for method in pool().FindServiceByName(service).methods}
 COLUMNS = [{"name": "key", "type": "INT64", "is_key": True}, {"name": "value", "type": "INT64"}]
 _UPSERT = struct.Struct("<BBqq")
-_T = TypeVar("_T")
 
 
 def tablet_id(number: int) -> bytes:
@@ -32,16 +31,6 @@ def tablet_id(number: int) -> bytes:
 def code(response: Any) -> str | None:
     """The name of a response's TabletServerErrorPB.Code; None: it has no error."""
     return TabletError(response.error.code).name if response.HasField("error") else None
-
-
-async def until(ask: Callable[[], Awaitable[_T]], holds: Callable[[_T], object]) -> _T:
-    """The first answer of which that holds."""
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + WAIT_S
-    while not holds(answer := await ask()):
-        assert loop.time() < deadline, f"after {WAIT_S} s still: {answer}"
-        await asyncio.sleep(0.01)
-    return answer
 
 
 class Caller:
@@ -93,7 +82,18 @@ class Caller:
 
     async def write(self, number: int, keys: range) -> None:
         """Once the tablet leads."""
-        await until(lambda: self.try_write(number, keys), lambda response: code(response) is None)
+        await until_answer(lambda: self.try_write(number, keys), lambda response: code(response) is None)
+
+    async def lead(self, number: int) -> None:
+        """Until it has been elected, and has committed a write without rows."""
+        seldom = Seldom()
+
+        async def ask() -> Any:
+            if seldom.is_due():
+                await self.call("RunLeaderElection", tablet_id=tablet_id(number))
+            return await self.try_write(number, ())
+
+        await until_answer(ask, lambda response: code(response) is None)
 
     async def try_count(self, number: int) -> Any:
         return await self.call("Checksum", call_seq_id=0,
@@ -101,7 +101,8 @@ class Caller:
 
     async def has_rows(self, number: int, count: int) -> None:
         """Until a scan finds so many."""
-        await until(lambda: self.try_count(number), lambda found: not code(found) and found.rows_checksummed == count)
+        await until_answer(lambda: self.try_count(number),
+                           lambda found: not code(found) and found.rows_checksummed == count)
 
     async def statuses(self) -> dict[int, Any]:
         listed = await self.call("ListTablets", need_schema_info=False)

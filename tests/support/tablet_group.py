@@ -3,18 +3,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 from dataclasses import replace
 
+from waiting import WAIT_S, Seldom, until
 from write_requests import SCHEMA, TABLET, fill_config
 
+from consensus.raft.inputs import Quiesce
 from consensus.raft.messages import RunElection
 from consensus.raft.timing import MS, TABLET_TIMING
 from consensus.tablet import answers
 from consensus.tablet.opening import open_tablet
 from consensus.tablet.replicated import ReplicatedTablet
 from consensus.tablet.shared import Shared, TabletOptions
-from consensus.transport import Endpoint
+from consensus.transport import Endpoint, TransportOptions
 from consensus.tserver.writes import write_handler
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
@@ -33,20 +34,7 @@ SERVICE = "kudu.tserver.TabletServerService"
 # Tests say who leads: a loaded machine must not change that.
 OPTIONS = TabletOptions(log={"segment_size": "16KiB", "compression": "none"}, maintenance=False,
                         timing=replace(TABLET_TIMING, heartbeat_us=50 * MS, election_timeout_us=20_000 * MS))
-
-
-def in_loop(test):
-    @functools.wraps(test)
-    def run(*arguments, **named):
-        asyncio.run(asyncio.wait_for(test(*arguments, **named), 120))
-    return run
-
-
-async def until(condition):
-    async with asyncio.timeout(30):
-        while not (found := condition()):
-            await asyncio.sleep(0.005)
-    return found
+PATIENT = TransportOptions(update_timeout_s=WAIT_S, vote_timeout_s=WAIT_S)
 
 
 def lay_out(roots, members, schema=SCHEMA, **fields):
@@ -76,12 +64,13 @@ class Node:
         self.roots = server_roots(folder)
         format_file_system(self.roots)
         self.uuid = server_instance(self.roots).uuid
-        self.endpoint = Endpoint(self.uuid, "127.0.0.1:0")
+        self.endpoint = Endpoint(self.uuid, "127.0.0.1:0", options=PATIENT)
         self.endpoint.registry.add(Service(SERVICE, {"Write": write_handler(self._running)}))
         self.endpoint.service.why_absent = lambda _: answers.not_running("closed")
         self.shared = Shared(self.roots, self.endpoint, HybridClock(), Scheduler(), cache_bytes=1 << 20,
                              options=options)
         self.tablet = None
+        self.group = [self]
 
     def _running(self, _):
         return self.tablet
@@ -105,17 +94,24 @@ class Node:
         opened = await asyncio.to_thread(open_tablet, self.shared, TABLET)
         self.tablet = ReplicatedTablet(self.shared, opened, copier=None, on_change=lambda _: None)
         await self.tablet.start()
+        self.tablet.member.driver.feed(Quiesce(len(self.group) > 1))
 
     async def lead(self):
-        state = self.tablet.member.raft.state
-        while not (state.leadership and self.applied >= state.leadership.first_index):
-            if not state.leadership:
-                self.tablet.member.driver.feed(RunElection())
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(until(lambda: state.leadership and self.applied == state.terms.last_index), 1)
+        """Until it leads and has applied its whole log. No other stands from here on, so none can depose it."""
+        for node in self.group:
+            if node.tablet.status() is not None:
+                node.tablet.member.driver.feed(Quiesce(node is not self))
+        member, seldom = self.tablet.member, Seldom()
+
+        def leads():
+            if not self.tablet.is_leader and seldom.is_due():
+                member.driver.feed(RunElection())
+            return self.tablet.is_leader and self.applied == member.raft.state.terms.last_index
+
+        await until(leads)
 
     async def write(self, request, request_id=b""):
-        options = CallOptions(timeout_s=30, request_id=request_id)
+        options = CallOptions(timeout_s=WAIT_S, request_id=request_id)
         return (await Proxy(self.channel, SERVICE).call("Write", request, options)).message
 
     async def flush_and_collect(self):
@@ -141,14 +137,11 @@ async def group(folder, count=3, schema=SCHEMA, options=OPTIONS, **fields):
     async with contextlib.AsyncExitStack() as stack:
         nodes = [await stack.enter_async_context(Node(folder / str(n), options)) for n in range(count)]
         for node in nodes:
+            node.group = nodes
             lay_out(node.roots, {other.uuid: other.endpoint.address for other in nodes}, schema, **fields)
         await asyncio.gather(*[node.open() for node in nodes])
-        # The first election is the replicas' own. If it fails, the next would be a whole timeout later.
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(until(lambda: all(node.applied for node in nodes)), 1)
-        while not nodes[0].tablet.is_leader or any(node.applied != nodes[0].log.last.index for node in nodes):
-            await nodes[0].lead()
-            await level(*nodes)
+        await nodes[0].lead()
+        await level(*nodes)
         yield nodes
 
 

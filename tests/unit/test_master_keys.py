@@ -11,6 +11,7 @@ import pytest
 from authority import Authority
 from ports import reserve_address
 from secured import DAY, opened
+from waiting import until, until_answer
 
 from consensus.master import Master, security
 from consensus.master.group import SERVICE
@@ -25,13 +26,6 @@ from kudu_storage.rpc.proxy import typed_method
 
 def master_in(folder, address="127.0.0.1:0", **flags):
     return Master(fs_wal_dir=folder, rpc_bind_addresses=address, webserver_enabled=False, **flags)
-
-
-async def until(condition):
-    async with asyncio.timeout(120):
-        while not (found := condition()):
-            await asyncio.sleep(0.02)
-    return found
 
 
 async def takes_tokens(*masters):
@@ -55,6 +49,16 @@ async def token_of(master):
     credentials = Credentials()
     assert credentials.adopt((await ask(master))[0])
     return credentials
+
+
+async def giver_of_a_token(masters, credentials):
+    """The leader, whose token the credentials have then; None during an election."""
+    for master in masters:
+        answer, _ = await ask(master)
+        if answer.HasField("authn_token"):
+            assert answer.role == 1 and credentials.adopt(answer)       # LEADER
+            return master
+    return None
 
 
 async def heartbeat(master, csr, latest=-1, **options):
@@ -124,8 +128,8 @@ def test_followers_take_tokens_and_the_next_leader_keeps_the_keys(tmp_path):
             await takes_tokens(*masters)
             given = []
             for _ in range(2):
-                leader = await until(lambda: next((master for master in masters if master.leader), None))
-                given.append(await token_of(leader))
+                given.append(Credentials())
+                leader = await until_answer(lambda: giver_of_a_token(masters, given[-1]))
                 assert {(await ask(master, credentials=each))[1] for master in masters for each in given} == {"token"}
                 masters.remove(leader)
                 await leader.stop()

@@ -7,8 +7,7 @@ import ssl
 from contextlib import AsyncExitStack
 
 from ports import reserve_address
-from tablet_calls import until
-from tablet_group import in_loop
+from waiting import in_loop, until_answer
 from web_pages import MARKUP, MARKUP_SHOWN, Document, crawl, fetch, json_at, samples_at, text_at, value_of
 
 import kudu_storage.client as kudu
@@ -44,10 +43,10 @@ async def test_tables_link_to_their_leaders_and_their_health_follows_the_servers
         (table,) = json.loads(pages["tables?format=json"])["tables"]
         assert (table["table_name"], table["tablets"]) == (MARKUP, 2)
         assert Document(pages[f"table?id={table['table_id']}"]).texts.count(MARKUP_SHOWN) == 4
-        assert {(row["url"], row["replicas"]) for row in (await json_at(master, "tablet-servers"))["tablet_servers"]
-                } == {(server.pages_url, 2) for server in servers}
-        page = await until(lambda: json_at(master, f"table?id={table['table_id']}"),
-                           lambda page: page["table"]["health"] == "HEALTHY")
+        await until_answer(lambda: json_at(master, "tablet-servers"), lambda page: {
+            (row["url"], row["replicas"]) for row in page["tablet_servers"]} == {(one.pages_url, 2) for one in servers})
+        page = await until_answer(lambda: json_at(master, f"table?id={table['table_id']}"),
+                                  lambda page: page["table"]["health"] == "HEALTHY")
         for tablet in page["tablets"]:
             assert sorted(replica["role"] for replica in tablet["replicas"]) == ["FOLLOWER", "FOLLOWER", "LEADER"]
             assert tablet["tablet"] in await text_at(tablet["leader_url"])
@@ -56,7 +55,7 @@ async def test_tables_link_to_their_leaders_and_their_health_follows_the_servers
         assert ssl.create_default_context(cadata=await text_at(master.pages_url + "ipki-ca-cert")).get_ca_certs()
 
         async def until_both_are(health, live_count):
-            await until(lambda: samples_at(master, "types=table,master"), lambda samples: (
+            await until_answer(lambda: samples_at(master, "types=table,master"), lambda samples: (
                 value_of(samples, f"kudu_table_{health}", table_name=MARKUP),
                 value_of(samples, "kudu_master_live_tablet_servers")) == (2, live_count))
 
@@ -80,6 +79,6 @@ async def test_a_master_that_does_not_lead_says_so_and_links_to_the_others(tmp_p
         status, text, _ = await fetch(first.pages_url + "tables")
         assert status == 503 and "only the leading master" in text
         async with second:
-            page = await until(lambda: json_at(first, "masters"),
-                               lambda page: {row["role"] for row in page["masters"]} == {"LEADER", "FOLLOWER"})
+            page = await until_answer(lambda: json_at(first, "masters"),
+                                      lambda it: {row["role"] for row in it["masters"]} == {"LEADER", "FOLLOWER"})
             assert {row["url"] for row in page["masters"]} == {first.pages_url, second.pages_url}

@@ -22,8 +22,8 @@ from authority import Authority
 from ports import reserve_address, reserve_port
 from starlette.applications import Starlette
 from starlette.routing import Mount
-from tablet_calls import COLUMNS, Caller, code, tablet_id, until
-from tablet_group import in_loop
+from tablet_calls import COLUMNS, Caller, code, tablet_id
+from waiting import in_loop, until_answer
 from web_pages import MARKUP, MARKUP_SHOWN, Document, crawl, fetch, json_at, samples_at, text_at, value_of
 
 from consensus.pages.app import WAITING_MAX
@@ -117,13 +117,14 @@ async def test_anchors_say_who_holds_which_segments_and_a_collection_frees_just_
 async def test_a_write_without_a_majority_shows_where_it_waits_and_which_peer_lags(tmp_path):
     async with AsyncExitStack() as stack:
         leader, caller = await stack.enter_async_context(served(
-            tmp_path / "a", raft_heartbeat_interval_ms=50, rpc_duration_too_long_ms=0))
+            tmp_path / "a", raft_heartbeat_interval_ms=50, leader_failure_max_missed_heartbeat_periods=10_000,
+            rpc_duration_too_long_ms=0))
         patient = {"leader_failure_max_missed_heartbeat_periods": 1000, "rpc_bind_addresses": reserve_address()}
         follower, other = await stack.enter_async_context(served(tmp_path / "b", **patient))
+        await other.call("Quiesce", quiesce=True)       # it stands in no election
         for one in (other, caller):
             await one.create(1, [caller, other])
-        await until(lambda: caller.call("RunLeaderElection", tablet_id=tablet_id(1)),
-                    lambda _: any(tablet.is_leader for tablet in leader.manager.tablets()))
+        await caller.lead(1)
         await caller.write(1, range(5))
         await follower.stop()
         write = asyncio.create_task(caller.try_write(1, range(5)))
@@ -131,9 +132,10 @@ async def test_a_write_without_a_majority_shows_where_it_waits_and_which_peer_la
         def steps(calls):
             return [[step["step"] for step in call["trace"]] for call in calls if call["tablet_id"] == ONE]
 
-        await until(lambda: json_at(leader, "rpcz"), lambda page: steps(page["running"]) == [["proposed", "logged"]])
-        (peer,) = (await until(lambda: json_at(leader, f"tablet-consensus-status?id={ONE}"),
-                               lambda page: page["followers"][0]["failing"]))["followers"]
+        await until_answer(lambda: json_at(leader, "rpcz"),
+                           lambda page: steps(page["running"]) == [["proposed", "logged"]])
+        (peer,) = (await until_answer(lambda: json_at(leader, f"tablet-consensus-status?id={ONE}"),
+                                      lambda page: page["followers"][0]["failing"]))["followers"]
         assert (peer["peer"], peer["lag_ops"]) == (follower.uuid, 1) and peer["lag_bytes"] and peer["last_error"]
         assert follower.uuid in (await json_at(leader, ""))["trouble"][0]["error"]
         assert value_of(await samples_at(leader), "kudu_peer_lag_ops", tablet_id=ONE, peer=follower.uuid) == 1
@@ -177,7 +179,8 @@ async def test_open_scanners_and_what_maintenance_did_are_listed(tmp_path):
                                    new_scan_request={"tablet_id": tablet_id(1), "projected_columns": COLUMNS})
         (scanner,) = (await json_at(server, "scans"))["open_scanners"]
         assert scanner["tablet_id"] == ONE and opened.scanner_id.decode() not in str(scanner)
-        page = await until(lambda: json_at(server, "maintenance-manager?q=flush_memrowset"), lambda it: it["recent"])
+        page = await until_answer(lambda: json_at(server, "maintenance-manager?q=flush_memrowset"),
+                                  lambda page: page["recent"])
         assert (page["recent"][0]["tablet_id"], page["recent"][0]["outcome"]) == (ONE, "done")
         assert value_of(await samples_at(server), "kudu_maintenance_done_total", kind="flush_memrowset") == 1
 
@@ -228,7 +231,7 @@ async def test_a_page_that_waits_for_a_lock_holds_up_neither_the_server_nor_othe
             waiting = [asyncio.create_task(status_line()) for _ in range(WAITING_MAX + 1)]
             await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
             await caller.write(2, range(3))
-            await until(lambda: json_at(server, "stacks?q=anchor_rows"), lambda page: page["threads"])
+            await until_answer(lambda: json_at(server, "stacks?q=anchor_rows"), lambda page: page["threads"])
             assert await text_at(server.pages_url + "healthz") == "OK"
             assert gc.get_threshold() > thresholds
         assert sorted(await asyncio.gather(*waiting)) == [200] * WAITING_MAX + [503]
@@ -335,7 +338,8 @@ async def test_a_port_in_use_stops_the_start_and_missing_libraries_do_not(tmp_pa
 _FRESH_PROCESS = """
 import asyncio, sys
 from consensus.tserver.server import TabletServer
-from tablet_calls import Caller, until
+from tablet_calls import Caller
+from waiting import until
 
 async def main():
     async with TabletServer(*sys.argv[1:], rpc_duration_too_long_ms=0) as server:
@@ -352,7 +356,7 @@ async def main():
         provider.add_span_processor(export.SimpleSpanProcessor(spans))
         trace.set_tracer_provider(provider)
         await caller.write(1, range(3))
-        (span,) = await until(lambda: asyncio.to_thread(spans.get_finished_spans), bool)
+        (span,) = await until(spans.get_finished_spans)
         print(span.name, span.attributes["kudu.tablet_id"],
               *(event.name for event in span.events if span.start_time <= event.timestamp <= span.end_time))
         await caller.channel.close()

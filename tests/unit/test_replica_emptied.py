@@ -6,7 +6,8 @@ import shutil
 from pathlib import Path
 
 import pytest
-from replica_group import Group, until
+from replica_group import Group
+from waiting import until
 
 from consensus import RaftReplica
 from consensus.raft.origin import OLD_FILES, Origin

@@ -8,7 +8,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from replica_group import Group, Register, until
+from replica_group import Group, Register
+from waiting import until
 
 from consensus import RaftReplica, Timeout
 from consensus.raft.inputs import SendFailed

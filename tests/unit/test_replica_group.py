@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from replica_group import Group, Register, until
+from replica_group import Group, Register
+from waiting import until
 
 from consensus import (
     Aborted,

@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from replica_group import Group, until
+from replica_group import Group
 from replica_process import free_addresses
+from waiting import until
 
 from consensus import RequestDenied
 from consensus.raft import Change, ChangeType, Config, MemberType, Peer

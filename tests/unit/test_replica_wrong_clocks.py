@@ -7,7 +7,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from replica_group import Group, until
+from replica_group import Group
+from waiting import until
 
 from consensus import RaftReplica
 from consensus.replica.clock import LoopClock

@@ -7,7 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tablet_group import OPTIONS, group, in_loop, level, until
+from tablet_group import OPTIONS, group, level
+from waiting import in_loop, until
 from write_requests import SCHEMA, STRING, alter_request, inserts, request_id, write_request
 
 from consensus.tablet import upkeep

@@ -8,7 +8,8 @@ import shutil
 from dataclasses import replace
 
 import pytest
-from tablet_group import OPTIONS, group, in_loop, level, until
+from tablet_group import OPTIONS, group, level
+from waiting import in_loop, until
 from write_requests import NUMBERED, SCHEMA, STRING, alter_request, inserts, request_id, wider, write_request
 
 from consensus.raft.inputs import StepDown
@@ -104,7 +105,7 @@ async def test_a_write_is_done_once_whichever_replica_is_asked_again_and_wheneve
         await b.lead()
         assert outcome(await b.write(write, request_id(7))) == outcome(first)
         await fill_segments(b, 10, 8)
-        await level(b, a, c)
+        await until(lambda: b.tablet.status().all_replicated_index == b.applied)
         await b.flush_and_collect()
         assert b.log.first_index > 6
         await b.open()

@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import functools
 import gc
 import logging
 import random
@@ -14,7 +13,7 @@ import socket
 import subprocess
 import sys
 import weakref
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -22,7 +21,8 @@ from typing import Any
 import copies
 import pytest
 from copies import SOURCE
-from tablet_calls import COLUMNS, SERVICES, WAIT_S, Caller, code, tablet_id, until
+from tablet_calls import COLUMNS, SERVICES, Caller, code, tablet_id
+from waiting import WAIT_S, in_loop, until, until_answer
 from write_requests import request_id
 
 from consensus.tserver.flags import FLAGS
@@ -39,22 +39,6 @@ ALONE = ("--tserver_master_addrs=", "--rpc_bind_addresses=127.0.0.1:0")
 ONE = tablet_id(1).decode()
 
 
-def in_loop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """An exception that reaches the loop fails the test."""
-    @functools.wraps(test)
-    def run(**fixtures: Any) -> None:
-        strays: list[dict[str, Any]] = []
-        with asyncio.Runner() as runner:
-            runner.get_loop().set_exception_handler(lambda _, context: strays.append(context))
-            try:
-                runner.run(test(**fixtures))
-            finally:
-                if strays:
-                    raise AssertionError(strays) from strays[0].get("exception")
-
-    return run
-
-
 class Served(Caller):
     def __init__(self, server: TabletServer) -> None:
         super().__init__(server.address, server.uuid)
@@ -66,8 +50,11 @@ class Served(Caller):
             await self.write(number, range(100))
 
     async def flush(self) -> None:
+        """Until the rows have left memory. The superblock names their rowset earlier, while they anchor the log."""
         await self.call("SetFlag", flag="flush_threshold_secs", value="0")
-        await until(self.states, lambda _: all(tablet.superblock.rowsets for tablet in self.server.manager.tablets()))
+        tablets = self.server.manager.tablets()
+        await until(lambda: not any(store.rows.row_count for tablet in tablets for store in tablet.rows.view.memory))
+        assert all(tablet.superblock.rowsets for tablet in tablets)
 
 
 @asynccontextmanager
@@ -159,7 +146,7 @@ async def test_nothing_holds_a_tombstoned_tablet(tmp_path: Path) -> None:
         await server.states()
         tablet = weakref.ref(server.server.manager.running(ONE))
         assert await server.delete(1) is None
-        await until(server.states, lambda _: gc.collect() >= 0 and tablet() is None)
+        await until_answer(server.states, lambda _: gc.collect() >= 0 and tablet() is None)
 
 
 @in_loop
@@ -222,7 +209,7 @@ async def test_a_replica_votes_while_it_is_copied_and_runs_before_the_session_en
             slow.spoil, source = spoil, Caller(slow.address, SOURCE)
             assert [await target.copy(number, source) for number in (1, 1, 2)] == [
                 None, "ALREADY_INPROGRESS", "THROTTLED"]
-            await until(target.states, lambda _: held)
+            await until(lambda: held)
             assert await target.votes(1, "c", 7)
             held[0].fail("busy", 4)
             await target.server.ready()
@@ -387,7 +374,7 @@ async def test_a_master_hears_of_changes_at_once_and_of_all_when_it_must(tmp_pat
         async with TabletServer(*ALONE, fs_wal_dir=tmp_path, tserver_master_addrs=masters, heartbeat_interval_ms=10**8,
                                 heartbeat_rpc_timeout_ms=10**8, update_tablet_stats_interval_ms=10**8) as own:
             server = Served(own)
-            await until(server.states, lambda _: calls.qsize())
+            await until(calls.qsize)
             await server.fill(1, 2)
             await server.delete(2, "DELETED")
             assert await heard() == "new of 0"

@@ -10,7 +10,8 @@ from typing import Any
 
 import pytest
 from fake_ports import FakeMachine, FakeOwner
-from transport_nodes import DEADLINE_S, group
+from transport_nodes import group
+from waiting import until
 
 from consensus.raft import Recovered, voters
 from consensus.raft.inputs import AdvanceSafeTime, StepDown
@@ -54,13 +55,6 @@ class Replica:
         await self.driver.quiet()
         self.member.port.close()
         self.log.close()
-
-
-async def until(condition: Callable[[], Any]) -> Any:
-    async with asyncio.timeout(DEADLINE_S):
-        while not (found := condition()):
-            await asyncio.sleep(0.005)
-    return found
 
 
 def at_rest(folder: Path, story: Callable[[Replica, Replica, Replica], Awaitable[None]]) -> None:

@@ -1,0 +1,70 @@
+"""How tests in an event loop wait: for the very condition that they go on to rely on, and never for a length of time.
+
+A deadline only ends a test that has failed, so it is far beyond what a loaded machine with slow syncs needs.
+"""
+from __future__ import annotations
+
+import asyncio
+import functools
+import time
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, TypeVar
+
+WAIT_S = 60.0
+TEST_S = 300.0
+POLL_S_MIN, POLL_S_MAX = 0.001, 0.02
+_T = TypeVar("_T")
+
+
+def in_loop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
+    """Runs a test in a loop of its own. An exception that reaches the loop fails the test."""
+    @functools.wraps(test)
+    def run(*arguments: Any, **fixtures: Any) -> None:
+        strays: list[dict[str, Any]] = []
+        with asyncio.Runner() as runner:
+            runner.get_loop().set_exception_handler(lambda _, context: strays.append(context))
+            try:
+                runner.run(asyncio.wait_for(test(*arguments, **fixtures), TEST_S))
+            finally:
+                if strays:
+                    raise AssertionError(strays) from strays[0].get("exception")
+
+    return run
+
+
+async def until_answer(ask: Callable[[], Awaitable[_T]], holds: Callable[[_T], object] = bool, what: str = "",
+                       deadline_s: float = WAIT_S) -> _T:
+    """The first answer of which that holds. `ask` must not undo what it waits for: see Seldom."""
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+    while not holds(answer := await ask()):
+        waited_s = loop.time() - began
+        assert waited_s < deadline_s, f"waited {deadline_s:g} s for {what or 'another answer'}; the last one: {answer}"
+        await asyncio.sleep(min(max(POLL_S_MIN, waited_s / 10), POLL_S_MAX))
+    return answer
+
+
+async def until(condition: Callable[[], _T], what: str = "", deadline_s: float = WAIT_S) -> _T:
+    """The first value of the condition that is true."""
+    async def ask() -> _T:
+        return condition()
+
+    return await until_answer(ask, bool, what, deadline_s)
+
+
+class Seldom:
+    """When to ask again for an election or a handover: at once, and then after pauses that double.
+
+    A request may be lost, but each new one ends the election that is under way. At any fixed pace there is a disk so
+    slow that no vote is ever synced in time.
+    """
+
+    def __init__(self, pause_s: float = 0.2) -> None:
+        self._pause_s, self._due_at = pause_s, time.monotonic()
+
+    def is_due(self) -> bool:
+        if time.monotonic() < self._due_at:
+            return False
+        self._due_at = time.monotonic() + self._pause_s
+        self._pause_s *= 2
+        return True
