@@ -1,14 +1,15 @@
 """The Raft core of one replica: `step(input) -> effects`.
 
 It opens nothing, reads no clock, draws no random number and starts no thread: time, luck and timestamps come in, what
-to do goes out. `step` is the only way to change it; it chooses the handler by the type of the input, and the handlers
-do the rest.
+to do goes out. Only `step` and the open lane change it. `step` chooses the handler by the type of the input, and the
+handlers do the rest.
 
     voting.py     elections              following.py  a leader's updates
     leading.py    answers and commit     replication.py  what is sent     handover.py  configurations and transfers
     founding.py   first starts           taking_back.py  members that lost their files
     declaring.py  safe time              resting.py    idle groups
     state.py      what they all share    relations.py  what must always hold
+    steady.py     when nothing is to be decided       lane.pyx  the express lane, which counts in its place then
 
 The invariants R1 to R16 that comments and asserts cite are those of docs/raft.md.
 """
@@ -41,6 +42,7 @@ from consensus.raft.inputs import (
     Vouched,
     Wake,
 )
+from consensus.raft.lane import Lane
 from consensus.raft.messages import (
     RunElection,
     SafeTimeRequest,
@@ -88,18 +90,36 @@ _HANDLERS: Final[dict[type, Callable[[State, Any], None]]] = {
 class Raft:
     """One replica of one group."""
 
-    __slots__ = ("state",)
+    __slots__ = ("_state", "lane")
 
     def __init__(self, me: str, recovered: Recovered, timing: Timing | None = None) -> None:
         """`recovered` is what the disk holds, synced. The first input must be Start."""
-        self.state = State(me, recovered, timing or Timing())
+        self._state = State(me, recovered, timing or Timing())
+        self.lane: Lane | None = None       # made for the first batch: most tablets of a server are idle
+
+    @property
+    def state(self) -> State:
+        """As of now. A caller that keeps it sees role, term, leader and configurations change, but indexes and times
+        lag while the lane is open (X3 of lane.pyx)."""
+        if self.lane is not None:
+            self.lane.show()
+        return self._state
+
+    def open_lane(self) -> Lane:
+        """The lane; it is open if the group is steady. The next `step` closes it."""
+        if self.lane is None:
+            self.lane = Lane(self._state)
+        self.lane.open()
+        return self.lane
 
     def step(self, event: Input, now_us: int, luck: float, clock: int) -> list[Effect]:
         """What to do about `event`, in order.
 
         `now_us` is a monotonic clock, `luck` a fresh random number in [0, 1), `clock` the hybrid clock's reading.
         """
-        s = self.state
+        if self.lane is not None:
+            self.lane.close()
+        s = self._state
         s.now_us = now_us
         s.luck = luck
         s.clock = clock
@@ -119,17 +139,19 @@ class Raft:
     def retention_index(self) -> int:
         """The first operation that a peer may still need: the last one that all have, since a request names it as the
         preceding one. A follower knows it from its leader; 0: not known yet."""
-        s = self.state
+        if self.lane is not None and self.lane.is_open:
+            return self.lane.retention_index()
+        s = self._state
         return min(s.commit_index, max(s.all_replicated_index, 0) if s.leadership is None else all_replicated_index(s))
 
     def resting_leader(self) -> str | None:
         """The leader whose silence this follower does not count (resting.py)."""
-        s = self.state
+        s = self._state
         return None if s.resting_since_us is None else s.leader_id
 
     def resting_peers(self) -> list[str]:
         """The peers to which this leader sends no ordinary heartbeats."""
-        lead = self.state.leadership
+        lead = self._state.leadership
         return [] if lead is None else [p.peer_id for p in lead.progress.values() if p.resting]
 
     def status(self) -> Status:

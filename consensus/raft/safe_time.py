@@ -20,21 +20,21 @@ from collections import deque
 from typing import Final
 
 # Declarations that wait for their commit index. Beyond this the newest takes the place of the one before it.
-_DECLARED_MAX: Final = 32
+DECLARED_MAX: Final = 32
 
 
 class SafeTimes:
     """Floors, the leader's uncommitted timestamps, the follower's declared ones."""
 
-    __slots__ = ("_declared", "_uncommitted", "floor", "safe")
+    __slots__ = ("declared", "floor", "safe", "uncommitted")
 
     def __init__(self) -> None:
         self.floor = 0
         self.safe = 0
         # Leader: (last index, first timestamp) of each append that is not committed.
-        self._uncommitted: deque[tuple[int, int]] = deque()
+        self.uncommitted: deque[tuple[int, int]] = deque()
         # Follower: (commit index needed, time).
-        self._declared: deque[tuple[int, int]] = deque()
+        self.declared: deque[tuple[int, int]] = deque()
 
     def raise_floor(self, timestamp: int) -> None:
         if timestamp > self.floor:
@@ -42,17 +42,17 @@ class SafeTimes:
 
     def appended(self, last_index: int, first_timestamp: int, last_timestamp: int) -> None:
         """A leader gave timestamps to operations up to `last_index`."""
-        self._uncommitted.append((last_index, first_timestamp))
+        self.uncommitted.append((last_index, first_timestamp))
         self.floor = max(self.floor, last_timestamp)
 
     def forget(self) -> None:
         """The role or the leader changed: what was declared or begun counts no more."""
-        self._uncommitted.clear()
-        self._declared.clear()
+        self.uncommitted.clear()
+        self.declared.clear()
 
     def lead(self, commit_index: int, majority_floor: int) -> int:
         """The time that a leader may declare safe (S1)."""
-        uncommitted = self._uncommitted
+        uncommitted = self.uncommitted
         while uncommitted and uncommitted[0][0] <= commit_index:
             uncommitted.popleft()
         # Peers' floors may lie above our own (they started later), and then promise nothing for us.
@@ -64,14 +64,14 @@ class SafeTimes:
 
     def declare(self, commit_index: int, timestamp: int) -> None:
         """A leader said that `timestamp` is safe for those that have committed `commit_index`."""
-        declared = self._declared
-        if declared and (len(declared) == _DECLARED_MAX or declared[-1][0] == commit_index):
+        declared = self.declared
+        if declared and (len(declared) == DECLARED_MAX or declared[-1][0] == commit_index):
             declared.pop()
         declared.append((commit_index, timestamp))
 
     def follow(self, commit_index: int) -> bool:
         """Adopts what may be adopted (S2). Whether safe time grew."""
-        declared, before = self._declared, self.safe
+        declared, before = self.declared, self.safe
         while declared and declared[0][0] <= commit_index:
             self.safe = max(self.safe, declared.popleft()[1])
         return self.safe > before

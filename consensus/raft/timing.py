@@ -34,6 +34,8 @@ class Timing:
     slow_answer_us: int = 10_000 * MS
     # The longest time between heartbeats of an idle group whose servers vouch for it (resting.py); 0: it never rests.
     rest_us: int = 0
+    # False: the core takes every step itself, also in a steady group (docs/internals/lane.md).
+    express_lane: bool = True
 
 
 # A small window makes the writes of a busy tablet share requests, and leaves the connection to other tablets.

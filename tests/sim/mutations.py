@@ -132,7 +132,7 @@ CORE = [
              "agreed = min(self.matched_index, self.durability.index)", "agreed = self.matched_index",
              "heartbeat_acknowledges_what_is_durable"),
     Mutation("R13", "reports of the disk are taken by index", "durability.py",
-             "        self._unsynced = deque((batch, min(last, index)) for batch, last in self._unsynced)\n", "",
+             "        self.unsynced = deque((batch, min(last, index)) for batch, last in self.unsynced)\n", "",
              "late_report_of_the_disk"),
     Mutation("R14", "commits what its own disk has not", "leading.py", "    index = min(counted, durable)\n",
              "    index = counted\n", "commit_waits_for_own_disk"),

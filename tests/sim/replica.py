@@ -5,11 +5,11 @@ from collections.abc import Callable
 from typing import Any
 
 from consensus.raft import effects as fx
-from consensus.raft.core import Raft
 from consensus.raft.inputs import Input, Sent
 from consensus.raft.messages import Kind, UpdateRequest, UpdateResponse, VoteResponse
 from consensus.raft.refusals import Refusal, UpdateError
 from consensus.raft.timing import Timing
+from sim.both_ways import BothWays
 from sim.disk import ModelDisk, Op
 from sim.observer import Observer
 
@@ -40,7 +40,7 @@ class Replica:
         self.disk = disk
         self.world = world
         self.observer = observer
-        self.raft = Raft(name, disk.recovered(unsure_until), timing)
+        self.raft = BothWays(name, disk.recovered(unsure_until), timing, observer)
         self.rounds: dict[int, int] = {}       # index -> term of operations in the log that are not applied
         self.applied = 0
         self.count = 0

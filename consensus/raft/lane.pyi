@@ -1,0 +1,39 @@
+from consensus.raft.effects import Effect
+from consensus.raft.messages import Payload
+from consensus.raft.state import State
+
+class Lane:
+    """Counts for the core of `state` while its group is steady. An input that gives False has changed nothing."""
+
+    @property
+    def is_open(self) -> bool: ...
+    @property
+    def leads(self) -> bool: ...
+    @property
+    def term(self) -> int: ...
+    @property
+    def openings(self) -> int: ...
+    @property
+    def steps(self) -> int:
+        """Inputs that it has taken."""
+    def __init__(self, state: State) -> None: ...
+    def open(self) -> bool:
+        """Take the core's numbers, if the group is steady and they fit."""
+    def show(self) -> None:
+        """Copy the numbers back into the core's state. The lane stays open."""
+    def close(self) -> None: ...
+    def retention_index(self) -> int: ...
+    def propose(self, now_us: int, count: int, size_bytes: int, first_timestamp: int, last_timestamp: int) -> bool: ...
+    def sent(self, now_us: int, peer_id: str, seq: int, last: int, size_bytes: int) -> bool: ...
+    def answer(self, now_us: int, peer_id: str, seq: int, term: int, agreed_index: int, committed_index: int,
+               time_floor: int) -> bool:
+        """An UpdateResponse without error, whose two last operations are both (term, agreed_index)."""
+    def tick(self, now_us: int) -> bool: ...
+    def update(self, now_us: int, luck: float, leader_id: str, term: int, preceding_index: int, count: int,
+               size_bytes: int, committed_index: int, all_replicated_index: int, safe_time: int, time_floor: int,
+               seq: int, call: object) -> bool:
+        """An UpdateRequest that does not rest, with `count` operations of DATA. They and the preceding one have `term`.
+        """
+    def durable(self, now_us: int, batch: int) -> bool: ...
+    def take_effects(self, at: int, payload: Payload | None, token: object) -> list[Effect]:
+        """The effects from `at` on as the core's values; `payload` and `token` are for an Append."""

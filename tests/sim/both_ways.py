@@ -1,0 +1,106 @@
+"""A core that takes each input both ways: by itself, and as a twin whose express lane is open whenever it can be.
+
+Effects must be equal at each step, so a seed has one history with and without the lane. States must be equal whenever
+the lane closes, and now and then while it stays open (X1 to X3 of consensus/raft/lane.pyx).
+"""
+from __future__ import annotations
+
+from operator import attrgetter
+from typing import Any
+
+from consensus.raft.core import Raft
+from consensus.raft.effects import Effect
+from consensus.raft.inputs import Input, LogDurable, Propose, Sent, Tick
+from consensus.raft.lane import Lane
+from consensus.raft.leadership import Leadership
+from consensus.raft.messages import Kind, UpdateRequest, UpdateResponse
+from consensus.raft.progress import Progress
+from consensus.raft.state import Recovered, State
+from consensus.raft.timing import Timing
+
+LOOK_EVERY = 7
+# Luck and clock come anew with each step. The others have no equality of their own, and are compared by their fields.
+_APART = {"luck", "clock", "census", "configs", "durability", "election", "leadership", "terms", "times", "waiting"}
+_STATE = (*(name for name in State.__slots__ if name not in _APART), "configs.committed", "configs.active",
+          "durability.batch", "durability.index", "durability.unsynced", "terms.last", "times.floor", "times.safe",
+          "times.declared", "times.uncommitted")
+_FIELDS = {kind: (names, attrgetter(*names)) for kind, names in (
+    (State, _STATE), (Progress, Progress.__slots__),
+    (Leadership, [name for name in Leadership.__slots__ if name != "progress"]))}
+
+
+class BothWays(Raft):
+    """`observer.lane_steps` counts what the twin's lane took."""
+
+    def __init__(self, me: str, recovered: Recovered, timing: Timing, observer: Any) -> None:
+        super().__init__(me, recovered, timing)
+        self._twin = Raft(me, recovered, timing)
+        self._observer = observer
+        self._unseen = 0
+
+    def step(self, event: Input, now_us: int, luck: float, clock: int) -> list[Effect]:
+        lane = self._twin.open_lane()
+        if lane.is_open and offer(lane, event, now_us, luck):
+            theirs = lane.take_effects(0, getattr(event, "payload", None), getattr(event, "token", None))
+            self._observer.lane_steps += 1
+            self._unseen += 1
+        else:
+            if self._unseen:
+                self._compare()
+            theirs = self._twin.step(event, now_us, luck, clock)
+        effects = super().step(event, now_us, luck, clock)
+        assert theirs == effects, f"X1: {event} gives {theirs} with the lane, and {effects} without"
+        if self._unseen == LOOK_EVERY:
+            self._compare()
+        return effects
+
+    def _compare(self) -> None:
+        self._unseen = 0
+        assert self._twin.retention_index() == self.retention_index(), "X1: the lane would keep another part of the log"
+        theirs, ours = self._twin.state, self.state
+        _require_equal(theirs, ours)
+        assert _owed(theirs) == _owed(ours), f"X1: the lane owes the answers {_owed(theirs)}, not {_owed(ours)}"
+        if ours.leadership is not None:
+            _require_equal(theirs.leadership, ours.leadership)
+            for name, progress in ours.leadership.progress.items():
+                _require_equal(theirs.leadership.progress[name], progress)
+
+
+def offer(lane: Lane, event: Any, now_us: int, luck: float) -> bool:
+    """What the driver and the transport do with bytes, done with values."""
+    kind = type(event)
+    if kind is UpdateRequest:
+        term, index = event.preceding
+        count = size_bytes = 0
+        if event.runs:
+            run = event.runs[0]
+            if len(event.runs) > 1 or (run.kind, run.term, run.first) != (Kind.DATA, term, index + 1):
+                return False
+            count, size_bytes = run.last - index, run.size_bytes
+        return term == event.term and not event.rests and bool(count) == bool(event.runs) and lane.update(
+            now_us, luck, event.leader_id, term, index, count, size_bytes, event.committed_index,
+            event.all_replicated_index, event.safe_time, event.time_floor, event.seq, event.call)
+    if kind is UpdateResponse:
+        last = event.last_received
+        if event.error is not None or event.quiescing or last != event.last_received_current_leader:
+            return False
+        return last.term == event.term and lane.answer(now_us, event.peer_id, event.seq, event.term, last.index,
+                                                       event.last_committed_index, event.time_floor)
+    if kind is Propose:
+        return lane.propose(now_us, event.count, event.size_bytes, event.first_timestamp, event.last_timestamp)
+    if kind is Sent:
+        return lane.sent(now_us, event.peer_id, event.seq, event.last, event.size_bytes)
+    if kind is LogDurable:
+        return lane.durable(now_us, event.batch)
+    return kind is Tick and lane.tick(now_us)
+
+
+def _owed(state: State) -> list[Any]:
+    return [(index, request.term, request.seq, request.call) for index, request in state.waiting]
+
+
+def _require_equal(theirs: Any, ours: Any) -> None:
+    names, fields = _FIELDS[type(ours)]
+    assert fields(theirs) == fields(ours), "X1: " + "; ".join(
+        f"{name} is {a} with the lane, and {b} without"
+        for name, a, b in zip(names, fields(theirs), fields(ours), strict=True) if a != b)
