@@ -27,7 +27,7 @@ ROOT = Path(__file__).resolve().parents[1]
 def build_c(folder: Path) -> ctypes.CDLL:
     """Compile the loop as a shared object."""
     target = folder / "walk_segment.so"
-    subprocess.run([os.environ.get("CC", "cc"), "-O3", "-shared", "-fPIC", f"-I{ROOT / 'kudu_storage' / '_native/base'}",
+    subprocess.run([os.environ.get("CC", "cc"), "-O3", "-shared", "-fPIC", f"-I{ROOT / 'kudu_storage/_native/base'}",
                     "-o", str(target), str(ROOT / "bench" / "c" / "walk_segment.c")], check=True)
     library = ctypes.CDLL(str(target))
     library.walk.restype = ctypes.c_int64

@@ -14,7 +14,7 @@ D4  Proposals that wait together become one batch, as large as one request; its 
 D5  A message whose timestamps are too far ahead of this clock is refused before the core sees it: its sender is no
     live leader, gives no vote and gets none. What a majority has is followed, however far ahead it is.
 
-It costs some calls a batch, whatever is in it: no line here runs once an operation.
+No line here runs once an operation. In a steady group none runs once a batch either: lane_driver.pyx takes those.
 """
 from __future__ import annotations
 
@@ -32,7 +32,8 @@ from consensus.raft.effects import Effect
 from consensus.raft.inputs import Input, LeaderLost, LogDurable, Propose, SendFailed, SendFailure, Sent, Start, Tick
 from consensus.raft.messages import SafeTimeRequest, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import Refusal, UpdateError, VoteDenial
-from consensus.replica.log_port import REQUEST_BYTES_MAX, opaque
+from consensus.replica.lane_driver import LaneDriver, Proposals
+from consensus.replica.log_tail import REQUEST_BYTES_MAX, LogTail, opaque
 from consensus.replica.ports import (
     Callers,
     Clock,
@@ -50,28 +51,11 @@ from consensus.transport.ports import Vouching
 from kudu_storage.errors import Collected, CorruptionError, KuduStorageError
 
 _log = logging.getLogger(__name__)
-# Operations of one batch: few enough that applying them does not hold up a heartbeat for long.
-BATCH_OPS_MAX: Final = 4096
 # The steps of each batch, for which the clock's last reading will do: it is at most a heartbeat old on a leader.
 _TIMELESS: Final = frozenset({UpdateRequest, UpdateResponse, LogDurable, Sent})
 
 
-class Proposals:
-    """What was proposed and not stepped yet: a batch that grows until its turn comes."""
-
-    __slots__ = ("calls", "payloads", "size_bytes")
-
-    def __init__(self) -> None:
-        self.payloads: list[Any] = []
-        self.calls: list[Call] = []
-        self.size_bytes = 0
-
-    def has_room(self, count: int, size_bytes: int) -> bool:
-        return not self.payloads or (self.size_bytes + size_bytes <= REQUEST_BYTES_MAX
-                                     and len(self.payloads) + count <= BATCH_OPS_MAX)
-
-
-class Driver:
+class Driver(LaneDriver):
     """See above."""
 
     def __init__(self, raft: Raft, loop: AbstractEventLoop, *, clock: Clock, random: Random, log: Log,
@@ -112,7 +96,8 @@ class Driver:
             fx.AbortRounds: self._abort, fx.CommitUpTo: self._commit,
             fx.SafeTime: lambda e: machine.safe_time(e.timestamp),
             fx.Send: self._send, fx.Replicate: self._replicate, fx.Reply: lambda e: transport.reply(e.call, e.message),
-            fx.Schedule: self._schedule, fx.RoleChanged: self._role_changed, fx.Alerted: self._alerted,
+            fx.Schedule: lambda e: self._schedule(e.at_us),
+            fx.RoleChanged: self._role_changed, fx.Alerted: self._alerted,
             fx.NeedsCopy: lambda e: owner.needs_copy(e.peer_id), fx.HealthChanged: lambda _: owner.health_changed(),
             fx.ReadReady: lambda e: callers.read_ready(e.token, e.index),
             fx.ReadFailed: lambda e: callers.answered(e.token, Refusal.NOT_LEADER),
@@ -126,6 +111,9 @@ class Driver:
         if self.raft.state.timing.rest_us:
             assert isinstance(self._transport, Vouching), "a group rests only where its transport vouches for it"
             self._transport.vouch_for(self)
+        wire = getattr(self._transport, "lane_wire", None)      # a transport that carries values has none
+        if wire is not None and isinstance(self._log, LogTail) and self.raft.state.timing.express_lane:
+            self._use_lane(wire)
         self._inputs.appendleft(Start())
         self._running = False
         self._run()
@@ -136,19 +124,6 @@ class Driver:
         self._inputs.append(event)
         if not self._running and self._blocked is None:
             self._run()
-
-    def propose(self, payloads: list[Any], size_bytes: int, call: Call) -> None:
-        """Operations for the next batch. It is stepped in the loop's next turn: what comes in this one goes with it."""
-        batch = self._proposals
-        if batch is None or not batch.has_room(len(payloads), size_bytes):
-            batch = self._proposals = Proposals()
-            self._inputs.append(batch)
-            if len(self._inputs) == 1 and not self._running and self._blocked is None:
-                self._loop.call_soon(self._run)
-        batch.payloads += payloads
-        batch.calls.append(call)
-        batch.size_bytes += size_bytes
-        self.unstepped_bytes += size_bytes
 
     def received(self, sender: str, message: Any, call: object) -> None:
         """A message came, or word that one was not sent: ports.Deliver."""
@@ -325,15 +300,11 @@ class Driver:
             self._callers.not_leading()
         self._owner.role_changed(effect)
 
-    def _schedule(self, effect: fx.Schedule) -> None:
+    def _schedule(self, at_us: int) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        delay_s = (effect.at_us - self._clock.now_us()) / 1e6
+        delay_s = (at_us - self._clock.now_us()) / 1e6
         self._timer = self._loop.call_later(delay_s, self._on_timer)
-
-    def _on_timer(self) -> None:
-        self._timer = None
-        self.feed(Tick())
 
     # -- to the peers --------------------------------------------------------------------------------------------------
     def _send(self, effect: fx.Send) -> None:
@@ -377,19 +348,6 @@ class Driver:
         self.feed(Sent(to, r.seq, found.runs[-1].last, found.size_bytes))
 
     # -- answers that do not come --------------------------------------------------------------------------------------
-    def _await_answer(self, peer: str, seq: int) -> None:
-        """Calls are noted an eighth of the patience apart: an answer to a later one is one to all before."""
-        waiting = self._unanswered.get(peer)
-        if waiting is None:
-            self._unanswered[peer] = [(seq, self._now_us)]
-        elif not waiting or self._now_us - waiting[-1][1] > self._patience_us // 8:
-            waiting.append((seq, self._now_us))
-
-    def _answered(self, peer: str, seq: int) -> None:
-        waiting = self._unanswered.get(peer)
-        while waiting and waiting[0][0] <= seq:
-            del waiting[0]
-
     def _look_for_silence(self) -> None:
         """Calls that were not answered for an election timeout have failed."""
         deadline_us = self._now_us - self._patience_us

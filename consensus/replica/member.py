@@ -16,14 +16,15 @@ from typing import Any, Final, Protocol
 
 from consensus.raft.configuration import Config
 from consensus.raft.core import Raft
-from consensus.raft.inputs import Input, LogCut, LogDurable
+from consensus.raft.inputs import Input, LogCut
 from consensus.raft.refusals import Refusal
 from consensus.raft.state import Recovered
 from consensus.raft.status import Status
 from consensus.raft.timing import Timing
 from consensus.replica.driver import Driver
 from consensus.replica.log_marks import LogMarks
-from consensus.replica.log_port import Events, LogPort, opaque
+from consensus.replica.log_port import Events, LogPort
+from consensus.replica.log_tail import opaque
 from consensus.replica.metadata import MetadataFile
 from consensus.replica.ports import Clock, Network, Owner, Random, Stamp, StateMachine
 from consensus.replica.reads import ReadGroup, Reads
@@ -73,8 +74,7 @@ class Member:
         self.marks = LogMarks()
         self.watcher: BatchWatcher | None = None
         self._rounds = Rounds()
-        self.port = LogPort(log, loop, Events(self._durable, self._cut, owner.failed), self.marks, self._encode_config,
-                            self._decode_config)
+        self.port = LogPort(log, loop, self.marks, self._encode_config, self._decode_config)
         try:
             self.machine = make_machine(self.port)
             self.driver = Driver(self.raft, loop, clock=clock, random=random, log=self.port, metadata=metadata,
@@ -82,6 +82,7 @@ class Member:
         except BaseException:
             self.port.close()
             raise
+        self.port.events = Events(self.driver.durable, self._cut, owner.failed)
         self._loop = loop
         self._names = transport.names
         self._now_us = clock.now_us
@@ -228,9 +229,6 @@ class Member:
             token.set_result(refusal)
 
     # -- what the log port asks and tells ------------------------------------------------------------------------------
-    def _durable(self, batch: int) -> None:
-        self.driver.feed(LogDurable(batch))
-
     def _cut(self, after: int) -> None:
         self.driver.feed(LogCut(after))
 

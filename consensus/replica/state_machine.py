@@ -17,7 +17,8 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any, Final, Protocol
 
 from consensus.raft.messages import Payload, Run
-from consensus.replica.log_port import Applicable, NativeRun
+from consensus.replica.log_port import NativeRun
+from consensus.replica.log_tail import Applicable
 from consensus.replica.rounds import Failure
 from kudu_storage._native.wal.operations import Operation
 from kudu_storage.common.opid import OpId

@@ -21,8 +21,9 @@ from consensus.raft.status import Status
 from consensus.replica.metadata import MetadataFile
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from consensus.transport.krpc import Endpoint
+from consensus.transport.lane_wire import IncomingCall
 from consensus.transport.ports import TabletCopier
-from consensus.transport.routes import IncomingCall, Route
+from consensus.transport.routes import Route
 from consensus.transport.wire import encode_vote_refusal, encode_vote_response
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.opid import MINIMUM_OPID, OpId

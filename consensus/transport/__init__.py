@@ -17,10 +17,10 @@
 May not touch: files. docs/transport.md.
 """
 from consensus.transport.krpc import Endpoint, KrpcTransport, TransportOptions
+from consensus.transport.lane_wire import IncomingCall
 from consensus.transport.names import Names, uuid_of_name
 from consensus.transport.payloads import LogBatches, Operations
 from consensus.transport.ports import ReplicaAdmin
-from consensus.transport.routes import IncomingCall
 
 __all__ = ["Endpoint", "IncomingCall", "KrpcTransport", "LogBatches", "Names", "Operations", "ReplicaAdmin",
            "TransportOptions", "uuid_of_name"]

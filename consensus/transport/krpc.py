@@ -43,13 +43,14 @@ from consensus.transport.addresses import join_address, split_address
 from consensus.transport.explaining import why_failed, why_not_copied
 from consensus.transport.heartbeats import Heartbeats
 from consensus.transport.identity import generic_service
+from consensus.transport.lane_wire import IncomingCall, LaneWire
 from consensus.transport.names import Names
 from consensus.transport.peers import Peers, default_options
 from consensus.transport.ports import Driven, ReplicaAdmin, TabletCopier
-from consensus.transport.routes import Deliver, IncomingCall, OnConnection, Route
+from consensus.transport.routes import Deliver, OnConnection, Route
 from consensus.transport.service import SERVICE, ConsensusService
 from kudu_storage.errors import BadFrame, InvalidArgument, RemoteError, RpcBackpressure, RpcError
-from kudu_storage.rpc.connection import OnDone, Reply
+from kudu_storage.rpc.connection import ClientConnection, OnDone, Reply
 from kudu_storage.rpc.framing import COPY_BYTES_MAX, Method, Payload
 from kudu_storage.rpc.options import ConnectionOptions, ServerOptions
 from kudu_storage.rpc.server import Server
@@ -187,11 +188,14 @@ class KrpcTransport:
         # The operations that were encoded last (T4), and which they are: the first index and the last id (R5).
         self._ops_key: tuple[object, ...] | None = None
         self._ops: tuple[bytes, ...] = ()
+        self.lane_wire = LaneWire(endpoint.me, self.names, _UPDATE, self._options.update_timeout_s, self._way_to,
+                                  self._updated)
 
     async def start(self, deliver: Deliver, on_connection: OnConnection | None = None) -> None:
         """Listen, and deliver what comes for this replica."""
         assert self._route is None, "started twice"
         route = Route(self.tablet_id, self.names, deliver, on_connection, self.admin)
+        route.lane_wire = self.lane_wire
         self.endpoint.service.add(route)
         self._route, self._deliver = route, deliver
         self._loop = asyncio.get_running_loop()
@@ -210,6 +214,7 @@ class KrpcTransport:
     def _detach(self) -> None:
         route, self._route, self._deliver = self._route, None, None
         self._ops_key, self._ops = None, ()
+        self.lane_wire.entrance = None
         if route is not None:
             self.endpoint.heartbeats.remove(self.tablet_id)
             self.endpoint.service.remove(route)
@@ -253,17 +258,23 @@ class KrpcTransport:
         else:
             call.respond(wire.encode_vote_response(message, self.names))   # type: ignore[arg-type]
 
-    def _send_update(self, to: str, request: UpdateRequest) -> None:
+    def _encoder(self, to: str) -> wire.UpdateEncoder:
         encoder = self._encoders.get(to)
         if encoder is None:
             encoder = self._encoders[to] = wire.UpdateEncoder(self.tablet_id, self.endpoint.me, to, self.names)
-        head = encoder.encode(request)
+        return encoder
+
+    def _way_to(self, peer: str) -> tuple[ClientConnection | None, bytes]:
+        return self._peers.connection(peer), self._encoder(peer).head
+
+    def _send_update(self, to: str, request: UpdateRequest) -> None:
+        head = self._encoder(to).encode(request)
         payload: Payload = head
         if request.payload is not None:
             ops = self._operations(request.runs, request.payload)
             # Joined while that is cheaper than another buffer; a large frame is written in pieces.
             payload = head + ops[0] if len(ops) == 1 and len(ops[0]) <= COPY_BYTES_MAX else (head, *ops)
-        error = self._call(to, _UPDATE, payload, partial(self._updated, to, request.seq),
+        error = self._call(to, _UPDATE, payload, self.lane_wire.on_done(to, request.seq, bool(request.runs)),
                            self._options.update_timeout_s)
         if error is not None:
             self._loop.call_soon(self._tell, to, SendFailed(to, request.seq))
@@ -295,6 +306,7 @@ class KrpcTransport:
             self._deliver(peer, message, None)
 
     def _failed(self, peer: str, outcome: Reply | RpcError) -> None:
+        self.lane_wire.troubled.add(peer)
         if self.on_failure is not None and self._deliver is not None:
             self.on_failure(peer, why_failed(outcome))
 

@@ -14,7 +14,7 @@ from consensus.transport.addresses import split_address
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.errors import ConnectionLost, RpcBackpressure
 from kudu_storage.rpc.channel import Channel
-from kudu_storage.rpc.connection import OnDone, State
+from kudu_storage.rpc.connection import ClientConnection, OnDone, State
 from kudu_storage.rpc.framing import Method, Payload, size_bytes
 from kudu_storage.rpc.options import ConnectionOptions
 
@@ -54,10 +54,15 @@ class Peers:
     def address(self, name: str) -> str | None:
         return self._addresses.get(name)
 
+    def connection(self, name: str) -> ClientConnection | None:
+        """The present one, usable or not."""
+        channel = self._channels.get(name)
+        return None if channel is None else channel.connection
+
     def waiting_bytes(self, name: str) -> int:
         """Bytes of calls that the kernel has not taken yet, or that wait for a connection."""
-        channel = self._channels.get(name)
-        return channel.connection.queued_bytes if channel is not None and channel.connection is not None else 0
+        connection = self.connection(name)
+        return 0 if connection is None else connection.queued_bytes
 
     def start_call(self, to: str, method: Method, payload: Payload, on_done: OnDone, timeout_s: float) -> None:
         """Call a server. Raises an RpcError if nothing of it will be sent (P1, P3), InvalidArgument if it is larger

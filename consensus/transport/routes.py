@@ -13,10 +13,11 @@ from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import Message
 from consensus.raft.status import Status
 from consensus.transport.codes import TabletRefusal
+from consensus.transport.lane_wire import IncomingCall, LaneWire
 from consensus.transport.names import Names
 from consensus.transport.ports import ReplicaAdmin, TabletCopier
 from kudu_storage.rpc.codes import RpcCode
-from kudu_storage.rpc.services import Peer, Request
+from kudu_storage.rpc.services import Peer
 
 # A peer's connection is up, or its process is gone. From the loop; must not block.
 OnConnection: TypeAlias = Callable[[str, bool], None]
@@ -26,24 +27,6 @@ class Deliver(Protocol):
     """From the loop; must not block. `call` is what `reply` wants back, None for answers and for RunElection."""
 
     def __call__(self, from_peer: str, message: Message | SendFailed, call: IncomingCall | None, /) -> None: ...
-
-
-class IncomingCall:
-    """A request that wants an answer. The transport answers it; the core hands it through unread."""
-
-    __slots__ = ("request", "route")
-
-    def __init__(self, request: Request) -> None:
-        self.request = request
-        self.route: Route | None = None
-
-    def respond(self, data: bytes) -> None:
-        """Answer, unless that was done already: by `Route.close`, or because the replica failed on the request."""
-        route = self.route
-        if route is not None and self in route.calls:
-            route.calls.discard(self)
-            if not self.request.answered:
-                self.request.respond(data)
 
 
 class Route:
@@ -56,6 +39,7 @@ class Route:
         self.copier: TabletCopier | None = admin
         self.status: Callable[[], Status | None] = (lambda: None) if admin is None else admin.status
         self.refusal: TabletRefusal | None = None   # a tombstone's answer to all but votes and copies
+        self.lane_wire: LaneWire | None = None
         self.calls: set[IncomingCall] = set()       # not answered yet
         self.heard: dict[Peer, str] = {}            # who speaks by a connection
         self._callbacks: dict[Peer, Callable[[Exception | None], None]] = {}

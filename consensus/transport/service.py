@@ -13,9 +13,10 @@ from typing import Any, Final, TypeAlias
 
 from consensus.transport import admin
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal, set_error
+from consensus.transport.lane_wire import IncomingCall, UpdateHandler
 from consensus.transport.names import Names
 from consensus.transport.ports import ReplicaAdmin, TabletCopier
-from consensus.transport.routes import IncomingCall, Route
+from consensus.transport.routes import Route
 from consensus.transport.wire import Addressed, decode_update, decode_vote_request, parse
 from kudu_storage.errors import BadFrame, InvalidArgument, KuduStorageError, Unsupported
 from kudu_storage.protos import message_class
@@ -45,7 +46,7 @@ class ConsensusService:
     def service(self) -> Service:
         """For a server's registry."""
         return Service(SERVICE, {
-            "UpdateConsensus": self._update,
+            "UpdateConsensus": UpdateHandler(self.routes, self._update),
             "RequestConsensusVote": self._vote,
             "ChangeConfig": self._with_admin("ChangeConfig", admin.change_config),
             "BulkChangeConfig": self._with_admin("BulkChangeConfig", admin.bulk_change_config),
@@ -69,10 +70,11 @@ class ConsensusService:
             route.close()
 
     # -- between replicas ----------------------------------------------------------------------------------------------
-    def _update(self, request: Request) -> Answer | Later:
+    def _update(self, request: Request, parts: Any) -> Answer | Later:
+        """One that no express lane took."""
         call = IncomingCall(request)
         try:
-            addressed = decode_update(request.message, self.names, call)
+            addressed = decode_update(request.message, self.names, call, parts)
         except BadFrame as error:
             raise _unparsed(error) from None
         route = self.routes.get(addressed.tablet_id)

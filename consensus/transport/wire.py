@@ -130,15 +130,15 @@ def _time_floor_of(data: Buffer) -> int:
 class UpdateEncoder:
     """Update requests of one replica to one peer: what does not change is encoded once."""
 
-    __slots__ = ("_head",)
+    __slots__ = ("head",)
 
     def __init__(self, tablet_id: str, me: str, to: str, names: Names) -> None:
-        self._head: bytes = _update_request_pb(tablet_id=tablet_id, caller_uuid=names.wire(me),
+        self.head: bytes = _update_request_pb(tablet_id=tablet_id, caller_uuid=names.wire(me),
                                                dest_uuid=names.wire(to)).SerializePartialToString()
 
     def encode(self, request: UpdateRequest) -> bytes:
         """All but the operations, whose field goes behind it."""
-        head = make_update_head(self._head, request.term, request.preceding, request.committed_index,
+        head = make_update_head(self.head, request.term, request.preceding, request.committed_index,
                                 request.all_replicated_index, request.safe_time, request.last_index,
                                 request.time_floor)
         if request.rests:
@@ -146,9 +146,12 @@ class UpdateEncoder:
         return head + encode_field("admits", request.admits) if request.admits else head
 
 
-def decode_update(data: Buffer, names: Names, call: object = None) -> Addressed:
-    """A ConsensusRequestPB, whose operations become the payload (Operations). Raises BadFrame."""
-    rest, body, run_tuples, timestamp = split_request(data)
+def decode_update(data: Buffer, names: Names, call: object = None, parts: Any = None) -> Addressed:
+    """A ConsensusRequestPB, whose operations become the payload (Operations). Raises BadFrame.
+
+    parts: split_request() of it, if the caller has that.
+    """
+    rest, body, run_tuples, timestamp = parts or split_request(data)
     usual = update_head(rest)
     head: _Head = usual or _parsed_head(rest)
     admits = 0 if usual else fixed64_field(rest, ADMITS_FIELD)

@@ -242,7 +242,7 @@ LOG = [
              "", "tests/crash/test_log_faults.py", "stack"),
     Mutation("W6", "what failed stays in the cache", _LOG, "    cache_drop_unwritten(&core.cache, core.written_serial)\n", "", "",
              "tests/crash/test_log_faults.py tests/unit/test_log_replaced.py tests/unit/test_log_replacing.py tests/unit/test_log_machine.py", "stack"),
-    Mutation("W6", "who waits is not told that there was no space", "consensus/replica/log_port.py", "        self._events.cut(first - 1)\n", "", "",
+    Mutation("W6", "who waits is not told that there was no space", "consensus/replica/log_port.py", "        self.events.cut(first - 1)\n", "", "",
              "tests/unit/test_replica_log_port.py", "stack"),
     Mutation("W7", "a segment header's length is believed", "kudu_storage/wal/reader.py", "    if size > SEGMENT_HEADER_BYTES_MAX:\n        raise LimitExceeded(f\"segment header",
              "    if False:\n        raise LimitExceeded(f\"segment header", "", "tests/fuzz/test_segment_fuzz.py tests/unit/test_segment_reader.py", ""),
@@ -270,6 +270,7 @@ LOG = [
 ]
 
 _DRIVER = "consensus/replica/driver.py"
+_TAIL = "consensus/replica/log_tail.pyx"
 
 DRIVER = [
     Mutation("D1", "answers leave before the other effects", _DRIVER, "                self._go_through(effects, 0)\n",
@@ -292,8 +293,7 @@ DRIVER = [
     Mutation("D3", "a replica whose disk failed goes on", "consensus/replica/replica.py",
              "        self._end(f\"the replica failed: {error}\")\n        self._look_after(self._transport.stop())\n", "", "",
              "tests/unit/test_replica_group.py", "stack"),
-    Mutation("D3", "a failed append of the log is no failure", "consensus/replica/log_port.py",
-             "            pending.clear()\n            self._events.failed(error)\n            return\n", "            pending.clear()\n            return\n", "",
+    Mutation("D3", "a failed append of the log is no failure", _TAIL, "        tail.events.failed(failure)\n", "", "",
              "tests/unit/test_replica_log_port.py", "stack"),
     Mutation("D4", "a proposal's timestamp is not the one that is stepped", _DRIVER, "_stamp(batch.payloads, timestamp)", "_stamp(batch.payloads, 1)[0], timestamp", "", "", "stack"),
     Mutation("D5", "every timestamp is believed", _DRIVER, "        if self._clock.believes(timestamp):\n", "        if True:\n", "", "tests/unit/test_replica_clock.py", ""),
@@ -301,16 +301,16 @@ DRIVER = [
              "max(latest >> LOGICAL_BITS, self._wall_us())", "self._wall_us()", "", "tests/unit/test_hybrid_clock.py", ""),
     Mutation("O1", "a log that is gone beside a vote is taken for an empty one", "consensus/replica/recovery.py", "        metadata.forget() ", "        pass ", "",
              "tests/unit/test_replica_emptied.py", ""),
-    Mutation("L1", "an append is reported durable when it is queued", "consensus/replica/log_port.py",
-             "        self._pending.append(pending)\n", "        self._pending.append(pending)\n        self._loop.call_soon(self._events.durable, pending.batch)\n", "",
+    Mutation("L1", "an append is reported durable when it is queued", _TAIL,
+             "        self._pending.append(pending)\n", "        self._pending.append(pending)\n        self._loop.call_soon(self.events.durable, pending.batch)\n", "",
              "tests/unit/test_replica_log_port.py", "stack"),
     Mutation("L2", "what is about to be replaced is fetched", "consensus/replica/log_port.py", "min(last, unwritten - 1), max_bytes)", "last, max_bytes)", "",
              "tests/unit/test_replica_log_port.py", "stack"),
     Mutation("L2", "the loop writes what must be synced", "kudu_storage/_native/wal/writer.pyx", "short = core.durability == DURABILITY_OS and not (", "short = not (", "",
              "tests/unit/test_log_lazy.py", ""),
-    Mutation("L2", "the loop goes on writing to a slow disk", "consensus/replica/log_port.py", "        if ended_s - begun_s > SLOW_WRITE_S:\n", "        if False:\n", "",
+    Mutation("L2", "the loop goes on writing to a slow disk", _TAIL, "        if ended_s - begun_s > <double> SLOW_WRITE_S:\n", "        if False:\n", "",
              "tests/unit/test_replica_log_port.py", ""),
-    Mutation("L2", "what the loop does not write waits for ever", "consensus/replica/log_port.py", "            self._arm(token)\n\n    def _write_here", "            pass\n\n    def _write_here", "",
+    Mutation("L2", "what the loop does not write waits for ever", _TAIL, "_arm(tail, pending[0][2])", "pass", "",
              "tests/unit/test_replica_log_port.py", ""),
     Mutation("P1", "whoever proposes is told when the operation has its place", "consensus/replica/rounds.py",
              "        self._waiting.append(Waiting(term, first, last, calls))\n", "        self._waiting.append(Waiting(term, first, last, calls))\n        for call in calls:\n            call.settle(None)\n", "",

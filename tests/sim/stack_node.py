@@ -292,7 +292,7 @@ class Node:
             self.replica_failed(replica, error)
 
         replica._fail = failed  # type: ignore[method-assign]
-        replica._member.port._events = replica._member.port._events._replace(failed=failed)
+        replica._member.port.events = replica._member.port.events._replace(failed=failed)
         replica._applier._on_failed = failed
         world.guard(world.observer.restarted, self.watched)
 

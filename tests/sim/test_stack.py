@@ -77,7 +77,7 @@ def test_a_log_port_that_reports_too_early_is_noticed(monkeypatch: pytest.Monkey
 
     def hasty(self: Any, pending: Any) -> None:
         wait_for(self, pending)
-        self._loop.call_soon(self._events.durable, pending.batch)
+        self._loop.call_soon(self.events.durable, pending.batch)
 
     assert "R1" in fails(monkeypatch, "consensus.replica.log_port.LogPort._wait_for", hasty)
 

@@ -14,8 +14,8 @@ from consensus.raft.refusals import Refusal
 from consensus.raft.status import Status
 from consensus.transport import Endpoint, TransportOptions
 from consensus.transport.codes import CopyDenial
+from consensus.transport.lane_wire import IncomingCall
 from consensus.transport.ports import CopyRequest
-from consensus.transport.routes import IncomingCall
 from kudu_storage.common.opid import OpId
 
 DEADLINE_S = 20.0

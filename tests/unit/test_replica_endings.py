@@ -13,7 +13,7 @@ from waiting import until
 
 from consensus import StateMachine
 from consensus.replica.keeper import SnapshotKeeper
-from consensus.replica.log_port import Applicable
+from consensus.replica.log_tail import Applicable
 from consensus.replica.snapshots import Snapshot, read_snapshot
 from consensus.replica.state_machine import Applier
 from kudu_storage import Log

@@ -13,7 +13,8 @@ import pytest
 
 from consensus.raft import Config, Kind, Run, voters
 from consensus.replica.log_marks import LogMarks
-from consensus.replica.log_port import SLOW_DISK_S, SLOW_WRITE_S, Events, LogPort, Proposed
+from consensus.replica.log_port import Events, LogPort
+from consensus.replica.log_tail import SLOW_DISK_S, SLOW_WRITE_S, Proposed
 from consensus.replica.ports import Slice
 from consensus.transport import LogBatches
 from consensus.transport.configs import config_record, record_config
@@ -55,8 +56,9 @@ class Port:
         self.told: list[Any] = []
         events = Events(lambda batch: self.told.append(batch), lambda after: self.told.append(f"cut {after}"),
                         lambda error: self.told.append(type(error).__name__))
-        self.port = LogPort(self.log, cast(asyncio.AbstractEventLoop, self.loop), events, LogMarks(), self._encode,
+        self.port = LogPort(self.log, cast(asyncio.AbstractEventLoop, self.loop), LogMarks(), self._encode,
                             lambda record, index: record_config(record, index, NAMES))
+        self.port.events = events
         self.batch = 0
 
     @staticmethod

@@ -1,0 +1,33 @@
+"""The end of a member's log, for the driver. See log_tail.pyx."""
+cimport cython
+from libc.stdint cimport int64_t
+
+from kudu_storage._native.wal.writer cimport LogWriter
+
+
+# The raft.messages.Payload of an update of which all is new.
+@cython.final
+cdef class Entries:
+    cdef int64_t first
+    cdef bytes entries
+
+
+cdef class LogTail:
+    cdef readonly object log
+    cdef public object events
+    cdef readonly LogWriter _writer
+    cdef readonly object _loop, _marks
+    cdef readonly list _pending
+    cdef public object _commit_timer
+    cdef public int _fd
+    cdef object time
+    cdef list commits               # that found no room in the log's queue
+    cdef list room                  # futures that wait for some
+    cdef bint is_settling
+    cdef bint writes_here
+    cdef bint is_unwritten          # write_short() is to come
+    cdef double slow_until_s        # nothing is written here before that
+    # The field `ops` of a request, of whole batches of the cache from `first` on. None: they must be cut, or fetched.
+    cdef bytes cached_ops(self, int64_t first, int64_t* last, int64_t* size_bytes)
+    cpdef object write_short(self)
+    cpdef object _wait_for(self, pending)

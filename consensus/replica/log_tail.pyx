@@ -1,0 +1,240 @@
+"""The half of a LogPort that runs for each batch: appending, learning of durability, reading the newest operations.
+
+L1 to L4 are those of log_port.py, which has the other half: own operations, cuts, and what comes from disk.
+Runs on one loop's thread.
+"""
+cimport cython
+from libc.stdint cimport int64_t, uint64_t
+from posix.unistd cimport read
+
+from kudu_storage._native.base.follow_ups cimport begin_callback, run_follow_ups
+from kudu_storage._native.base.loop_time cimport loop_time, own_time
+from kudu_storage._native.wal.entries cimport CachedBatch
+
+from collections import namedtuple
+
+cdef object ops_field, encode_commits, look, operations
+from kudu_storage._native.messages.consensus_ops import ops_field
+from kudu_storage._native.wal.operations import encode_commits, look, operations
+from kudu_storage.errors import KuduStorageError, LogBackpressure, NoSpace
+
+REQUEST_BYTES_MAX = 1 << 20
+# COMMITs wait so long for operations to be written with. By themselves they would cost a sync that the next ones wait for.
+COMMITS_S = 0.2
+# A kernel that has too much to write holds up each writer, also one of a few bytes. After a write here that took so long, the
+# log's threads wait in the loop's place for a while.
+SLOW_WRITE_S = 0.02
+SLOW_DISK_S = 1.0
+
+Applicable = namedtuple("Applicable", "operations runs", module=__name__)
+Pending = namedtuple("Pending", "batch first token", module=__name__)
+cdef object new_tuple = getattr(tuple, "__new__")       # a named tuple's own is Python
+cdef object ALL = 1 << 62
+
+
+@cython.final
+cdef class Proposed:
+    cdef readonly object payloads, timestamp
+
+    def __cinit__(self, payloads, timestamp):
+        self.payloads, self.timestamp = payloads, timestamp
+
+    def write_to(self, log, runs):
+        return log.append_payloads(runs[0], self.payloads, self.timestamp)
+
+
+@cython.final
+cdef class Entries:
+    def write_to(self, log, runs):
+        return log.append_entries(self.first, self.entries)
+
+
+def opaque(payloads, timestamp):
+    return Proposed.__new__(Proposed, payloads, timestamp), timestamp
+
+
+cpdef object applicable_in(part, first, last):
+    runs = look(part, first, last, ALL)[2]
+    return new_tuple(Applicable, (operations(part, first, last), runs)) if runs else None
+
+
+cdef class LogTail:
+    def __init__(self, log, loop, marks):
+        self.log, self._writer, self._loop, self._marks, self.time = log, log.writer, loop, marks, own_time(loop)
+        self._pending, self.commits, self.room = [], [], []
+        self.writes_here = self._writer.leave_alone()
+
+    # -- appending -----------------------------------------------------------------------------------------------------
+    def append(self, batch, runs, payload, timestamp):
+        cdef int64_t size_bytes = 0
+        try:
+            token = self._append_own(runs[0], timestamp) if payload is None else payload.write_to(self, runs)
+        except LogBackpressure:
+            if not self._pending:
+                raise
+            room = self._loop.create_future()
+            self.room.append(room)
+            if self.is_unwritten:
+                _settle_soon(self)      # the driver waits, so it will not come to write_short()
+            return room
+        for run in runs:
+            size_bytes += <int64_t> run.size_bytes
+        self._marks.note(run.last, size_bytes, loop_time(self.time))
+        self._wait_for(new_tuple(Pending, (batch, runs[0].first, token)))
+
+    def append_payloads(self, run, list payloads not None, uint64_t timestamp):
+        if self._writer.next_index != run.first:
+            return self._lost(run.first)
+        if self._writer.core.term != <int64_t> run.term:
+            self._writer.term = run.term
+        return self._writer.append_many(payloads, timestamp)
+
+    def append_entries(self, int64_t first, entries):
+        cdef int64_t behind = <int64_t> self._writer.next_index - first
+        if behind < 0:
+            return self._lost(first)
+        # Only what really replaces must be told to the log's readers, which may wait for a collection at work.
+        return (self.log if behind else self._writer).append_entries(entries, replace=True)
+
+    def append_in_place(self, first, encode):
+        return encode(self._writer) or self._lost(first)
+
+    def append_commits(self, list runs not None):
+        if self.commits:
+            runs, self.commits = self.commits + runs, []
+        try:
+            self._writer.append_entries(encode_commits(runs), lazy=True)
+            if self._commit_timer is None:
+                self.commits_queued()
+        except LogBackpressure:
+            self.commits = runs
+        except KuduStorageError as error:
+            self.events.failed(error)
+
+    def commits_queued(self):
+        if self._commit_timer is None:
+            self._commit_timer = self._loop.call_later(COMMITS_S, self._write_commits)
+
+    # -- durability ----------------------------------------------------------------------------------------------------
+    cpdef object write_short(self):
+        if self.is_unwritten:
+            _settle(self)
+
+    cpdef object _wait_for(self, pending):
+        self._pending.append(pending)
+        if self.writes_here:
+            self.is_unwritten = True
+        elif len(self._pending) > 1:
+            # The report of the first one asks about the rest; the log's threads must know that a caller waits.
+            self._writer.hurry()
+        elif pending[2] is None:
+            _settle_soon(self)
+        else:
+            _arm(self, pending[2])
+
+    def _on_event(self):
+        cdef uint64_t count
+        if read(self._fd, &count, sizeof(count)) > 0 and not self.is_settling:
+            self._settle()
+
+    def _settle(self):
+        cdef bint is_outermost = begin_callback(self._loop)
+        try:
+            _settle(self)
+        finally:
+            if is_outermost:
+                run_follow_ups()
+
+    def _make_room(self):
+        room, self.room = self.room, []
+        for future in room:
+            if not future.done():
+                future.set_result(None)
+        if self.commits:
+            self.append_commits([])
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+    def applicable(self, first, last):
+        part = self._writer.cached(first, unwritten=True)
+        return None if part is None else applicable_in(part, first, last)
+
+    cdef bytes cached_ops(self, int64_t first, int64_t* last, int64_t* size_bytes):
+        cdef CachedBatch part
+        cdef list parts = []
+        cdef int64_t end = first
+        cdef size_t size = 0, size_max = REQUEST_BYTES_MAX
+        while end <= last[0]:
+            part = self._writer.cached(end, unwritten=True)
+            if part is None or part.batch.first_index != end or end + part.batch.count - 1 > last[0]:
+                break
+            if size + part.batch.body_bytes > size_max and (size or part.batch.count > 1):
+                break
+            parts.append(part)
+            size += part.batch.body_bytes
+            end += part.batch.count
+        if not parts:
+            return None
+        last[0], size_bytes[0] = end - 1, size
+        return ops_field(parts, first, end - 1)
+
+
+cdef int _arm(LogTail tail, token) except -1:
+    cdef bint is_settled
+    try:
+        is_settled = tail._writer.arm(token)
+    except KuduStorageError:
+        is_settled = True
+    if is_settled:
+        _settle_soon(tail)
+    else:
+        tail._writer.hurry()
+    return 0
+
+
+cdef int _settle_soon(LogTail tail) except -1:
+    if not tail.is_settling:
+        tail.is_settling = True
+        tail._loop.call_soon(tail._settle)
+    return 0
+
+
+cdef int _settle(LogTail tail) except -1:
+    cdef list pending = tail._pending
+    cdef Py_ssize_t done = 0
+    failure = None
+    tail.is_settling = False
+    if tail.is_unwritten:
+        tail.is_unwritten = False
+        _write_here(tail)               # what it leaves is hurried below
+    try:
+        while done < len(pending) and (pending[done][2] is None or pending[done][2].done):
+            done += 1
+    except KuduStorageError as error:
+        failure = error
+    if done:
+        batch = pending[done - 1][0]
+        del pending[:done]
+        if tail.room or tail.commits:
+            tail._make_room()
+        tail.events.durable(batch)
+    if not pending:                     # also when the report led here again, and that call has told the failure
+        return 0
+    if failure is None:
+        if not tail.is_settling and pending[0][2] is not None:
+            _arm(tail, pending[0][2])
+    elif isinstance(failure, NoSpace):
+        tail._cut_pending()
+    else:
+        del pending[:]
+        tail.events.failed(failure)
+    return 0
+
+
+cdef int _write_here(LogTail tail) except -1:
+    cdef double begun_s = loop_time(tail.time), ended_s
+    if begun_s >= tail.slow_until_s:
+        tail._writer.write_here()
+        ended_s = loop_time(tail.time)
+        if ended_s - begun_s > <double> SLOW_WRITE_S:
+            tail.slow_until_s = ended_s + <double> SLOW_DISK_S
+    return 0

@@ -1,0 +1,46 @@
+from collections.abc import Callable
+from typing import Any
+
+from consensus.transport.names import Names
+from consensus.transport.routes import Route
+from kudu_storage.errors import RpcError
+from kudu_storage.rpc.connection import ClientConnection, OnDone, Reply
+from kudu_storage.rpc.framing import Method
+from kudu_storage.rpc.services import Answer, Later, Request
+
+class IncomingCall:
+    """A request that wants an answer. The transport answers it; the core hands it through unread."""
+
+    route: Route | None
+    @property
+    def request(self) -> Request: ...
+    def __init__(self, request: Request) -> None: ...
+    def respond(self, data: bytes) -> None:
+        """Answer, unless that was done already: by `Route.close`, or because the replica failed on the request."""
+
+class LaneEntrance:
+    """Is offered the messages that have the lane's shape: a driver."""
+
+class LaneWire:
+    """One replica's updates and answers, between bytes and its lane.
+
+    Args:
+        way_to: a peer's connection, and the bytes with which each update to it begins.
+        updated: gets (peer, seq, outcome) of each update whose outcome the lane does not take.
+    """
+
+    entrance: LaneEntrance | None
+    @property
+    def troubled(self) -> set[str]:
+        """Peers whose next answer goes the long way, on which the replica notes that their trouble is over."""
+    def __init__(self, me: str, names: Names, method: Method, timeout_s: float,
+                 way_to: Callable[[str], tuple[ClientConnection | None, bytes]],
+                 updated: Callable[[str, int, Reply | RpcError], None]) -> None: ...
+    def on_done(self, to: str, seq: int, has_operations: bool) -> OnDone:
+        """For an update that the core sends: its answer may open the lane."""
+
+class UpdateHandler:
+    """Of UpdateConsensus. `long_way` gets each request that no lane takes, with split_request() of it or None."""
+
+    def __init__(self, routes: dict[str, Route], long_way: Callable[[Request, Any], Answer | Later]) -> None: ...
+    def __call__(self, request: Request) -> Answer | Later: ...

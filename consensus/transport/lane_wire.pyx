@@ -1,0 +1,178 @@
+"""Updates and their answers between krpc and the express lane, without the core's values (docs/internals/lane.md).
+
+The bytes are read and written by the functions that wire.py uses. Nothing is refused here: a message of another shape goes
+the long way, through service.py and krpc.py, which name what is wrong. So nothing may be taken that those would refuse.
+May not touch: files, sockets. Runs on one loop's thread.
+"""
+cimport cython
+from libc.stdint cimport INT64_MAX, int64_t, uint64_t
+
+cdef object make_update_answer, make_update_head, update_answer, update_head, split_request, Reply, LATER
+from kudu_storage._native.messages.consensus_fields import make_update_answer, make_update_head, update_answer, update_head
+from kudu_storage._native.messages.consensus_ops import split_request
+from kudu_storage.errors import BadFrame, RpcError
+from kudu_storage.rpc.connection import Reply, State
+from kudu_storage.rpc.framing import COPY_BYTES_MAX
+from kudu_storage.rpc.services import LATER
+
+cdef object OPEN = State.OPEN
+cdef Py_ssize_t JOINED_BYTES_MAX = COPY_BYTES_MAX
+
+
+@cython.final
+cdef class IncomingCall:
+    cdef readonly object request
+    cdef public object route
+
+    def __cinit__(self, request):
+        self.request = request
+
+    cpdef object respond(self, data):
+        if self.route is None:
+            return
+        cdef set calls = self.route.calls
+        if self in calls:
+            calls.discard(self)
+            if not self.request.answered:
+                self.request.respond(data)
+
+
+cdef class LaneEntrance:
+    cdef bint take_update(self, str leader_id, const Update* update, bytes entries, call) except -1:
+        return False
+
+    cdef bint take_answer(self, str peer_id, const Answer* answer) except -1:
+        return False
+
+
+@cython.final
+cdef class UpdateHandler:
+    cdef dict routes
+    cdef object long_way
+
+    def __cinit__(self, dict routes not None, long_way):
+        self.routes, self.long_way = routes, long_way
+
+    def __call__(self, request):
+        cdef tuple parts, head
+        cdef LaneWire wire
+        try:
+            parts = split_request(request.message)
+        except BadFrame:
+            return self.long_way(request, None)
+        head = update_head(parts[0])
+        route = None if head is None else self.routes.get(head[0])
+        wire = None if route is None else route.lane_wire
+        if wire is not None and wire.offer(route, request, head, parts):
+            return LATER
+        return self.long_way(request, parts)
+
+
+@cython.final
+cdef class LaneWire:
+    def __cinit__(self, me, names, method, timeout_s, way_to, updated):
+        self.uuid, self.names, self.method, self.timeout_s = names.wire(me), names, method, timeout_s
+        self.way_to, self.updated = way_to, updated
+        self.ways, self.troubled = {}, set()
+
+    cdef bint offer(self, route, request, tuple head, tuple parts) except -1:
+        cdef Update update
+        cdef IncomingCall call
+        # The first request of a connection goes the long way, where the route notes who speaks by it.
+        cdef str sender = (<dict?> route.heard).get(request.peer)
+        if self.entrance is None or sender is None or not _read_update(head, parts, &update):
+            return False
+        if sender is not self.leader_id:
+            self.leader_id, self.leader_uuid = sender, self.names.wire(sender)
+        if <bytes> head[1] != self.uuid or <bytes> head[2] != self.leader_uuid:
+            return False
+        call = IncomingCall.__new__(IncomingCall, request)
+        call.route = route
+        cdef set calls = route.calls
+        cdef LaneEntrance entrance = self.entrance      # a replica that fails meanwhile takes it away
+        calls.add(call)
+        if entrance.take_update(sender, &update, parts[1], call):
+            return True
+        calls.discard(call)
+        return False
+
+    cdef int reply(self, call, int64_t term, const Effect* response) except -1:
+        agreed = (term, <object> response.last)
+        (<IncomingCall?> call).respond(
+            make_update_answer(self.uuid, term, agreed, agreed, response.commit_index, response.time_floor))
+        return 0
+
+    cdef bint send(self, str to, int64_t term, const Effect* request, bytes ops) except -1:
+        cdef tuple way = self.ways.get(to)
+        if way is None:
+            way = self.ways[to] = self.way_to(to)
+        if way[0] is None or way[0].state is not OPEN:
+            del self.ways[to]
+            return False
+        message = make_update_head(way[1], term, (term, request.first - 1), request.commit_index,
+                                   request.all_replicated_index, request.safe_time, request.last, request.time_floor)
+        if ops is not None:
+            message = message + ops if len(ops) <= JOINED_BYTES_MAX else (message, ops)
+        try:
+            way[0].start_call(self.method, message, _awaited(self, to, request.number, ops is not None),
+                              timeout_s=self.timeout_s)
+        except RpcError:
+            return False
+        return True
+
+    def on_done(self, str to not None, int64_t seq, bint has_operations):
+        return _awaited(self, to, seq, has_operations)
+
+
+cdef bint _read_update(tuple head, tuple parts, Update* update) except -1:
+    """Of update_head() and split_request(). False: it has not the lane's shape."""
+    cdef tuple preceding = head[4], run
+    cdef list runs = parts[2]
+    cdef uint64_t safe_time = head[7], time_floor = head[9], last_timestamp = parts[3]
+    if safe_time | time_floor | last_timestamp > INT64_MAX or not time_floor or len(runs) > 1:
+        return False
+    update.term, update.preceding_index = head[3], preceding[1]
+    update.committed_index, update.all_replicated_index = head[5], head[6]
+    update.safe_time, update.time_floor, update.last_timestamp = safe_time, time_floor, last_timestamp
+    update.count = update.size_bytes = 0
+    if runs:
+        run = runs[0]
+        if <int64_t> run[0] != update.term or <int64_t> run[1] - 1 != update.preceding_index or <int> run[3] != 0:
+            return False
+        update.count, update.size_bytes = <int64_t> run[2] - update.preceding_index, run[4]
+    return <int64_t> preceding[0] == update.term
+
+
+cdef bint _read_answer(tuple fields, Answer* answer) except -1:
+    """Of update_answer(). False: it has not the lane's shape."""
+    if fields is None or fields[1] != fields[2] or <uint64_t> fields[4] > INT64_MAX:
+        return False
+    cdef tuple agreed = fields[1]
+    answer.term, answer.agreed_index, answer.committed_index, answer.time_floor = fields[0], agreed[1], fields[3], fields[4]
+    return <int64_t> agreed[0] == answer.term
+
+
+@cython.final
+@cython.internal
+cdef class AwaitedAnswer:
+    """The `on_done` of one update."""
+    cdef LaneWire wire
+    cdef str peer_id
+    cdef Answer answer
+
+    def __call__(self, outcome):
+        cdef LaneWire wire = self.wire
+        cdef LaneEntrance entrance = wire.entrance
+        if self.peer_id in wire.troubled:
+            wire.troubled.discard(self.peer_id)
+        elif entrance is not None and type(outcome) is Reply and _read_answer(update_answer(outcome[0]), &self.answer):
+            if entrance.take_answer(self.peer_id, &self.answer):
+                return
+        wire.updated(self.peer_id, self.answer.seq, outcome)
+
+
+cdef AwaitedAnswer _awaited(LaneWire wire, str peer_id, int64_t seq, bint has_operations):
+    cdef AwaitedAnswer awaited = AwaitedAnswer.__new__(AwaitedAnswer)
+    awaited.wire, awaited.peer_id = wire, peer_id
+    awaited.answer.seq, awaited.answer.is_to_operations = seq, has_operations
+    return awaited
