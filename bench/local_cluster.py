@@ -12,11 +12,12 @@ import argparse
 import json
 import os
 import re
-import statistics
 import subprocess
 import sys
 import time
 from pathlib import Path
+
+from rounds import print_rounds
 
 FLAGS = {"ours": [], "real": ["heartbeat_interval_ms=50"]}
 
@@ -70,10 +71,7 @@ def main() -> None:
         for engine, figures in runs.items():
             told = subprocess.check_output([sys.executable, *sys.argv, f"--fixture-of={engine}"])
             figures.append(measure_up(engine, options.masters) | json.loads(told))
-    print(f"{'median (least to most)':26}", *(f"{engine:28}" for engine in runs), f"load {os.getloadavg()[0]:.1f}")
-    for name in runs["ours"][0]:
-        columns = ([run[name] for run in figures[1:]] for figures in runs.values())
-        print(f"{name:26}", *(f"{statistics.median(v):.2f} ({min(v):.2f} to {max(v):.2f})".ljust(28) for v in columns))
+    print_rounds("a local cluster", {engine: figures[1:] for engine, figures in runs.items()})
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """A master, ours beside a real one: creating tables, and a large catalog under many tablet servers.
 
-    python bench/master.py create [--tables 20]
-    python bench/master.py scale [--tablets 10000] [--servers 100] [--seconds 10]
+    python bench/master.py create [--tables 20] [--rounds 3]
+    python bench/master.py scale [--tablets 10000] [--servers 100] [--seconds 10] [--rounds 3]
 
 `create`: a master and three tablet servers of one kind; our client's create_table(), until the tablets have leaders.
 `scale`: the tablet servers are simulated in this process by their heartbeats, one a second each. While they are "busy"
@@ -18,7 +18,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from real_kudu import MIB, load, oracle, processor_seconds, programs
+from real_kudu import MIB, oracle, processor_seconds, programs
+from rounds import print_rounds
 
 from kudu_storage import client as kudu
 
@@ -112,18 +113,20 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("what", choices=["create", "scale"])
     parser.add_argument("--only", choices=["ours", "kudu"])
-    for name, default in (("tables", 20), ("tablets", 10_000), ("servers", 100), ("seconds", 10)):
+    for name, default in (("tables", 20), ("tablets", 10_000), ("servers", 100), ("seconds", 10), ("rounds", 3)):
         parser.add_argument(f"--{name}", type=int, default=default)
     options = parser.parse_args()
     count = 3 if options.what == "create" else 0
     patient = ["--tablet_creation_timeout_ms=3600000", "--tserver_unresponsive_timeout_ms=3600000"]
-    for kind in [options.only] if options.only else ["ours", "kudu"]:
+    rounds = {kind: [] for kind in ([options.only] if options.only else ["ours", "kudu"])}
+    for kind in [*rounds] * options.rounds:
         ours = kind == "ours"
         with tempfile.TemporaryDirectory() as folder, oracle.MiniCluster(
                 programs(), Path(folder), 0 if ours else count, ours=count if ours else 0, our_master=ours,
                 master_flags=patient) as cluster:
             figures = create(cluster, options.tables) if count else asyncio.run(scale(cluster.master, options))
-        print(f"{kind} ({load()})", *(f"  {name:52}{value:9.3f}" for name, value in figures.items()), sep="\n")
+        rounds[kind].append(figures)
+    print_rounds(options.what, rounds)
 
 
 if __name__ == "__main__":

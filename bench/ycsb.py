@@ -1,19 +1,26 @@
 """YCSB's workloads A to F through its Kudu binding, with a leader killed half-way: our servers beside real ones.
 
-    KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench/ycsb.py YCSB [--records 100000] [--seconds 30] [--threads 8]
+    KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench/ycsb.py YCSB [--records 100000] [--seconds 30] [--threads 8] [--rounds 3]
 
 YCSB is a checkout of github.com/brianfrankcooper/YCSB at the tag 0.17.0: Maven Central does not have the binding.
 Three tablet servers with default flags hold four tablets of three replicas. The gap is the longest operation that ended
 after the kill. The binding reports failed writes as done, so they are counted from its log. Needs a JDK and mvn.
+
+Both clusters run throughout and take turns. The rate of a whole run depends on how much of it is the gap. "Steady" is
+the second quarter of the run: before the kill, and after the same time for the JVM to warm up on both sides.
 """
 from __future__ import annotations
 
 import argparse
+import contextlib
 import re
 import subprocess
 import sys
 import time
 from pathlib import Path
+
+from real_kudu import processor_seconds
+from rounds import Figures, print_rounds
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests/support")]
@@ -52,14 +59,28 @@ def row_count(cluster: LocalCluster) -> int:
         return client.table(TABLE).scanner().set_read_mode("snapshot").count()
 
 
-def run_workload(cluster: LocalCluster, name: str, seconds: int, threads: int) -> str:
+def cpu_seconds(cluster: LocalCluster) -> float:
+    return sum(processor_seconds(server.pid) for server in cluster.tservers)
+
+
+def load_rows(cluster: LocalCluster, count: int) -> None:
+    loaded = subprocess.run(command(cluster, "-load", recordcount=count, kudu_sync_ops="false"),
+                            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    if loaded.returncode or row_count(cluster) != count:
+        sys.exit(f"the rows were not loaded:\n{loaded.stdout[-3000:]}")
+
+
+def run_workload(cluster: LocalCluster, name: str, seconds: int, threads: int) -> Figures:
     path = cluster.folder / f"ycsb-{name}.txt"
     running = command(cluster, "-t", **WORKLOADS[name], recordcount=row_count(cluster), threadcount=threads,
                       operationcount=seconds * OPERATIONS_PER_S_MAX, maxexecutiontime=seconds, measurementtype="raw")
     with path.open("wb") as out, subprocess.Popen(running, stdout=out, stderr=out) as ycsb:
         try:
             wait_for("YCSB to begin", lambda: "Maximum execution time specified" in path.read_text())
-            time.sleep(seconds / 2)
+            time.sleep(seconds / 4)
+            first_ms, cpu_before = time.time() * 1000, cpu_seconds(cluster)
+            time.sleep(seconds / 4)
+            end_ms, cpu = time.time() * 1000, cpu_seconds(cluster) - cpu_before
             cluster.kill_leader(TABLE)
             killed_ms = time.time() * 1000
             ycsb.wait(seconds + 120)
@@ -67,13 +88,18 @@ def run_workload(cluster: LocalCluster, name: str, seconds: int, threads: int) -
             ycsb.kill()
     cluster.restore()
     said = path.read_text()
-    later_us = [int(us) for ms, us in re.findall(r"^(?!CLEANUP)[A-Z-]+,(\d+),(\d+)$", said, re.MULTILINE)
-                if int(ms) >= killed_ms]
+    ended = [(kind, int(ms), int(us))
+             for kind, ms, us in re.findall(r"^(?!CLEANUP)([A-Z-]+),(\d+),(\d+)$", said, re.MULTILINE)]
+    # A read-modify-write is listed three times: as itself, as its read and as its update.
+    steady = sum(-1 if kind == "READ-MODIFY-WRITE" else 1 for kind, ms, _ in ended if first_ms <= ms < end_ms)
+    later_us = [us for _, ms, us in ended if ms >= killed_ms]
     if not later_us:
         sys.exit(f"no operation ended after the kill:\n{said[-3000:]}")
     rate = float(re.search(r"Throughput\(ops/sec\), ([\d.]+)", said)[1])
     failed = said.count("Write operation failed") + sum(map(int, re.findall(r"Return=(?!OK)\w+, (\d+)", said)))
-    return f"{rate:8.0f} operations/s   gap {max(later_us) / 1e6:5.2f} s   {failed} failed"
+    return {"operations a second": rate, "steady: operations a second": steady * 1000 / (end_ms - first_ms),
+            "steady: servers' CPU an operation, us": cpu * 1e6 / max(steady, 1), "gap, s": max(later_us) / 1e6,
+            "failed": failed}
 
 
 def main() -> None:
@@ -82,18 +108,21 @@ def main() -> None:
     parser.add_argument("--records", type=int, default=100_000)
     parser.add_argument("--seconds", type=int, default=30, help="of each workload")
     parser.add_argument("--threads", type=int, default=8)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS)
     parser.add_argument("--engines", nargs="+", choices=("ours", "real"), default=("ours", "real"))
     options = parser.parse_args()
     subprocess.run(["javac", "-nowarn", "-cp", class_path(JARS), "-d", CLASSES, options.ycsb / BINDING], check=True)
-    for engine in options.engines:
-        with LocalCluster(3, engine=engine) as cluster:
-            loaded = subprocess.run(command(cluster, "-load", recordcount=options.records, kudu_sync_ops="false"),
-                                    stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-            if loaded.returncode or row_count(cluster) != options.records:
-                sys.exit(f"the rows were not loaded:\n{loaded.stdout[-3000:]}")
-            for name in options.workloads:
-                print(engine, name.upper(), run_workload(cluster, name, options.seconds, options.threads), flush=True)
+    with contextlib.ExitStack() as running:
+        clusters = {engine: running.enter_context(LocalCluster(3, engine=engine)) for engine in options.engines}
+        for cluster in clusters.values():
+            load_rows(cluster, options.records)
+        for name in options.workloads:
+            rounds: dict[str, list[Figures]] = {engine: [] for engine in clusters}
+            for number in range(options.rounds):
+                for engine in reversed(clusters) if number % 2 else clusters:
+                    rounds[engine].append(run_workload(clusters[engine], name, options.seconds, options.threads))
+            print_rounds(f"workload {name.upper()}", rounds)
 
 
 if __name__ == "__main__":
