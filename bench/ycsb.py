@@ -1,6 +1,6 @@
 """YCSB's workloads A to F through its Kudu binding, with a leader killed half-way: our servers beside real ones.
 
-    KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench/ycsb.py YCSB [--records 100000] [--seconds 30] [--threads 8] [--rounds 3]
+    KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench/ycsb.py YCSB [--records 100000] [--seconds 30] [--rounds 3]
 
 YCSB is a checkout of github.com/brianfrankcooper/YCSB at the tag 0.17.0: Maven Central does not have the binding.
 Three tablet servers with default flags hold four tablets of three replicas. The gap is the longest operation that ended

@@ -52,6 +52,7 @@ class StoreScan:
         points: encoded keys that alone can match, ascending; None: any.
         since, deleted_column: of a diff scan.
         pulses: a batch of which no row is left comes as an empty block.
+        limit: no more rows are wanted of all stores together.
     """
 
     layout: RowLayout
@@ -65,6 +66,7 @@ class StoreScan:
     since: Snapshot | None = None
     deleted_column: str | None = None
     pulses: bool = False
+    limit: int | None = None
 
     def row_ranges(self, rowset: DiskRowSet) -> list[tuple[int, int]]:
         """The rows whose keys could match."""
@@ -96,6 +98,8 @@ class StoreScan:
 
     def _unfiltered(self, rows: MemRowSet) -> Iterator[ColumnBlock]:
         ranges, batch_rows = [(self.lower, self.upper)], self.batch_rows
+        if self.limit:      # unlike a rowset, it fills a batch however many rows are deleted
+            batch_rows = min(batch_rows, self.limit)
         if self.points is not None and len(self.points) * _LOOKUP_ROWS < rows.row_count:
             ranges, batch_rows = [(key, key + b"\0") for key in self._points_in_range()], 1
         for lower, upper in ranges:
@@ -296,7 +300,7 @@ class TabletScan:
             tests, kept = None, len(read)
         batch_rows = batch_rows or (_batch_rows(read, bool(keys.rest), threads, limit) if only is None else 1)
         self._scan = StoreScan(shape.read, snapshot, kept, tests, lower, upper, points, batch_rows, since,
-                               deleted_column, pulses)
+                               deleted_column, pulses, None if keys.rest else limit)
 
     @property
     def stores_at_once(self) -> int:

@@ -2,18 +2,27 @@
 
  V1  Making one reads no file and takes no lock. next() blocks on the disk, unless `is_lookup_in_memory`.
  V2  It holds the stores of one view until its last batch is made, whatever is flushed, compacted or altered meanwhile.
+ V3  A scan of one key goes to its row as a read by key does, without cursors. That leaves in the cache what
+     row_at_once() needs, so that later scans of the keys around it need no thread.
 One thread at a time. May not touch: sockets, the log.
 """
 from __future__ import annotations
 
 import resource
+import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final, Literal, NamedTuple
 
 from kudu_storage._native.cfile.reader import set_thread_caching, thread_reads
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.columns.kudu_columnar import ColumnarEncoder
+from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder
+from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.scans.point_reader import BlockReader
 from kudu_storage.common.keys import encode_key_cell
 from kudu_storage.common.limits import KIB
 from kudu_storage.common.schema import Schema
@@ -28,9 +37,10 @@ Form = Literal["rowwise", "padded", "columnar", "checksum"]
 DELETED: Final = "\0deleted"
 # What a scan holds of each column of a rowset between two batches: one decoded block of Kudu's default size.
 _CURSOR_BYTES: Final = 256 * KIB
+_READERS_MAX: Final = 1024      # that are kept: making one takes longer than reading a row
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Projection:
     """The columns of a scan.
 
@@ -48,12 +58,16 @@ class Projection:
 
 
 class Selection(NamedTuple):
-    """The rows of a scan: the first `limit` that pass the predicates and have encoded keys in [lower, upper)."""
+    """The rows of a scan: the first `limit` that pass the predicates and have encoded keys in [lower, upper).
+
+    key: the only one in that range, where there is no other condition.
+    """
 
     predicates: Sequence[Predicate]
     lower: bytes | None
     upper: bytes | None
     limit: int | None
+    key: bytes | None = None
 
 
 @dataclass(slots=True)
@@ -89,6 +103,64 @@ class ReadPoint(NamedTuple):
         return cls(view, oldest, None) if since is None else cls(view, Snapshot(at), oldest)
 
 
+@lru_cache(_READERS_MAX)
+def _reader(layout: RowLayout, projection: Projection, waits: bool) -> BlockReader | None:
+    """None for a projection with virtual columns."""
+    return BlockReader(layout, projection.names, waits=waits) if projection.schema is layout.schema else None
+
+
+@lru_cache(_READERS_MAX)
+def _encoder(reader: BlockReader, projection: Projection, form: Form, thread: int) -> RowwiseEncoder | ColumnarEncoder:
+    """Each thread has its own."""
+    if form == "columnar":
+        return ColumnarEncoder(reader.schema, places=projection.places)
+    return RowwiseEncoder(reader.schema, places=projection.places, pad_unixtime=form == "padded")
+
+
+def row_at_once(point: ReadPoint, projection: Projection, key: bytes, form: Form) -> Batch | None:
+    """The whole of a scan of one key, from MemRowSets and cached blocks. None: it takes a ServedScan.
+
+    Raises as ServedScan.next() does.
+    """
+    reader = _reader(point.view.layout, projection, False)
+    if reader is None:
+        return None
+    try:
+        block = reader.find(point.view.keyed, point.snapshot, key)
+    except BlockingIOError:
+        return None
+    encoder = _encoder(reader, projection, form, threading.get_ident())
+    if block is not None:
+        encoder.add(block, 0, 0)        # one row goes whatever the size, and no room is taken for more
+    rows = RowwiseAnswer(*encoder.take()) if isinstance(encoder, RowwiseEncoder) else ColumnarAnswer(*encoder.take())
+    return Batch(False, rows, key if block is not None and projection.key_places else None)
+
+
+class _KeyScan:
+    """In the place of a TabletScan (V3)."""
+
+    stores_at_once = 1
+
+    def __init__(self, reader: BlockReader, point: ReadPoint, key: bytes) -> None:
+        self.schema, self._reader, self._point, self._key = reader.schema, reader, point, key
+        self.is_lookup_in_memory = not any(one.min_key <= key <= one.max_key for one in point.view.rowsets)
+
+    def blocks(self) -> Iterator[ColumnBlock]:
+        block = self._reader.find(self._point.view.keyed, self._point.snapshot, self._key)
+        if block is not None:
+            yield block
+
+
+def _scan_of(point: ReadPoint, projection: Projection, selection: Selection, may_cache: bool) -> TabletScan | _KeyScan:
+    view = point.view
+    if selection.key is not None and may_cache and (reader := _reader(view.layout, projection, True)) is not None:
+        return _KeyScan(reader, point, selection.key)
+    return TabletScan(view.rowsets, view.memrowsets, projection.schema, point.snapshot, columns=projection.names,
+                      predicates=selection.predicates, ordered=bool(projection.key_places), limit=selection.limit,
+                      lower=selection.lower, upper=selection.upper, since=point.since,
+                      deleted_column=None if point.since is None else DELETED, pulses=True)
+
+
 class ServedScan:
     """Args:
         cache_blocks: blocks that it reads from files go into the cache.
@@ -96,16 +168,12 @@ class ServedScan:
 
     def __init__(self, point: ReadPoint, projection: Projection, selection: Selection, form: Form, *,
                  cache_blocks: bool = True) -> None:
-        rowsets = point.view.rowsets
-        scan = TabletScan(rowsets, point.view.memrowsets, projection.schema, point.snapshot, columns=projection.names,
-                          predicates=selection.predicates, ordered=bool(projection.key_places), limit=selection.limit,
-                          lower=selection.lower, upper=selection.upper, since=point.since,
-                          deleted_column=None if point.since is None else DELETED, pulses=True)
+        scan = _scan_of(point, projection, selection, cache_blocks)
         self.is_lookup_in_memory = scan.is_lookup_in_memory
         self._projection = projection
         self._cache_blocks = cache_blocks
         self._stores_at_once = scan.stores_at_once
-        self._cursor_bytes = len(projection.names) * _CURSOR_BYTES if rowsets else 0
+        self._cursor_bytes = len(projection.names) * _CURSOR_BYTES if point.view.flushed else 0
         self._answers: RowwiseAnswers | ColumnarAnswers | Checksums
         if form == "checksum":
             self._answers = Checksums(scan, projection.places)

@@ -23,6 +23,7 @@ from scanned_table import (
     encoded_key,
     every_type,
     fill,
+    key_scan,
     new_scan,
     random_scan,
 )
@@ -67,6 +68,7 @@ def pair(kudu: oracle.KuduBinaries, tmp_path_factory: pytest.TempPathFactory) ->
 
 def test_random_scans_give_the_rows_keys_and_checksums_of_a_real_server(pair: Pair) -> None:
     requests = [random_scan(random.Random(seed), pair.tablet, pair.moments) for seed in range(tries(300))]
+    requests += [key_scan(random.Random(seed), pair.tablet, pair.moments) for seed in range(tries(100))]
 
     async def conversation(caller: Caller, _: str) -> dict[str, Any]:
         found: dict[str, Any] = {}

@@ -142,6 +142,23 @@ def _add_predicate(luck: random.Random, scan: Any, column: ColumnSchema) -> None
         scan.column_predicates.add(column=column.name, **kind)
 
 
+def key_scan(luck: random.Random, tablet: Tablet, moments: Sequence[int]) -> Any:
+    """As random_scan(), for one key: by equalities, by bounds, or by both. Some of them keep other conditions."""
+    request, row = random_scan(luck, tablet, moments), luck.randrange(ROWS + 9)
+    scan, way = request.new_scan_request, luck.choice(["equalities", "bounds", "both"])
+    if luck.random() < 0.8:
+        del scan.column_predicates[:], scan.DEPRECATED_range_predicates[:]
+    if way != "bounds":
+        for column in luck.sample(tablet.schema.key_columns, 2):
+            cell = cell_of(column, key_of(row)[column.name])
+            scan.column_predicates.add(column=column.name, equality={"value": cell})
+    if way != "equalities":
+        scan.ClearField("last_primary_key")
+        scan.start_primary_key = key = encoded_key(tablet.schema, row)
+        scan.stop_primary_key = (int.from_bytes(key) + 1).to_bytes(len(key))
+    return request
+
+
 def random_scan(luck: random.Random, tablet: Tablet, moments: Sequence[int]) -> Any:
     """A ScanRequestPB without mistakes, for a tablet that fill() has filled."""
     schema = tablet.schema

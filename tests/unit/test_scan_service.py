@@ -15,13 +15,25 @@ from typing import Any
 import pytest
 from effort import tries
 from scan_calls import SERVICE, following, serving
-from scanned_table import AT_SNAPSHOT, DELETED, ORDERED, YOUR_WRITES, every_type, fill, new_scan, random_scan, write
+from scanned_table import (
+    AT_SNAPSHOT,
+    DELETED,
+    ORDERED,
+    YOUR_WRITES,
+    every_type,
+    fill,
+    key_scan,
+    new_scan,
+    random_scan,
+    write,
+)
 
 import kudu_storage.client as client
 from consensus.tserver.scans import ScanOptions
 from consensus.tserver.scans.selections import BOUND_BYTES_MAX, PREDICATE_COUNT_MAX, VALUE_COUNT_MAX
 from consensus.tserver.scans.workers import Workers
 from kudu_storage import Tablet
+from kudu_storage._native.cfile.reader import thread_reads
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.keys import encode_key
 from kudu_storage.common.limits import COLUMN_COUNT_MAX
@@ -71,6 +83,10 @@ def cell(row: int) -> bytes:
     return struct.pack("<q", row)
 
 
+def equal_to(row: int) -> dict[str, Any]:
+    return {"column": "id", "equality": {"value": cell(row)}}
+
+
 def test_an_ordered_scan_is_resumed_behind_each_answer_at_its_snapshot(own: Tablet) -> None:
     async def main() -> None:
         async with serving(own) as (_, caller):
@@ -95,10 +111,52 @@ def test_a_row_is_found_by_its_key_however_a_client_asks(tablet: Tablet, row: in
 
     async def main() -> None:
         async with serving(tablet) as (_, caller):
-            for request in (scan_of(tablet, where={"column": "id", "equality": {"value": cell(row)}}),
+            for request in (scan_of(tablet, where=equal_to(row)),
                             scan_of(tablet, where={"column": "id", "in_list": {"values": [cell(2**40), cell(row)]}}),
                             scan_of(tablet, start_primary_key=start, stop_primary_key=stop, **BY_KEY)):
                 assert (await caller.scan(request)).rows == ALL[row:row + 1]
+
+    asyncio.run(main())
+
+
+def test_a_scan_of_one_key_gives_what_any_scan_gives_and_the_loop_reads_no_file(tmp_path: Path) -> None:
+    rows_at_once = 0
+
+    async def main() -> None:
+        nonlocal rows_at_once
+        _, missed_bytes = thread_reads()
+        async with serving(tablet, scanner_time_budget_ms=600_000) as (_, caller):
+            for luck in map(random.Random, range(tries(300))):
+                request = key_scan(luck, tablet, moments)
+                found = await caller.scan(request)
+                request.new_scan_request.column_predicates.add(column="k1", is_not_null={})     # true of each row
+                expected = await caller.scan(request)
+                rows_at_once += bool(found.rows) and not found.responses[0].resource_metrics.queue_duration_nanos
+                for response in (*found.responses, *expected.responses):
+                    response.ClearField("resource_metrics")
+                    response.ClearField("propagated_timestamp")
+                assert found == expected, request
+        assert thread_reads()[1] == missed_bytes
+
+    with Tablet.create(tmp_path / "fs", every_type(), durability="os", maintenance="manual") as tablet:
+        moments = fill(tablet)
+        asyncio.run(main())
+    assert rows_at_once > 20
+
+
+def test_a_row_in_memory_or_in_the_cache_takes_no_scanner(own: Tablet) -> None:
+    async def main() -> None:
+        async with serving(own, scanner_max_count=1) as (served, caller):
+            flushed, fresh = scan_of(own, where=equal_to(7)), scan_of(own, where=equal_to(7000))
+            for _ in range(2):      # a block is unpacked when it is read again
+                await caller.scan(flushed)
+            assert (await caller.ask("Scan", scan_of(own, 1))).has_more_results
+            write(own, "update", [(7, "new")])
+            assert (await caller.scan(flushed)).rows == [(7, "new")]
+            assert (await caller.scan(fresh)).rows == [ALL[7000]]
+            assert await caller.verdict("Scan", scan_of(own, where=equal_to(8))) == "ERROR_SERVER_TOO_BUSY"
+            served.service.quiescing = True
+            assert await caller.verdict("Scan", fresh) == "TABLET_NOT_RUNNING SERVICE_UNAVAILABLE"
 
     asyncio.run(main())
 
@@ -279,7 +337,8 @@ def test_workers_are_not_done_with_a_tablet_while_cancelled_work_still_runs() ->
     asyncio.run(main())
 
 
-def test_a_damaged_file_fails_its_tablet_only(tablet: Tablet, own: Tablet) -> None:
+@pytest.mark.parametrize("where", [None, equal_to(4321)], ids=["all", "by key"])
+def test_a_damaged_file_fails_its_tablet_only(tablet: Tablet, own: Tablet, where: dict[str, Any] | None) -> None:
     for path in Path(own.path).rglob("*.data"):
         if (at := path.read_bytes().find(b"row 4321")) >= 0:
             with path.open("r+b") as file:
@@ -287,7 +346,7 @@ def test_a_damaged_file_fails_its_tablet_only(tablet: Tablet, own: Tablet) -> No
 
     async def main() -> None:
         async with serving(tablet, own) as (served, caller):
-            assert await caller.verdict("Scan", scan_of(own, 1 << 20)) == "TABLET_FAILED CORRUPTION"
+            assert await caller.verdict("Scan", scan_of(own, 1 << 20, where)) == "TABLET_FAILED CORRUPTION"
             assert (await caller.scan(scan_of(tablet, **BY_KEY))).rows == ALL
             assert [list(map(type, replica.failures)) for replica in served.tablets.values()] == [[], [BadChecksum]]
 
@@ -353,7 +412,7 @@ def test_no_request_breaks_a_handler_or_fails_a_tablet(tmp_path: Path) -> None:
     async def main() -> None:
         async with serving(tablet, scanner_memory_limit_mb=2**20) as (served, caller):
             for luck in map(random.Random, range(tries(150))):
-                asked = random_scan(luck, tablet, moments).new_scan_request
+                asked = luck.choice([random_scan, random_scan, key_scan])(luck, tablet, moments).new_scan_request
                 for method, data in (spoiled_call(luck, asked) for _ in range(10)):
                     typed = typed_method(SERVICE, method)
                     try:

@@ -13,7 +13,7 @@ from consensus.tserver.scans.refusals import bad_spec, invalid
 from consensus.tserver.scans.selections import VALUE_BYTES, selection_of
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.tablet.served_scan import Form, ReadPoint, ServedScan
+from kudu_storage.tablet.served_scan import Batch, Form, ReadPoint, Selection, ServedScan, row_at_once
 
 READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = 1, 2, 3       # kudu.ReadMode
 UNORDERED, ORDERED = 1, 2                                       # kudu.OrderMode
@@ -22,9 +22,9 @@ _ANCIENT: Final = "is earlier than the ancient history mark"    # backup tools l
 
 
 class NewScan:
-    """All its methods raise TabletRefusal."""
+    """All its methods raise TabletRefusal. key: what key_of() has found for the tablet's schema of now."""
 
-    def __init__(self, message: Any, tablet: Readable, is_checksum: bool) -> None:
+    def __init__(self, message: Any, tablet: Readable, is_checksum: bool, key: bytes | None = None) -> None:
         self._message = message
         self._tablet = tablet
         self._columns = asked_columns(message.projected_columns)
@@ -32,7 +32,8 @@ class NewScan:
         if message.order_mode != UNORDERED and not (self._ordered and message.read_mode == READ_AT_SNAPSHOT):
             raise bad_spec("a scan is UNORDERED, or ORDERED with READ_AT_SNAPSHOT")
         self._schema = tablet.rows.schema
-        self._selection = selection_of(message, self._schema, ordered=self._ordered)
+        self._selection = (selection_of(message, self._schema, ordered=self._ordered) if key is None
+                           else Selection((), key, key + b"\0", None, key))
         self._form: Form = "checksum" if is_checksum else _form_of(message.row_format_flags)
         self._since: int | None = message.snap_start_timestamp if message.HasField("snap_start_timestamp") else None
 
@@ -77,15 +78,25 @@ class NewScan:
 
     def open(self, at: int | None) -> ServedScan:
         """When the tablet's clean time has reached `at`. The columns are those of now, whatever the snapshot."""
-        try:
-            point = ReadPoint.of(self._tablet.rows, at, self._since)
-        except InvalidArgument as error:
-            raise invalid(TabletError.INVALID_SNAPSHOT, f"the snapshot {_ANCIENT}: {error.detail}") from None
-        selection = self._selection
+        point, selection = self._read_point(at), self._selection
         if point.view.schema is not self._schema:       # it was altered while the scan waited
             selection = selection_of(self._message, point.view.schema, ordered=self._ordered)
         projection = self._columns.projection(point.view.layout, ordered=self._ordered, is_diff=self._since is not None)
         return ServedScan(point, projection, selection, self._form, cache_blocks=self._message.cache_blocks)
+
+    def at_once(self, at: int | None) -> Batch | None:
+        """In the place of open(): all of a scan of one key, unless that needs a file. Also raises READ_ERRORS."""
+        point, key = self._read_point(at), self._selection.key
+        if key is None or point.view.schema is not self._schema:
+            return None
+        projection = self._columns.projection(point.view.layout, ordered=self._ordered, is_diff=False)
+        return row_at_once(point, projection, key, self._form)
+
+    def _read_point(self, at: int | None) -> ReadPoint:
+        try:
+            return ReadPoint.of(self._tablet.rows, at, self._since)
+        except InvalidArgument as error:
+            raise invalid(TabletError.INVALID_SNAPSHOT, f"the snapshot {_ANCIENT}: {error.detail}") from None
 
 
 def _form_of(flags: int) -> Form:

@@ -9,11 +9,11 @@ from typing import Any, Final
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from consensus.tserver.scans.projections import check_defaults, matching_column
 from consensus.tserver.scans.refusals import bad_spec, invalid
-from kudu_storage.common.keys import decode_key_cell
+from kudu_storage.common.keys import decode_key_cell, encode_key_cell
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat
-from kudu_storage.table.predicates import Predicate
+from kudu_storage.table.predicates import Predicate, only_key
 from kudu_storage.tablet.served_scan import Selection
 
 # Clients merge the predicates of a column, so they send a few hundred at most. Each bloom filter counts as one.
@@ -47,6 +47,37 @@ def selection_of(scan: Any, schema: Schema, *, ordered: bool) -> Selection:
     if scan.HasField("limit"):
         limit = scan.limit if scan.limit < 2**63 else 0         # Kudu reads it as a signed number
     return Selection(predicates, lower, upper, limit)
+
+
+def key_of(scan: Any, schema: Schema) -> bytes | None:
+    """The encoded key, if the scan asks for that row with no other condition: by equalities, by bounds, or by both.
+
+    None for any other scan, also one that selection_of() refuses.
+    """
+    predicates, columns, key = scan.column_predicates[:], schema.key_columns, None
+    if predicates:
+        if len(predicates) != len(columns):
+            return None
+        cells, key = {one.column: one.equality for one in predicates}, b""
+        for column in columns:
+            equality = cells.get(column.name)
+            if equality is None or not equality.HasField("value"):
+                return None
+            cell = equality.value
+            if column.type.width_bytes not in (0, len(cell)):
+                return None
+            key += encode_key_cell(column, cell, is_last=column is columns[-1])
+    has = scan.HasField
+    if (scan.DEPRECATED_range_predicates or has("last_primary_key") or has("snap_start_timestamp")
+            or (not 0 < scan.limit < 2**63 and has("limit"))):
+        return None
+    try:
+        lower, upper = key_bound(scan, "start_primary_key", schema), key_bound(scan, "stop_primary_key", schema)
+    except TabletRefusal:
+        return None
+    if key is None:
+        return only_key(schema, lower, upper)
+    return key if (lower is None or lower <= key) and (upper is None or key < upper) else None
 
 
 def key_bound(message: Any, field: str, schema: Schema, code: TabletError = TabletError.INVALID_SCAN_SPEC

@@ -2,7 +2,8 @@
 
  C1  Calls of one scanner take turns. A call that fails, is cancelled or is out of sequence ends the scanner, so no
      client goes on behind rows that it never got.
- C2  The loop itself reads one key of a MemRowSet, and nothing else: a change of threads would take longer than that.
+ C2  The loop itself reads one key from memory, and nothing else: a change of threads would take longer than that.
+     Where a scan is no more than that, it is answered at once, with neither a task nor a scanner.
  C3  While an answer is on its way a worker makes the next one, of the same size.
 """
 from __future__ import annotations
@@ -17,8 +18,9 @@ from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from consensus.tserver.ports import Readable
 from consensus.tserver.scans.new_scan import NewScan
 from consensus.tserver.scans.options import ScanOptions
-from consensus.tserver.scans.refusals import busy, invalid, refusing
+from consensus.tserver.scans.refusals import READ_ERRORS, busy, invalid, refusing
 from consensus.tserver.scans.scanners import Scanner, Scanners, expired
+from consensus.tserver.scans.selections import key_of
 from consensus.tserver.scans.splitting import split_key_range
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.limits import KIB, MIB
@@ -56,9 +58,9 @@ class ScanService:
         self._scanners = Scanners(options)
 
     def handlers(self) -> dict[str, Handler]:
-        methods = {"Scan": self._scan, "ScannerKeepAlive": self._keep_alive, "Checksum": self._checksum,
-                   "SplitKeyRange": self._split}
-        return {name: _handler(name, serve) for name, serve in methods.items()}
+        others = {"ScannerKeepAlive": self._keep_alive, "Checksum": self._checksum, "SplitKeyRange": self._split}
+        return {"Scan": _handler("Scan", self._scan, self._scan_at_once),
+                **{name: _handler(name, serve) for name, serve in others.items()}}
 
     @property
     def active_count(self) -> int:
@@ -89,6 +91,31 @@ class ScanService:
             batch = await self._begin(call, request, request.new_scan_request, response, is_checksum=False)
         else:
             batch = await self._continue(call, request, request.scanner_id, is_checksum=False)
+        return self._answer(batch, received_ns, response)
+
+    def _scan_at_once(self, call: Request, request: Any, response: Any) -> list[memoryview] | None:
+        """C2. None leaves the call to _scan(), which also judges all that went wrong here."""
+        if (len(call.message) > _SMALL_REQUEST_BYTES or request.call_seq_id or request.HasField("scanner_id")
+                or self.quiescing or call.peer.unsent_bytes > UNSENT_BYTES_MAX or not self._batch_bytes(request)):
+            return None
+        received_ns, asked = time.monotonic_ns(), request.new_scan_request
+        try:
+            tablet = self._tablet(call, asked.tablet_id)
+            key = key_of(asked, tablet.rows.schema)
+            if key is None:
+                return None
+            new = NewScan(asked, tablet, False, key)
+            at = new.pick_timestamp(self._clock)
+            batch = new.at_once(at) if at is None or at <= tablet.clean_time else None
+        except (TabletRefusal, *READ_ERRORS):
+            return None
+        if batch is None:
+            return None
+        if at is not None:
+            response.snap_timestamp = at
+        return self._answer(batch, received_ns, response)
+
+    def _answer(self, batch: Batch, received_ns: int, response: Any) -> list[memoryview]:
         _describe(batch, received_ns, response)
         response.propagated_timestamp = self._clock.timestamp()
         if batch.last_key:
@@ -127,10 +154,13 @@ class ScanService:
         return []
 
     # -- the first call of a scan --------------------------------------------------------------------------------------
-    def _new_scanner(self, call: Request, tablet_id: bytes) -> Scanner:
+    def _tablet(self, call: Request, tablet_id: bytes) -> Readable:
         tablet = self._running(tablet_id[:KIB].decode(errors="replace"))
         call.trace = (tablet.tablet_id, ())
-        return self._scanners.add(tablet, call.peer.user, len(call.message))
+        return tablet
+
+    def _new_scanner(self, call: Request, tablet_id: bytes) -> Scanner:
+        return self._scanners.add(self._tablet(call, tablet_id), call.peer.user, len(call.message))
 
     async def _begin(self, call: Request, request: Any, asked: Any, response: Any, *, is_checksum: bool) -> Batch:
         if self.quiescing:
@@ -159,7 +189,7 @@ class ScanService:
         """Gives the scanner its scan. Returns the timestamp of the snapshot, if it has one."""
         tablet, is_small = scanner.tablet, len(call.message) <= _SMALL_REQUEST_BYTES
         check = partial(NewScan, asked, tablet, scanner.is_checksum)
-        new = check() if is_small else await self._scanners.start(scanner, check)
+        new = check(key_of(asked, tablet.rows.schema)) if is_small else await self._scanners.start(scanner, check)
         scanner.request_bytes += new.values_bytes
         at = new.pick_timestamp(self._clock)
         if at is not None and at > tablet.clean_time:
@@ -243,13 +273,18 @@ class ScanService:
         return min(int(request.batch_size_bytes), self._options.scanner_max_batch_size_bytes)
 
 
-def _handler(name: str, serve: Callable[[Request, Any, Any], Awaitable[list[memoryview]]]) -> Handler:
+def _handler(name: str, serve: Callable[[Request, Any, Any], Awaitable[list[memoryview]]],
+             at_once: Callable[[Request, Any, Any], list[memoryview] | None] = lambda *_: None) -> Handler:
     request_type, response_type = (message_class(f"kudu.tserver.{name}{kind}PB") for kind in ("Request", "Response"))
 
-    async def handle(call: Request) -> Answer:
-        response = response_type()
+    def handle(call: Request) -> Answer | Awaitable[Answer]:
+        request, response = parse_message(request_type, call), response_type()
+        sidecars = at_once(call, request, response)
+        return later(call, request, response) if sidecars is None else Response(response.SerializeToString(), sidecars)
+
+    async def later(call: Request, request: Any, response: Any) -> Answer:
         try:
-            sidecars = await serve(call, parse_message(request_type, call), response)
+            sidecars = await serve(call, request, response)
         except TabletRefusal as refusal:
             return refusing(response_type, refusal)
         return Response(response.SerializeToString(), sidecars)

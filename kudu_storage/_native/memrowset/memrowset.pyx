@@ -788,9 +788,8 @@ cdef class RowScan:
             raise MemoryError()
         for stored in range(len(rows.layouts)):
             base = rows.layouts[stored]
-            positions = {c.id: n for n, c in enumerate(base.schema)}
             for i in range(columns):
-                source.base_columns[stored * columns + i] = positions.get(self.layout.schema.columns[i].id, -1)
+                source.base_columns[stored * columns + i] = column_of_id(&base.info, <uint32_t> self.layout.info.columns[i].id)
         return 0
 
     def __dealloc__(self):

@@ -1,9 +1,11 @@
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
+from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage.common.schema import Schema
 
 class KeyedStores:
     def __init__(self, memory: Iterable[MemRowSet], rowsets: Iterable[Any], layout: RowLayout) -> None: ...
@@ -24,3 +26,12 @@ class PointReader:
     def get_many(self, stores: KeyedStores, snapshot: Snapshot, keys: Iterable[object]) -> list[Any]:
         """A row or None for each key."""
     def contains(self, stores: KeyedStores, snapshot: Snapshot, key: object) -> bool: ...
+
+class BlockReader(PointReader):
+    """Gives a row as a block of the named columns. Without `waits` it raises BlockingIOError where it needs a file."""
+
+    def __init__(self, layout: RowLayout, names: Sequence[str], *, waits: bool) -> None: ...
+    @property
+    def schema(self) -> Schema: ...
+    def find(self, stores: KeyedStores, snapshot: Snapshot, key: bytes) -> ColumnBlock | None:
+        """By an encoded key."""

@@ -18,13 +18,16 @@ from libc.string cimport memcpy, memset
 
 from kudu_storage._native.cfile.bloom cimport city_hash64
 from kudu_storage._native.cfile.index cimport compare_bytes
-from kudu_storage._native.columns.block cimport KIND_BINARY, KIND_FIXED, ColumnBuffers, value_at
+from kudu_storage._native.columns.block cimport (
+    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
+    value_at,
+)
 from kudu_storage._native.scans.key_ranges cimport KeyRange, ranges_end, ranges_link, ranges_reach
 from kudu_storage._native.memrowset.memrowset cimport MemRowSet
 from kudu_storage._native.rows.mvcc cimport Snapshot, SnapshotInfo
 from kudu_storage._native.rows.row_cells cimport FoundCell
 from kudu_storage._native.scans.row_changes cimport RowDeltas, row_deltas_free
-from kudu_storage._native.rows.layout cimport RowLayout
+from kudu_storage._native.rows.layout cimport ColumnLayout, RowLayout
 from kudu_storage._native.memrowset.lookup cimport find_in_memory
 from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_UNSET
 from kudu_storage._native.scans.point_rows cimport CellOwner, StoredRows, cell_owner_release
@@ -115,9 +118,11 @@ cdef class KeyedStores:
             free(ranges)
         return 0
 
-    cdef StoredRows _rows_at(self, Py_ssize_t place):
+    cdef StoredRows _rows_at(self, Py_ssize_t place, bint waits):
         found = self.places[place]
         if not isinstance(found, StoredRows):
+            if not waits:
+                raise BlockingIOError()
             found = self.places[place] = found.stored_rows(self.layout)
         return found
 
@@ -140,6 +145,7 @@ cdef class PointReader:
     cdef list kinds
     cdef ValueWay* ways             # by column
     cdef int32_t column_count
+    cdef bint waits                 # for files; else BlockingIOError
 
     def __init__(self, RowLayout layout not None, row_type):
         cdef int32_t i
@@ -147,6 +153,7 @@ cdef class PointReader:
             raise InvalidArgument("a reader is made once")
         self.layout = layout
         self.row_type = row_type
+        self.waits = True
         self.keys = KeyEncoder(layout)
         self.described = list(layout.schema)
         self.kinds = [column.type.name for column in self.described]
@@ -250,8 +257,8 @@ cdef class PointReader:
         key_hash = city_hash64(data, size)
         while place and ranges_reach(stores.ranges, place - 1, data, size):
             place -= 1
-            rows = stores._rows_at(place)
-            row = rows.find(data, size, key_hash)
+            rows = stores._rows_at(place, self.waits)
+            row = rows.find(data, size, key_hash, self.waits)
             if row >= 0:
                 found = self._read(rows, <uint64_t> row, snapshot, cells, wanted)
                 if found is not None:
@@ -264,7 +271,7 @@ cdef class PointReader:
         memset(&deltas, 0, sizeof(RowDeltas))
         memset(cells, 0, <size_t> self.column_count * sizeof(FoundCell))        # CELL_UNSET
         try:
-            if not rows.settle(row, snapshot, &deltas, cells):
+            if not rows.settle(row, snapshot, &deltas, cells, self.waits):
                 return None
             return self._row(cells, rows, row) if wanted else True
         finally:
@@ -283,7 +290,7 @@ cdef class PointReader:
             cell = cells[i]
             try:
                 if cell.state == CELL_UNSET:
-                    rows.base_cell(i, row, &cell, &owner)
+                    rows.base_cell(i, row, &cell, &owner, self.waits)
                 value = None if cell.state == CELL_NULL else self._value(i, &cell)
             finally:
                 cell_owner_release(&owner)
@@ -312,3 +319,57 @@ cdef class PointReader:
             offsets[0], offsets[1] = 0, <int32_t> cell.size
             column.kind, column.offsets, column.data, column.data_bytes = KIND_BINARY, offsets, <uint8_t*> cell.data, cell.size
         return value_at(&column, 0, self.kinds[i], self.described[i])
+
+
+cdef class BlockReader(PointReader):
+    """Gives a row as a block. Only the files of the named columns are read."""
+    cdef readonly object schema
+    cdef list places                # of the block's columns in the layout
+
+    def __init__(self, RowLayout layout not None, names, *, bint waits):
+        super().__init__(layout, tuple)
+        self.schema = layout.schema.project(names)
+        self.places = [layout.schema.find(name) for name in names]
+        self.waits = waits
+
+    def find(self, KeyedStores stores not None, Snapshot snapshot not None, bytes key not None):
+        return self._find(stores, &snapshot.info, key, True)
+
+    cdef object _row(self, const FoundCell* cells, StoredRows rows, uint64_t row):
+        cdef ColumnBlock made = ColumnBlock.__new__(ColumnBlock)
+        cdef BlockBuffers* block = block_new(<int32_t> len(self.places), 1)
+        cdef FoundCell cell
+        cdef CellOwner owner
+        cdef int32_t i, place
+        if block == NULL:
+            raise MemoryError()
+        made.buffers, made.schema = block, self.schema
+        owner.unpacked, owner.read = NULL, NULL
+        for i in range(block.column_count):
+            place = self.places[i]
+            cell = cells[place]
+            try:
+                if cell.state == CELL_UNSET:
+                    rows.base_cell(place, row, &cell, &owner, self.waits)
+                self._put(block, i, &self.layout.info.columns[place], &cell)
+            finally:
+                cell_owner_release(&owner)
+        block.row_count = 1
+        return made
+
+    cdef int _put(self, BlockBuffers* block, int32_t i, const ColumnLayout* info, const FoundCell* cell) except -1:
+        cdef ColumnBuffers* column = &block.columns[i]
+        cdef bint is_null = cell.state == CELL_NULL
+        if not info.nullable if is_null else info.width and cell.size != info.width:
+            raise BadFormat(f"a cell that does not fit column {self.schema.columns[i].name!r}")
+        if block_init_column(block, i, KIND_FIXED if info.width else KIND_BINARY, info.width, is_null) < 0:
+            raise MemoryError()
+        if is_null:
+            column.validity[0], column.null_count = 0, 1
+        elif info.width:
+            memcpy(column.values, cell.data, info.width)
+        elif cell.size:
+            if block_append_bytes(column, cell.data, cell.size) < 0:
+                raise MemoryError()
+            column.offsets[1] = <int32_t> cell.size
+        return 0

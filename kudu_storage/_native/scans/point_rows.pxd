@@ -20,7 +20,10 @@ cdef struct CellOwner:
 cdef void cell_owner_release(CellOwner* owner) noexcept nogil
 
 cdef class StoredRows:
-    """Shared by threads, which hold the GIL; it is let go of where a file must be read."""
+    """Shared by threads, which hold the GIL; it is let go of where a file must be read.
+
+    Without `waits` a method raises BlockingIOError in the place of reading a file.
+    """
     cdef readonly RowLayout layout
     cdef readonly int64_t row_count
     cdef tuple finder_arguments
@@ -30,10 +33,11 @@ cdef class StoredRows:
     cdef DeltaMemStore memory
     cdef DeltaMemStore flushing             # the one before `memory`, or None
     # The row of a key, dead or live, or KEY_ABSENT.
-    cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2
+    cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits) except -2
     # Whether the row is live at the snapshot; cells that deltas change are filled, and point into `found`, others are unset.
-    cdef bint settle(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found, FoundCell* cells) except -1
+    cdef bint settle(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found, FoundCell* cells,
+                     bint waits) except -1
     # The cell as it is in the base data. `owner` is to be released once the cell was looked at.
-    cdef int base_cell(self, int32_t column, uint64_t row, FoundCell* cell, CellOwner* owner) except -1
+    cdef int base_cell(self, int32_t column, uint64_t row, FoundCell* cell, CellOwner* owner, bint waits) except -1
     cdef int _default(self, int32_t column, FoundCell* cell) except -1
     cdef int _read_cell(self, CFileReader file, uint64_t row, FoundCell* cell, CellOwner* owner) except -1

@@ -60,24 +60,27 @@ cdef class StoredRows:
                 check_column_file(file, column, self.row_count)
                 file.prepare_rows()
 
-    cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2:
+    cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits) except -2:
         cdef KeyFinder finder = self.idle
         cdef int64_t row
         self.idle = None
         if finder is None:
             finder = KeyFinder(*self.finder_arguments)
         row = finder.find_at_once(key, size, key_hash)
-        if row == KEY_WAITS:
+        if row == KEY_WAITS and waits:
             with nogil:
                 row = finder.find(key, size, key_hash)
         self.idle = finder
+        if row == KEY_WAITS:
+            raise BlockingIOError()
         return row
 
-    cdef bint settle(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found, FoundCell* cells) except -1:
+    cdef bint settle(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found, FoundCell* cells,
+                     bint waits) except -1:
         cdef bint live = True
         cdef DeltaFinder file
         for file in self.deltas:
-            file.add(row, snapshot, found)
+            file.add(row, snapshot, found, waits)
         if self.memory.last_is_delete(row) >= 0 or (self.flushing is not None and self.flushing.last_is_delete(row) >= 0):
             add_memory_deltas(found, self.flushing, self.memory, row, snapshot)
         if found.entries.size or found.entries.failed:
@@ -88,7 +91,7 @@ cdef class StoredRows:
                 raise
         return live
 
-    cdef int base_cell(self, int32_t column, uint64_t row, FoundCell* cell, CellOwner* owner) except -1:
+    cdef int base_cell(self, int32_t column, uint64_t row, FoundCell* cell, CellOwner* owner, bint waits) except -1:
         cdef CFileReader file = self.files[column]
         cdef uint64_t offset
         if file is None:
@@ -97,6 +100,8 @@ cdef class StoredRows:
         owner.unpacked = unpacked_find(file, offset)
         if owner.unpacked == NULL or row - unpacked_of(owner.unpacked).first_row >= unpacked_of(owner.unpacked).row_count:
             cell_owner_release(owner)
+            if not waits:
+                raise BlockingIOError()
             return self._read_cell(file, row, cell, owner)
         unpacked_cell(unpacked_of(owner.unpacked), &file.dictionary, row - unpacked_of(owner.unpacked).first_row, cell)
         return 0

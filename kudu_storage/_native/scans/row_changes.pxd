@@ -29,6 +29,7 @@ cdef class DeltaFinder:
     cdef bint has_stats
     cdef uint64_t lowest, highest       # timestamps, if the footer tells
     cdef bytes leaf_rows                # u32 each: the row of the first delta in each block; None: not asked for yet
-    cdef int add(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found) except -1
+    cdef int add(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found, bint waits) except -1
     cdef int _load_leaf_rows(self) except -1
-    cdef int _add_leaf(self, uint32_t leaf, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found) except -1
+    cdef int _add_leaf(self, uint32_t leaf, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found,
+                       bint waits) except -1

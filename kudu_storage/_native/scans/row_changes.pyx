@@ -152,8 +152,8 @@ cdef class DeltaFinder:
         self.leaf_rows = array("I", self.file.leaf_rows()).tobytes()
         return 0
 
-    cdef int add(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found) except -1:
-        """The row's deltas that matter to the snapshot. May block on disk, without the GIL."""
+    cdef int add(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found, bint waits) except -1:
+        """The row's deltas that matter to the snapshot. If it `waits`, it may block on disk, without the GIL."""
         cdef bytes leaf_rows            # kept: another thread that loads them too replaces the object's own
         cdef const uint32_t* rows
         cdef Py_ssize_t low = 0, high, middle, count
@@ -161,6 +161,8 @@ cdef class DeltaFinder:
                                    else snapshot_may_apply_from(snapshot, self.lowest)):
             return 0
         if self.leaf_rows is None:
+            if not waits:
+                raise BlockingIOError()
             self._load_leaf_rows()
         leaf_rows = self.leaf_rows
         rows = <const uint32_t*> PyBytes_AS_STRING(leaf_rows)
@@ -173,16 +175,19 @@ cdef class DeltaFinder:
                 high = middle
         low = max(low - 1, 0)           # the block before may end with deltas of this row
         while low < count and rows[low] <= row:
-            self._add_leaf(<uint32_t> low, row, snapshot, found)
+            self._add_leaf(<uint32_t> low, row, snapshot, found, waits)
             low += 1
         return 0
 
-    cdef int _add_leaf(self, uint32_t leaf, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found) except -1:
+    cdef int _add_leaf(self, uint32_t leaf, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found,
+                       bint waits) except -1:
         cdef uint64_t offset = _decoded_offset(flat_pointer(&self.reader.values, leaf).offset)
         cdef CachedBlock* block = NULL if self.reader.cache is None else self.reader.cache.find(self.reader.file_id, offset)
         cdef const Delta* deltas
         cdef size_t low = 0, high, middle, count
         if block == NULL:
+            if not waits:
+                raise BlockingIOError()
             block = _keep(self.reader, offset, self.file.decode(self.reader.cursor(), leaf))
         deltas = _deltas_of(block)
         count = high = (<const DeltaBlock*> block.data).count
