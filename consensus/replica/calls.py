@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-from asyncio import _get_running_loop
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Final
@@ -18,7 +17,7 @@ from consensus.raft.refusals import Refusal
 from consensus.raft.state import State
 from consensus.raft.status import Status
 from consensus.raft.timing import Timing
-from consensus.replica.arguments import payload_of, payloads_of, seconds_of
+from consensus.replica.arguments import seconds_of
 from consensus.replica.changes import ConfigPlan, known_name, names_of, wanted_changes
 from consensus.replica.failures import PeerFailures
 from consensus.replica.first_start import absent_members
@@ -26,7 +25,7 @@ from consensus.replica.keeper import SnapshotKeeper
 from consensus.replica.member import Member
 from consensus.replica.membership import Membership
 from consensus.replica.ports import Network
-from consensus.replica.rounds import Call, EachCall, Outcome
+from consensus.replica.proposing import TIMEOUT_S, ReplicaBase
 from consensus.replica.state_machine import Applier
 from consensus.replica.status import Life, ReplicaStatus, Transferred, lag
 from consensus.replica.waiting import Watchers, check_loop
@@ -38,16 +37,14 @@ from kudu_storage.errors import (
     ReplicaFailed,
     RequestDenied,
     Timeout,
-    WithinStateMachine,
 )
 
-TIMEOUT_S: Final = 10.0
 # So many election timeouts after a successor was told to stand, a transfer without a timeout has failed.
 GIVEN_UP_AFTER: Final = 10
 
 
-class ReplicaCalls:
-    """See above. The attributes are those of a RaftReplica."""
+class ReplicaCalls(ReplicaBase):
+    """See above. The attributes are those of a RaftReplica; submit() and its kin are in the base."""
 
     name: str
     failure: BaseException | None
@@ -79,58 +76,6 @@ class ReplicaCalls:
         exception that apply() raised."""
         self._refuse_within()
         return await self.submit_many(payloads, timeout)
-
-    def submit(self, payload: bytes, timeout: float | None = TIMEOUT_S) -> asyncio.Future[Any]:
-        """propose() that gives a future at once: for servers, which can answer from its callback without a task a call.
-
-        Raises what is known at once (NotLeader, ProposalsFull and so on); the rest comes by the future. Cancelling that
-        takes nothing back. From the loop's thread; apply() may call it, and must not wait for the future.
-        """
-        data = payload if type(payload) is bytes else payload_of(payload)
-        return self._submit([data], len(data), False, timeout)
-
-    def submit_many(self, payloads: Iterable[bytes], timeout: float | None = TIMEOUT_S) -> asyncio.Future[list[Any]]:
-        """propose_many(), as submit()."""
-        data = payloads_of(payloads)
-        if data:
-            return self._submit(data, sum(map(len, data)), True, timeout)
-        self._require_part()
-        nothing: asyncio.Future[list[Any]] = self._loop.create_future()
-        nothing.set_result([])
-        return nothing
-
-    def submit_for(self, outcome: Outcome, payload: bytes, timeout: float | None = TIMEOUT_S) -> None:
-        """submit() that tells `outcome`, such as a request of kudu_storage.rpc, and not a future: from within the turn
-        that applied the operation, so that a server answers many calls with one write. Raises as submit()."""
-        data = payload if type(payload) is bytes else payload_of(payload)
-        self._propose(Call(outcome, 1, False), [data], len(data), timeout)
-
-    def submit_each_for(self, outcome: Outcome, payloads: list[bytes], timeout: float | None = TIMEOUT_S) -> None:
-        """submit_for() for several who came together, such as Requests of kudu_storage.rpc: no Python runs for each.
-
-        `outcome` is told a list: of each operation what apply() returned, or the exception that it raised; or of all
-        of them one exception. Raises as submit().
-        """
-        payloads = payloads_of(payloads)
-        if payloads:
-            self._propose(EachCall(outcome, len(payloads)), payloads, sum(map(len, payloads)), timeout)
-        else:
-            outcome.set_result([])
-
-    def _submit(self, payloads: list[bytes], size_bytes: int, many: bool, timeout: float | None) -> asyncio.Future[Any]:
-        if self._life is not Life.RUNNING:
-            self._require_part()
-        future: asyncio.Future[Any] = self._loop.create_future()
-        self._propose(Call(future, len(payloads), many), payloads, size_bytes, timeout)
-        return future
-
-    def _propose(self, call: Call, payloads: list[bytes], size_bytes: int, timeout: float | None) -> None:
-        member = self._member
-        if member is None or self._life is not Life.RUNNING or _get_running_loop() is not self._loop:
-            member = self._require_part()
-        if type(timeout) is not float or not 0 <= timeout < math.inf:
-            timeout = seconds_of(timeout)
-        member.propose(call, payloads, size_bytes, timeout)
 
     # -- reads ---------------------------------------------------------------------------------------------------------
     async def read_barrier(self, timeout: float | None = TIMEOUT_S) -> int:
@@ -199,17 +144,17 @@ class ReplicaCalls:
         begun_s = self._loop.time()
         if state.commit_index < lead.first_index:
             await self.read_barrier(timeout)        # it leads since a moment ago, and cannot change anything yet
-        after = config_after(state, checked, cas)
+        after = config_after(member.raft.state, checked, cas)
         patience_s = min(2 * self._timing.heartbeat_us / 1e6, math.inf if timeout is None else timeout)
         while after is Refusal.LEARNER_IS_EMPTY and self._loop.time() < begun_s + patience_s:
             await asyncio.sleep(self._timing.heartbeat_us / 8e6)            # it may not have answered this leader yet
-            after = config_after(state, checked, cas)
+            after = config_after(member.raft.state, checked, cas)
         if isinstance(after, Refusal):
             raise self._denied(after)
         if not dry_run:
             left = None if timeout is None else max(timeout - (self._loop.time() - begun_s), 0.0)
             self._raise_denied(await self.ask_change(wanted, cas, left))
-            after = state.configs.active
+            after = member.raft.state.configs.active
         return self._members.plan(after, member.status(), self._timing.election_timeout_us)
 
     async def unsafe_change_config(self, retained: Iterable[str], timeout: float | None = TIMEOUT_S) -> None:
@@ -258,7 +203,7 @@ class ReplicaCalls:
 
     @property
     def is_leader(self) -> bool:
-        return self._running is not None and self._running.raft.state.leadership is not None
+        return self._running is not None and self._running.is_leader
 
     @property
     def leader(self) -> str | None:
@@ -327,10 +272,3 @@ class ReplicaCalls:
         if self._life is Life.COPYING:
             raise self._member.not_leader()
         return self._member
-
-    def _refuse_within(self) -> None:
-        """A state machine may submit() what is to follow: that waits for nothing."""
-        if self._life is Life.RUNNING and self._applier.inside is not None and _get_running_loop() is self._loop \
-                and self._applier.is_within():
-            raise WithinStateMachine("the state machine's apply() and snapshot() cannot wait for their own replica",
-                                     advice="return first: whoever proposed the operation can propose the next one")

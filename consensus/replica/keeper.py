@@ -37,7 +37,7 @@ class SnapshotKeeper:
         self._every_bytes = every_bytes
         self._disk = disk
         self._capture = capture
-        self._taken_bytes = 0               # of log, by its marks, when the last one was begun
+        self.due_at_bytes = every_bytes     # of log, by its marks: above it the next one is due
         self._task: asyncio.Task[OpId] | None = None
         self._anchor: Anchor | None = None
 
@@ -47,7 +47,7 @@ class SnapshotKeeper:
         self._loop = loop
         self.index = 0 if snapshot is None else snapshot.last.index
         self.first_index = first_index
-        self._taken_bytes = 0
+        self.due_at_bytes = self._every_bytes
         self._anchor = log.anchor(max(self.index, first_index, 1), "snapshot")
 
     def let_go(self) -> None:
@@ -56,10 +56,10 @@ class SnapshotKeeper:
             self._anchor.release()
             self._anchor = None
 
-    def grown(self, total_bytes: int) -> None:
-        """The log has so many bytes, by its marks."""
-        if total_bytes - self._taken_bytes > self._every_bytes and self._task is None:
-            self._taken_bytes = total_bytes
+    def due(self, total_bytes: int) -> None:
+        """The log has so many bytes, more than `due_at_bytes`."""
+        if self._task is None:
+            self.due_at_bytes = total_bytes + self._every_bytes
             self._begin()
 
     async def take(self) -> OpId:

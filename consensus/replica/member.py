@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from consensus.raft.configuration import Config
 from consensus.raft.core import Raft
@@ -22,19 +22,18 @@ from consensus.raft.state import Recovered
 from consensus.raft.status import Status
 from consensus.raft.timing import Timing
 from consensus.replica.driver import Driver
-from consensus.replica.log_marks import LogMarks
 from consensus.replica.log_port import Events, LogPort
 from consensus.replica.log_tail import opaque
 from consensus.replica.metadata import MetadataFile
 from consensus.replica.ports import Clock, Network, Owner, Random, Stamp, StateMachine
+from consensus.replica.proposing import MemberBase
 from consensus.replica.reads import ReadGroup, Reads
-from consensus.replica.rounds import Call, Rounds, fail_calls
-from consensus.replica.timeouts import Timeouts
+from consensus.replica.rounds import Call, fail_calls
 from consensus.replica.waiting import Ask, answered
 from consensus.transport.configs import config_record, record_config
 from kudu_storage import Log
 from kudu_storage.common.opid import OpId
-from kudu_storage.errors import Aborted, InvalidArgument, NotLeader, ProposalsFull, ReplicaClosed
+from kudu_storage.errors import Aborted, NotLeader, ReplicaClosed
 
 PAYLOAD_BYTES_MAX: Final = 16 << 20
 # Proposals that are not committed yet. Above it propose() refuses: a group without a majority must not eat the memory.
@@ -51,8 +50,8 @@ class BatchWatcher(Protocol):
         """All up to this one are durable here."""
 
 
-class Member:
-    """See above. Implements ports.Callers.
+class Member(MemberBase):
+    """See above. Implements ports.Callers. What runs for each batch is in its base.
 
     Args:
         log, metadata, recovered: as they were opened, and what was found in them.
@@ -71,9 +70,7 @@ class Member:
         self.name = name
         self.tablet_id = tablet_id
         self.raft = Raft(name, recovered, timing)
-        self.marks = LogMarks()
-        self.watcher: BatchWatcher | None = None
-        self._rounds = Rounds()
+        super().__init__(loop, self.raft.state, payload_bytes_max, UNCOMMITTED_BYTES_MAX)
         self.port = LogPort(log, loop, self.marks, self._encode_config, self._decode_config)
         try:
             self.machine = make_machine(self.port)
@@ -87,12 +84,9 @@ class Member:
         self._names = transport.names
         self._now_us = clock.now_us
         self._owner = owner
-        self._payload_bytes_max = payload_bytes_max
         self._reads = Reads(loop, self.driver.feed)
-        self._timeouts = Timeouts(loop)
         self._asked: set[asyncio.Future[Refusal | None]] = set()    # what the core was asked for and has not answered
         self._ended_by: str | None = None
-        self._committed_bytes = 0           # of the log, by its marks, up to what is applied
 
     # -- life ----------------------------------------------------------------------------------------------------------
     def start(self) -> None:
@@ -138,31 +132,10 @@ class Member:
         return state.terms.opid_at(state.commit_index) if committed else state.last_received
 
     # -- requests ------------------------------------------------------------------------------------------------------
-    def propose(self, call: Call, payloads: list[Any], size_bytes: int, timeout: float | None) -> None:
-        """Replicate operations, next to each other. Raises NotLeader, InvalidArgument, ProposalsFull; all else comes by
-        the call."""
-        if self.raft.state.leadership is None:
-            raise self.not_leader()
-        if size_bytes > self._payload_bytes_max:
-            raise InvalidArgument(f"a proposal of {size_bytes} bytes; {self._payload_bytes_max} is the limit")
-        waiting = self.marks.total_bytes - self._committed_bytes + self.driver.unstepped_bytes
-        if waiting + size_bytes > UNCOMMITTED_BYTES_MAX:
-            raise ProposalsFull(f"{waiting} bytes of operations wait to be committed", advice="wait for some of them")
-        if timeout is not None:
-            self._timeouts.add(call, timeout)
-        self.driver.propose(payloads, size_bytes, call)
-
-    def applied(self, term: int, first: int, results: list[Any]) -> None:
-        """The state machine tells what came of the operations from `first` on, all of one term."""
-        last = first + len(results) - 1
-        self._committed_bytes = self.marks.total_at(last)       # a caller that is told may propose at once
-        self._rounds.applied(term, first, results)
-        self._reads.applied(last)
-
     async def read_barrier(self, timeout: float | None) -> int:
         """Until the state machine has all that was acknowledged before. Raises NotLeader, Timeout."""
         self._require_going()
-        if self.raft.state.leadership is None:
+        if not self.is_leader:
             raise self.not_leader()
         return await answered(self._reads.ask(), timeout, False)
 
@@ -191,21 +164,6 @@ class Member:
             raise ReplicaClosed(self._ended_by)
 
     # -- ports.Callers -------------------------------------------------------------------------------------------------
-    def appended(self, batch: int, term: int, first: int, last: int, token: object) -> None:
-        if isinstance(token, list):
-            self._rounds.appended(term, first, last, token)
-            if self.watcher is not None:
-                self.watcher.proposed(batch, last, token)
-        elif isinstance(token, asyncio.Future):
-            self._rounds.appended(term, first, last, [Call(token, 1, False)])
-
-    def logged(self, batch: int) -> None:
-        if self.watcher is not None:
-            self.watcher.logged(batch)
-
-    def committed(self) -> None:
-        self._reads.retry()
-
     def read_ready(self, token: object, index: int) -> None:
         assert isinstance(token, ReadGroup)
         self._reads.ready(token, index, self.machine.applied)

@@ -160,6 +160,17 @@ class StateMachine(Protocol):
         """Once all that was committed is applied, no operation at or below `timestamp` will still be (R15)."""
 
 
+class Outcome(Protocol):
+    """Who is told what became of a proposal: an asyncio.Future, or what does as one. Told once, from the loop."""
+
+    def done(self) -> bool:
+        """Whether no caller wants to know any more."""
+
+    def set_result(self, result: Any, /) -> None: ...
+
+    def set_exception(self, error: Any, /) -> None: ...
+
+
 class Callers(Protocol):
     """Whom the driver tells what became of requests to the core. From the loop; no call may block. A `token` is what a
     request was made with."""

@@ -27,8 +27,8 @@ class Reads:
         self._feed = feed
         self._joining = ReadGroup()
         self._asked: list[ReadGroup] = []
-        self._unready: list[ReadGroup] = []
-        self._waiting: list[tuple[int, ReadGroup]] = []    # for the state machine, by index
+        self.unready: list[ReadGroup] = []
+        self.unapplied: list[tuple[int, ReadGroup]] = []    # they wait for the state machine, by index
 
     def ask(self) -> Future[int]:
         """A read that begins now. Those of one turn share a barrier, which begins after all of them."""
@@ -52,30 +52,29 @@ class Reads:
         if index <= applied:
             _tell(group, index)
         else:
-            insort(self._waiting, (index, group), key=lambda waiting: waiting[0])
+            insort(self.unapplied, (index, group), key=lambda waiting: waiting[0])
 
     def until_applied(self, index: int) -> Future[int]:
         """Until the state machine has come so far, which it has not."""
         group = ReadGroup([self._loop.create_future()])
-        insort(self._waiting, (index, group), key=lambda waiting: waiting[0])
+        insort(self.unapplied, (index, group), key=lambda waiting: waiting[0])
         return group[0]
 
     def applied(self, index: int) -> None:
-        waiting = self._waiting
+        waiting = self.unapplied
         while waiting and waiting[0][0] <= index:
             _tell(waiting[0][1], waiting[0][0])
             del waiting[0]
 
     def not_ready(self, group: Any) -> None:
         self._forget(group)
-        self._unready.append(group)
+        self.unready.append(group)
 
     def retry(self) -> None:
         """Something was committed."""
-        if self._unready:
-            groups, self._unready = self._unready, []
-            for group in groups:
-                self._loop.call_soon(self._ask_core, group)
+        groups, self.unready = self.unready, []
+        for group in groups:
+            self._loop.call_soon(self._ask_core, group)
 
     def failed(self, group: Any, error: KuduStorageError) -> None:
         self._forget(group)
@@ -85,13 +84,13 @@ class Reads:
 
     def fail_unready(self, error: KuduStorageError) -> None:
         """Nothing will be committed here any more."""
-        groups, self._unready = self._unready, []
+        groups, self.unready = self.unready, []
         for group in groups:
             self.failed(group, error)
 
     def fail_all(self, error: KuduStorageError) -> None:
-        groups = [self._joining, *self._asked, *self._unready, *[group for _, group in self._waiting]]
-        self._joining, self._asked, self._unready, self._waiting = ReadGroup(), [], [], []
+        groups = [self._joining, *self._asked, *self.unready, *[group for _, group in self.unapplied]]
+        self._joining, self._asked, self.unready, self.unapplied = ReadGroup(), [], [], []
         for group in groups:
             self.failed(group, error)
 

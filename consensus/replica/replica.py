@@ -334,9 +334,9 @@ class RaftReplica(ReplicaCalls):
         """The state machine's state as of now, between two operations."""
         member = self._member
         assert member is not None
-        state = member.raft.state
-        await member.until_applied(state.configs.committed.opid_index)
+        await member.until_applied(member.raft.state.configs.committed.opid_index)
         async with self._applier.still() as index:
+            state = member.raft.state
             config = config_to(state.configs.committed, self._transport.names).SerializeToString()
             last = state.terms.opid_at(index) if index else MINIMUM_OPID
             self._applier.inside = asyncio.current_task()
@@ -426,15 +426,10 @@ class RaftReplica(ReplicaCalls):
         task.add_done_callback(self._tasks.discard)
 
     # -- what the member tells -----------------------------------------------------------------------------------------
-    def _applied(self, term: int, first: int, results: list[Any]) -> None:
-        assert self._member is not None
-        self._member.applied(term, first, results)
-        if self._has_snapshots and self._life is Life.RUNNING:
-            self._keeper.grown(self._member.marks.total_bytes)
-
     def _config_changed(self, config: Config) -> None:
         """Another one is active."""
         self._members.activated(config, self._transport.set_address)
+
 
 class _Events:
     """What follows for a replica from what its driver tells: ports.Owner."""

@@ -175,7 +175,7 @@ logs without syncs). A part of these run with the tests (`tests/sim/test_mutatio
 R1 to R16 are the invariants of Raft, O1 to O3 those of empty folders ([raft.md](raft.md)), W1 to W8 those of the log
 ([log.md](log.md)): W1 durable when told, W2 a poisoned log tells nothing, W3 a torn tail is cut and nothing else, W4
 names are durable, W5 what is needed is not collected, W6 a full disk, W7 lengths are checked, W8 opening syncs. D, L, P
-and A are those that `driver.py`, `log_port.py`, `rounds.py` and `state_machine.py` of `consensus/replica` state
+and A are those that `driver.py`, `log_port.py`, `rounds.pyx` and `state_machine.py` of `consensus/replica` state
 ([replica.md](replica.md)), K8 is of `kudu_storage/_native/wal/core.pyx`.
 
 | rule | mutation | transcript and line, or test, that notices | first seed that notices |

@@ -14,7 +14,7 @@ RULES = [f"R{n}" for n in range(1, 17)]
 CHOSEN = [next(m for m in CORE if m.rule == rule) for rule in RULES]
 QUICK = [m for m in MUTATIONS if m.what in (
     "a torn tail is kept", "collection goes past an anchor", "a vote is told before the metadata are durable",
-    "every timestamp is believed", "a committed operation of a higher term settles nothing")]
+    "every timestamp is believed", "a read does not wait for the state machine")]
 
 
 @pytest.mark.parametrize("mutation", CHOSEN, ids=lambda m: f"{m.rule} {m.what}")

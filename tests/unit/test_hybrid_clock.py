@@ -1,8 +1,7 @@
 """The hybrid clock, on a machine's clock that the test sets."""
 from __future__ import annotations
 
-import dis
-import re
+import inspect
 import sys
 from collections.abc import Callable, Iterator
 
@@ -175,14 +174,15 @@ def test_a_caller_that_is_held_up_gets_no_timestamp_of_another() -> None:
 
 
 @pytest.mark.parametrize("method", [HybridClock.timestamp, HybridClock.observe])
-def test_nothing_runs_between_reading_the_latest_timestamp_and_writing_it(method: Callable[..., object]) -> None:
-    """CPython changes threads, handles signals and collects garbage where code is called or a loop begins again."""
-    code = list(dis.get_instructions(method))
-    written = next(at for at, step in enumerate(code) if (step.opname, step.argval) == ("STORE_ATTR", "_latest"))
-    begins = max(at for at, step in enumerate(code[:written]) if step.starts_line)
-    statement = code[begins:written]
-    assert "_latest" in [step.argval for step in statement]
-    assert not [step.opname for step in statement if re.search("CALL|BACKWARD|RESUME|ITER|SEND|YIELD", step.opname)]
+def test_the_latest_timestamp_is_read_and_written_by_native_code(method: Callable[..., object]) -> None:
+    """CPython changes threads and handles signals only where it interprets."""
+    assert not inspect.isfunction(method)
+
+
+def test_timestamps_rise_also_behind_the_highest_that_a_peer_can_send() -> None:
+    clock = HybridClock()
+    clock.observe(2**64 - 1)
+    assert clock.timestamp() == 2**64
 
 
 def test_threads_never_get_the_same_timestamp_and_each_sees_them_rise() -> None:

@@ -22,7 +22,6 @@ from consensus import (
     Timeout,
 )
 from consensus.raft import Change, ChangeType, MemberType, Role
-from consensus.replica import member as member_module
 from consensus.replica.member import PAYLOAD_BYTES_MAX
 from consensus.replica.snapshots import Snapshot, encode
 from consensus.transport import copying
@@ -229,7 +228,7 @@ def test_what_cannot_be_taken_is_refused_before_anything_is_done(tmp_path: Path,
             assert await leader.propose_many([]) == []
             await group.level()
             last = leader.status().last
-            monkeypatch.setattr("consensus.replica.member.UNCOMMITTED_BYTES_MAX", 1000)
+            monkeypatch.setattr(leader._member, "uncommitted_bytes_max", 1000)
             group.network.isolate(leader.name)
             waiting = asyncio.ensure_future(leader.propose(bytes(900), timeout=None))
             await asyncio.sleep(0)
@@ -787,7 +786,7 @@ def test_who_is_told_has_room_again(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         nonlocal leader
         async with Group(tmp_path, "a") as group:
             leader = await group.leader()
-            monkeypatch.setattr(member_module, "UNCOMMITTED_BYTES_MAX", 10_000)
+            monkeypatch.setattr(leader._member, "uncommitted_bytes_max", 10_000)
             large = Large()
             leader.submit_for(large, b"x" * 6000)
             await until(lambda: large.again is not None and large.again.done())

@@ -148,7 +148,7 @@ def test_marks_stay_small_and_exact_where_it_is_young() -> None:
     marks = LogMarks()
     for i in range(1, 5 * MARKS_MAX):
         marks.note(i, 1, float(i))
-        assert len(marks._ends) <= MARKS_MAX
+        assert marks.count <= MARKS_MAX
     last = 5 * MARKS_MAX - 1
     assert marks.behind(last - 100, 0.0)[0] == 100
     assert marks.behind(1, 0.0)[0] >= last - 2 * MARKS_MAX

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """The hybrid clock: timestamps that only rise, made of this machine's clock and of what other processes say. Opens
 nothing. What a timestamp is made of: hybrid_time.py.
 
@@ -9,36 +10,34 @@ H3  When the machine's clock leaps ahead while the process runs, timestamps foll
     believe, or as soon as another's timestamp shows that the leap was right. So a leader whose clock alone is wrong
     leads on. Only where `elapsed_us` is given: a process that talks to no other follows a leap at once.
 H4  It is safe to read at `latest` and at all times below it: whatever this clock orders later lies above (H1).
-H5  Threads share it without a lock, which would cost more than all else here. `_latest` is read and written in one
-    statement that calls nothing: CPython lets no other thread, signal handler or finalizer run in the middle of that.
+H5  Threads share it without a lock, which would cost more than all else here. Between reading `_latest` and writing it
+    the GIL is held and no Python runs, so neither does another thread, a signal handler or a finalizer.
 """
-from __future__ import annotations
+from libc.stdint cimport int64_t
 
 import logging
 import time
-from collections.abc import Callable
-from typing import Final
 
 from kudu_storage.common.hybrid_time import LOGICAL_BITS
 
 _log = logging.getLogger(__name__)
 # A timestamp further ahead than this is a broken clock or an attack: a process that took it would give timestamps of
 # the future from then on, and make all others do so. Kudu's --max_clock_sync_error_usec (clock/hybrid_clock.cc).
-AHEAD_US_MAX: Final = 10_000_000
+AHEAD_US_MAX = 10_000_000
 # A machine's clock that leaps ahead by more is not followed at once: half of what other processes believe.
-LEAP_US_MAX: Final = AHEAD_US_MAX // 2
+LEAP_US_MAX = AHEAD_US_MAX // 2
 # So far the machine's clock goes on before it is compared with `elapsed_us` again: each step of a replica reads it.
-LOOK_US: Final = 1_000_000
+LOOK_US = 1_000_000
 # How much faster than time passes timestamps go after such a leap.
-PACE: Final = 1.1
+PACE = 1.1
 
 
-def system_us() -> int:
+def system_us():
     """The machine's clock: microseconds since 1970."""
-    return time.time_ns() // 1000
+    return <int64_t> time.time_ns() // 1000
 
 
-class HybridClock:
+cdef class HybridClock:
     """Gives hybrid timestamps to any number of threads (H5).
 
     Who has one, and what for:
@@ -56,34 +55,35 @@ class HybridClock:
         elapsed_us: one that is never set, also microseconds, from any beginning (H3).
     """
 
-    __slots__ = ("_elapsed_us", "_followed", "_latest", "_leaped", "_wall_us")
+    cdef object _wall_us, _elapsed_us
+    cdef object _latest         # a Python int, so that no timestamp from outside makes it wrap around
+    # Where the machine's clock stood when it was last followed, and where `elapsed_us` did. Replaced together.
+    cdef int64_t _followed_us, _followed_at_us
+    cdef bint _leaped
 
-    def __init__(self, wall_us: Callable[[], int] = system_us, *, elapsed_us: Callable[[], int] | None = None) -> None:
+    def __init__(self, wall_us=system_us, *, elapsed_us=None):
         self._wall_us = wall_us
         self._elapsed_us = elapsed_us
         self._latest = 0
-        # Where the machine's clock stood when it was last followed, and where `elapsed_us` did. Replaced as a whole.
-        self._followed = (0, 0)
-        self._leaped = False
 
     @property
-    def latest(self) -> int:
+    def latest(self):
         """The highest timestamp given or observed; 0: none yet. Safe to read at (H4)."""
         return self._latest
 
-    def timestamp(self) -> int:
+    def timestamp(self):
         """A new one, for an operation or for reading all that came before it."""
         now = self._believable_us() << LOGICAL_BITS
         self._latest = now = now if now > self._latest else self._latest + 1
         return now
 
-    def reading(self) -> int:
+    def reading(self):
         """What timestamp() would give, for callers that give it to no one: a wrong clock that is set right in time
         leaves no trace."""
         now, latest = self._believable_us() << LOGICAL_BITS, self._latest
         return now if now > latest else latest + 1
 
-    def settle(self, timestamp: int) -> bool:
+    def settle(self, timestamp):
         """Make it safe to read at `timestamp`. False: that is a time to come, and nothing was changed."""
         if timestamp > self._latest:
             if timestamp > self._believable_us() << LOGICAL_BITS:
@@ -91,28 +91,28 @@ class HybridClock:
             self.observe(timestamp)
         return True
 
-    def believes(self, timestamp: int) -> bool:
+    def believes(self, timestamp):
         """Whether a working clock can have given another process's timestamp (H2). This clock stays as it is."""
         latest = self._latest
         if timestamp <= latest:
             return True
         return (timestamp >> LOGICAL_BITS) - max(latest >> LOGICAL_BITS, self._wall_us()) <= AHEAD_US_MAX
 
-    def observe(self, timestamp: int) -> None:
+    def observe(self, timestamp):
         """Go on above a timestamp that is believed, or that a log of this process has."""
         if timestamp > self._latest:
-            self._latest = timestamp if timestamp > self._latest else self._latest
+            self._latest = timestamp
             if self._leaped:
-                followed_us, at_us = self._followed
-                self._followed = max(followed_us, min(timestamp >> LOGICAL_BITS, self._wall_us())), at_us
+                confirmed_us = min(timestamp >> LOGICAL_BITS, self._wall_us())
+                self._followed_us = max(self._followed_us, confirmed_us)
 
-    def _believable_us(self) -> int:
+    cdef object _believable_us(self):
         """The machine's clock, but for leaps ahead (H3)."""
         wall_us = self._wall_us()
         if self._elapsed_us is None:
             return wall_us
-        followed_us, at_us = self._followed
-        if 0 <= wall_us - followed_us < LOOK_US and not self._leaped:
+        cdef int64_t followed_us = self._followed_us, at_us = self._followed_at_us
+        if 0 <= <int64_t> wall_us - followed_us < <int64_t> LOOK_US and not self._leaped:
             return wall_us          # no leap, however little time has passed: the other clock need not be asked
         elapsed_us = self._elapsed_us()
         paced_us = followed_us + int((elapsed_us - at_us) * PACE)
@@ -123,5 +123,5 @@ class HybridClock:
                              "process's clock says the same", (wall_us - paced_us) / 1e6)
             return paced_us
         self._leaped = False
-        self._followed = wall_us, elapsed_us
+        self._followed_us, self._followed_at_us = wall_us, elapsed_us
         return wall_us

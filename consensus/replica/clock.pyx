@@ -1,45 +1,47 @@
+# cython: auto_pickle=False
 """The clocks and the luck of a replica that runs in real time."""
-from __future__ import annotations
+from libc.stdint cimport int64_t
+
+from kudu_storage._native.base.loop_time cimport loop_time, own_time
 
 import random
 import time
-from asyncio import AbstractEventLoop
-from collections.abc import Callable
 
 from kudu_storage.common.hybrid_clock import HybridClock
 
 
-class LoopClock:
+cdef class LoopClock:
     """ports.Clock: the loop's time to measure, a hybrid clock to order.
 
     Replicas of one server are given one hybrid clock; a replica that was given none has its own.
     """
 
-    __slots__ = ("_loop", "believes", "observe", "reading", "timestamp")
+    cdef object _time
+    cdef public object timestamp, reading, believes, observe
 
-    def __init__(self, loop: AbstractEventLoop, hybrid: HybridClock | None = None) -> None:
+    def __init__(self, loop, hybrid=None):
         if hybrid is None:
             hybrid = HybridClock(elapsed_us=elapsed_us)
-        self._loop = loop
+        self._time = own_time(loop)
         # The hybrid clock's own methods: each step of a replica calls them, and a detour would cost as much again.
-        self.timestamp: Callable[[], int] = hybrid.timestamp
-        self.reading: Callable[[], int] = hybrid.reading
-        self.believes: Callable[[int], bool] = hybrid.believes
-        self.observe: Callable[[int], None] = hybrid.observe
+        self.timestamp = hybrid.timestamp
+        self.reading = hybrid.reading
+        self.believes = hybrid.believes
+        self.observe = hybrid.observe
 
-    def now_us(self) -> int:
-        return int(self._loop.time() * 1e6)
+    def now_us(self):
+        return <int64_t> (loop_time(self._time) * 1e6)
 
 
-def elapsed_us() -> int:
+def elapsed_us():
     """Microseconds that have passed since some moment, also while the machine was suspended."""
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1000
 
 
-class SystemRandom:
+cdef class SystemRandom:
     """ports.Random."""
 
-    __slots__ = ("luck",)
+    cdef public object luck
 
-    def __init__(self) -> None:
+    def __init__(self):
         self.luck = random.Random().random

@@ -1,0 +1,215 @@
+# cython: boundscheck=True, auto_pickle=False
+"""Who waits for which operation, and until when: proposals on their way, and what they may be told. Opens nothing.
+
+P1  Each waiter is told once: a result, or why there is none.
+P2  "Certainly not applied" is said only of what was refused before it was appended, or once an operation of a higher
+    term is committed at its index or below. That it was replaced here proves nothing: another replica may still have it
+    and lead next (docs/raft.md, return of an old leader).
+P3  Terms of a log never go down, so waiters stand in the order of their terms and indexes.
+T1  A proposal is expired at most 1/TICKS_PER_S s late, and never early.
+T2  One that has its outcome is forgotten at once: what is kept follows from what waits, not from the timeout.
+Runs on one loop's thread.
+"""
+cimport cython
+from libc.math cimport floor
+
+from kudu_storage._native.base.loop_time cimport loop_time, own_time
+
+import logging
+from collections import deque
+
+from kudu_storage.common.opid import OpId
+from kudu_storage.errors import Aborted, InternalError, Timeout
+
+cdef enum:
+    _TICKS_PER_S = 64       # a power of two, so that a tick's time is exact
+
+TICKS_PER_S = _TICKS_PER_S
+_log = logging.getLogger(__name__)
+
+
+@cython.final
+cdef class Failure:
+    def __init__(self, error):
+        self.error = error
+
+
+cdef class Call:
+    def __init__(self, future, Py_ssize_t count, bint many):
+        self.future, self.count, self.many = future, count, many
+
+    def settle(self, result):
+        self._settle(result)
+
+    def fail(self, error):
+        self._settle(Failure(error))
+
+    cdef Py_ssize_t _left(self) except -1:
+        return self.count if self._results is None else self.count - len(self._results)
+
+    cdef int _take(self, list results) except -1:
+        """Results of its next operations, in a list that it may keep."""
+        cdef Py_ssize_t at
+        if self._results is None:
+            self._results = results
+        else:
+            self._results.extend(results)
+        if self._left():
+            return 0
+        results, self._results = self._results, None
+        for at in range(self.count):
+            if type(results[at]) is Failure:
+                if not self.each:
+                    return self._settle(results[at])
+                results[at] = (<Failure> results[at]).error
+        return self._settle(results)
+
+    cdef int _settle(self, result) except -1:
+        if self.expiring is not None:
+            self.expiring.discard(self)
+        if self.future.done():
+            return 0
+        try:
+            if type(result) is Failure:
+                self.future.set_exception((<Failure> result).error)
+            else:
+                self.future.set_result(result)
+        except Exception as error:
+            # An Outcome that is no future, or a StopIteration, which a future does not take: not the others' business.
+            _log.exception("what became of a proposal could not be told")
+            try:
+                if not self.future.done():
+                    self.future.set_exception(InternalError(f"it was settled, but its outcome cannot be told: {error}"))
+            except Exception:
+                pass        # it cannot be told this, either
+        return 0
+
+
+cdef Call new_call(outcome, Py_ssize_t count, bint many):
+    cdef Call call = Call.__new__(Call)
+    call.future, call.count, call.many = outcome, count, many
+    return call
+
+
+def fail_calls(calls, error):
+    for call in calls:
+        call.fail(error)
+
+
+@cython.final
+cdef class _Waiting:
+    """The calls of one batch, once it has a place in the log."""
+    cdef int64_t term
+    cdef int64_t next           # the first operation without a result
+    cdef int64_t last
+    cdef list calls
+    cdef Py_ssize_t told        # so many of the calls
+
+    cdef int give(self, int64_t first, int64_t last, list results) except -1:
+        cdef Call call
+        cdef Py_ssize_t at, count
+        while self.told < len(self.calls) and self.next <= last:
+            call = <Call?> self.calls[self.told]
+            at = self.next - first
+            count = min(call._left(), last - self.next + 1)
+            self.next += count
+            if count == call._left():
+                self.told += 1
+            if call.many:
+                call._take(results[at:at + count])
+            else:
+                call._settle(results[at])
+        return 0
+
+
+@cython.final
+cdef class Rounds:
+    def __cinit__(self):
+        self._waiting = deque()
+
+    def __len__(self):
+        return len(self._waiting)
+
+    cpdef appended(self, int64_t term, int64_t first, int64_t last, list calls):
+        cdef _Waiting batch = _Waiting.__new__(_Waiting)
+        batch.term, batch.next, batch.last, batch.calls = term, first, last, calls
+        self._waiting.append(batch)
+
+    cpdef applied(self, int64_t term, int64_t first, list results):
+        cdef int64_t last = first + len(results) - 1
+        cdef _Waiting head
+        while len(self._waiting):
+            head = self._waiting[0]
+            if head.term > term or (head.term == term and head.next > last):
+                return
+            if head.term < term:
+                self._replace_head(term, first, last)
+                continue
+            assert head.next >= first, f"P3: {head.term}.{head.next} was passed over"
+            head.give(first, last, results)
+            if head.next <= head.last:
+                return
+            self._waiting.popleft()
+
+    cdef int _replace_head(self, int64_t term, int64_t first, int64_t last) except -1:
+        """P2. Each call is told what stands at its own first operation, or else the one that shows that nothing of it
+        can follow."""
+        cdef _Waiting head = self._waiting.popleft()
+        cdef int64_t index = head.next
+        cdef Call call
+        for call in head.calls[head.told:]:
+            by = OpId(term, min(max(index, first), last))
+            call.fail(Aborted(f"another leader's operation {by} was committed in its place", replaced_by=by))
+            index += call._left()
+        return 0
+
+    def _fail_head(self, error):
+        cdef _Waiting head = self._waiting.popleft()
+        fail_calls(head.calls[head.told:], error)
+
+    def fail_all(self, why):
+        while self._waiting:
+            self._fail_head(Timeout(why, maybe_applied=True))
+
+
+@cython.final
+cdef class Timeouts:
+    def __init__(self, loop):
+        self._loop = loop
+        self._time = own_time(loop)
+        self._waiting = {}
+
+    cpdef add(self, Call call, double timeout_s):
+        cdef double tick = floor((loop_time(self._time) + timeout_s) * _TICKS_PER_S) + 1
+        cdef set waiting = self._waiting.get(tick)
+        if waiting is None:
+            waiting = self._waiting[tick] = set()
+            if self._timer is None or tick < self._armed_tick:
+                self._arm(tick)
+        waiting.add(call)
+        call.expiring = waiting
+
+    def close(self):
+        self._waiting.clear()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    cdef int _arm(self, double tick) except -1:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._armed_tick = tick
+        self._timer = self._loop.call_at(tick / _TICKS_PER_S, self._fire)
+        return 0
+
+    def _fire(self):
+        cdef double now = floor(loop_time(self._time) * _TICKS_PER_S)
+        cdef list expired = []
+        self._timer = None
+        for tick in sorted(self._waiting):
+            if <double> tick <= now or not self._waiting[tick]:
+                expired.extend(self._waiting.pop(tick))
+            elif self._timer is None:
+                self._arm(tick)
+        for call in expired:
+            call.fail(Timeout("no answer in time", maybe_applied=True))
