@@ -219,7 +219,7 @@ class TabletCopy:
             piece = await self._source.fetch(begun.session_id, file, size, self._options.piece_bytes, total)
             if piece.total > PB_RECORD_BYTES_MAX:
                 raise CopyRefused(f"the source has a {file} of {piece.total} bytes")
-            parts.append(piece.data)
+            parts.append(bytes(piece.data))
             size, total = size + len(piece.data), piece.total
         return b"".join(parts)
 

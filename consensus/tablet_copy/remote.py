@@ -8,10 +8,13 @@ May not touch: files. Runs on one loop's thread.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from consensus.tablet_copy.wire import SERVICE, Piece, check_piece, copy_error, data_id_of, offers_results
+from google.protobuf.message import DecodeError
+
+from consensus.tablet_copy.wire import SERVICE, Piece, check_piece, copy_error, data_id_of, decode_piece, offers_results
 from consensus.transport.addresses import split_address
 from kudu_storage.common.tablet_files import FileId
 from kudu_storage.errors import (
@@ -89,9 +92,9 @@ class RemoteSource:
     async def fetch(self, session_id: bytes, file: FileId, offset: int, wanted: int, total: int | None = None) -> Piece:
         """At most `wanted` bytes, checked. total: how long the file was, if that is known. Raises CopySessionLost,
         CopyRefused, RpcError."""
-        found = await self._call("FetchData", session_id=session_id, data_id=data_id_of(file), offset=offset,
-                                 max_length=wanted)
-        return check_piece(found.chunk, file, offset, wanted, total)
+        chunk = await self._call("FetchData", decode_piece, session_id=session_id, data_id=data_id_of(file),
+                                 offset=offset, max_length=wanted)
+        return check_piece(chunk, file, offset, wanted, total)
 
     async def end(self, session_id: bytes, error: str | None = None) -> None:
         """Let the source forget the session; one attempt, since it would by itself."""
@@ -104,19 +107,23 @@ class RemoteSource:
         except RpcError:
             return
 
-    async def _call(self, name: str, **fields: Any) -> Any:
-        request = typed_method(SERVICE, name).request_type(**fields)
+    async def _call(self, name: str, decode: Callable[[memoryview], Any] | None = None, **fields: Any) -> Any:
+        typed = typed_method(SERVICE, name)
+        request = typed.request_type(**fields).SerializeToString()
         pause_s = self.patience.pause_s
         while True:
             try:
-                answer = await self._proxy.call(name, request, CallOptions(timeout_s=self.patience.call_s))
+                reply = await self._channel.call(typed.method, request, timeout_s=self.patience.call_s)
+                answer = (decode or typed.response_type.FromString)(reply.message)
+            except DecodeError as error:
+                raise BadFrame(f"{typed.method}: a response that cannot be parsed: {error}") from None
             except RpcError as error:
                 problem = copy_error(error) if isinstance(error, RemoteError) else error
                 if not is_passing(problem) or not self._bears_failures(pause_s):
                     raise problem from None
             else:
                 self._succeeded_at, self._failing_since = self._loop.time(), None
-                return answer.message
+                return answer
             await asyncio.sleep(pause_s)
             pause_s = min(pause_s * 2, _PAUSE_S_MAX)
 

@@ -5,6 +5,7 @@
 """
 from __future__ import annotations
 
+import re
 import struct
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
@@ -30,7 +31,12 @@ _BLOCK, _SEGMENT, _SUPERBLOCK = 1, 2, 3
 _error_pb: Any = message_class("kudu.tserver.TabletCopyErrorPB")
 _data_id_pb: Any = message_class("kudu.tserver.DataIdPB")
 _extras_pb: Any = message_class("kudu_storage.CopyExtrasPB")
+_fetched_pb: Any = message_class("kudu.tserver.FetchDataResponsePB")
 _CRC: Final = struct.Struct("<I")
+_SIZE: Final = rb"([\x80-\xff]{0,3}[\x00-\x7f])"        # varints of 28 and 56 bits at most
+_PLACE: Final = rb"([\x80-\xff]{0,7}[\x00-\x7f])"
+_HEAD: Final = re.compile(rb"\x0a" + _SIZE + rb"\x08" + _PLACE + rb"\x12" + _SIZE)
+_TAIL: Final = re.compile(rb"\x1d(.{4})\x20" + _PLACE, re.DOTALL)
 
 
 class CopyCode(IntEnum):
@@ -124,7 +130,7 @@ def offers_results(begun: Any) -> bool:
 class Piece(NamedTuple):
     """Bytes of a file from an offset on, which the caller knows; and how long the file is."""
 
-    data: bytes
+    data: bytes | memoryview
     total: int
 
 
@@ -144,6 +150,34 @@ def encode_piece(data: bytes, offset: int, total: int) -> tuple[bytes, bytes, by
     head = b"\x08" + encode_varint(offset) + b"\x12" + encode_varint(len(data))
     tail = b"\x1d" + _CRC.pack(crc32c(data)) + b"\x20" + encode_varint(total)
     return b"\x0a" + encode_varint(len(head) + len(data) + len(tail)) + head, data, tail
+
+
+class Chunk(NamedTuple):
+    """The fields of a DataChunkPB."""
+
+    offset: int
+    data: memoryview
+    crc32: int
+    total_data_length: int
+
+
+def decode_piece(response: memoryview) -> Any:
+    """The DataChunkPB of a FetchDataResponsePB. Raises DecodeError.
+
+    Where it is laid out as by encode_piece, and by Kudu, it is a Chunk whose data is not copied.
+    """
+    head = _HEAD.match(response)
+    if head is not None:
+        chunk_bytes, offset, data_bytes = map(_number, head.groups())
+        end = head.end() + data_bytes
+        tail = _TAIL.fullmatch(response[end:])
+        if tail is not None and head.end(1) + chunk_bytes == len(response):
+            return Chunk(offset, response[head.end():end], _CRC.unpack(tail[1])[0], _number(tail[2]))
+    return _fetched_pb.FromString(response).chunk
+
+
+def _number(varint: bytes) -> int:
+    return sum((byte & 0x7F) << 7 * place for place, byte in enumerate(varint))
 
 
 def check_piece(chunk: Any, file: FileId, offset: int, wanted: int, total: int | None) -> Piece:

@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 from copies import QUICK, filled, new_target, serving
+from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus.tablet_copy import CopyOptions, copy_tablet
-from consensus.tablet_copy.wire import SERVICE, check_piece, encode_piece
+from consensus.tablet_copy.wire import SERVICE, Chunk, check_piece, decode_piece, encode_piece
 from kudu_storage import Tablet
 from kudu_storage.common.tablet_files import block
 from kudu_storage.errors import CopyRefused, KuduStorageError, RemoteError, RequestRefused
@@ -263,3 +264,24 @@ def test_a_piece_is_what_protobuf_reads_in_it(data: bytes, offset: int, more: in
     message.chunk.crc32 ^= 1
     with pytest.raises(CopyRefused):
         check_piece(message.chunk, block(1), offset, len(data), None)
+
+
+def test_a_piece_is_decoded_without_a_copy_and_a_damaged_one_as_by_protobuf() -> None:
+    response: Any = message_class("kudu.tserver.FetchDataResponsePB")
+
+    def fields(decode: Callable[[memoryview], Any], data: bytes) -> list[Any] | None:
+        try:
+            chunk = decode(memoryview(data))
+        except DecodeError:
+            return None
+        return [getattr(chunk, name) for name in Chunk._fields]
+
+    rng = random.Random(5)
+    for _ in range(3000):
+        offset, total = (rng.getrandbits(rng.randrange(1, 57)) for _ in range(2))
+        whole = b"".join(encode_piece(rng.randbytes(rng.choice((0, 1, 5, 130))), offset, total))
+        assert decode_piece(memoryview(whole)).data.obj is whole
+        at = rng.randrange(len(whole) + 1)
+        for data in (whole, whole[:at], whole + whole,
+                     whole[:at] + rng.randbytes(rng.randrange(3)) + whole[at + rng.randrange(3):]):
+            assert fields(decode_piece, data) == fields(lambda view: response.FromString(view).chunk, data)
