@@ -57,7 +57,7 @@ class LogPort:
         return term
 
     def next_index(self) -> int:
-        return self.log.last.index + 1
+        return self.log.writer.next_index
 
     def replicate(self, message: bytes) -> Token | None:
         before = self.log.last
@@ -109,11 +109,10 @@ class LogPort:
         """Those that need not be remembered any more; one that is lost goes to the end, once a call."""
         while self._commits:
             token, message = self._commits[0]
-            if _is_lost(token):
-                self._commits.popleft()
-                self._commits.append((self._append(message), message))
-                return
             if token is None or not _is_done(token):
+                if _is_lost(token):
+                    self._commits.popleft()
+                    self._commits.append((self._append(message), message))
                 return
             self._commits.popleft()
 

@@ -46,8 +46,13 @@ class WriteOperation:
         if type(record) is tuple and len(record) == len(schema.columns):       # the usual case needs no further check
             self.values: list[Any] = list(record)
             return
-        if type(record) is not dict:
-            record = _of_pandas(record, schema)
+        if type(record) is dict:
+            values = self.values = [UNSET] * len(schema.columns)
+            for name, value in record.items():
+                position = schema.find(name)
+                values[self._position(name) if position is None else position] = value
+            return
+        record = _of_pandas(record, schema)
         if record is None or isinstance(record, Mapping):
             self.values = [UNSET] * len(schema)
             for name, value in (record or {}).items():
@@ -93,7 +98,7 @@ def schema_of(operation: object) -> Schema:
     """Of the tablet as it was when the operation was made. Raises WrongType for what is none."""
     if not isinstance(operation, WriteOperation):
         raise WrongType(f"{operation!r:.80} is no operation", advice="new_insert() and the like make them")
-    return operation.schema
+    return operation._schema
 
 
 def _operation(kind: int, schema: Schema, cells: dict[str, Any]) -> WriteOperation:

@@ -85,9 +85,10 @@ class _Writer:
         self._sent.popleft()
         assert operation.batch is not None
         self._written += operation.batch.count - operation.failed_count
-        self._failed += operation.failed_count
-        room = max(self._error_limit - len(self._errors), 0)
-        self._errors += row_errors(self._leader.rows.schema, operation.failures[:room], self._kind)
+        if operation.failed_count:
+            self._failed += operation.failed_count
+            room = max(self._error_limit - len(self._errors), 0)
+            self._errors += row_errors(self._leader.rows.schema, operation.failures[:room], self._kind)
         operation.batch = None
 
 

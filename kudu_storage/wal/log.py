@@ -204,6 +204,8 @@ class Log(ReadableLog, LogAppender):
 
     def append_commit(self, *messages: Any) -> Append:
         """Queue kudu.consensus.CommitMsg messages, or their bytes, as one batch. The token names the last operation."""
+        if len(messages) == 1 and type(messages[0]) is bytes:       # as after each write of a tablet
+            return self._writer.append_entries(entry_bytes(2, messages[0]))
         return self._append_typed(2, messages, False)
 
     def _append_typed(self, kind: int, messages: tuple[Any, ...], replace: bool) -> Append:
