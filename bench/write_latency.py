@@ -124,7 +124,7 @@ class Step:
 
 
 def rowset_ids(tablet: Tablet) -> list[int]:
-    return [flushed.id for flushed in tablet.maintenance.store.view.flushed]
+    return [rowset["id"] for rowset in tablet.maintenance.layout()]
 
 
 def steps_of(rows: int, dice: numpy.random.Generator) -> Iterator[Step]:

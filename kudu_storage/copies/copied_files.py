@@ -46,6 +46,7 @@ from kudu_storage.fs.blocks import WritableBlock
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 from kudu_storage.fs.file_system import server_instance
 from kudu_storage.fs.layout import CONSENSUS_META, RECOVERY_SUFFIX, TABLET_META, WALS, is_tablet_id, segment_name
+from kudu_storage.fs.pacing import PacedFile
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import COPYING, read_superblock, write_superblock
 from kudu_storage.fs.tenancy import Tenant, open_tenant
@@ -54,7 +55,6 @@ from kudu_storage.wal.reader import list_segments
 # Whole blocks become durable together, and are noted together, after so many bytes or blocks.
 _COMMIT_BYTES: Final = 64 * MIB
 _COMMIT_BLOCKS: Final = 1000
-_SYNC_BYTES: Final = 8 * MIB        # of a segment's growth, so that its last sync does not wait for all of it
 
 
 class Incoming(Protocol):
@@ -342,6 +342,7 @@ class _IncomingSegment:
         if os.path.exists(self._temporary):
             disk.unlink(self._temporary)        # of an attempt that was killed
         self._fd = disk.open(self._temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+        self._paced = PacedFile(disk, path)
         self._length = 0
 
     @property
@@ -350,9 +351,7 @@ class _IncomingSegment:
 
     def append(self, data: bytes | memoryview) -> None:
         try:
-            self._disk.write(self._fd, data, self._length, self._path)
-            if self._length // _SYNC_BYTES != (self._length + len(data)) // _SYNC_BYTES:
-                self._disk.sync(self._fd, self._path)
+            self._paced.write(self._fd, memoryview(data), self._length)
         except BaseException:
             self.abort()
             raise

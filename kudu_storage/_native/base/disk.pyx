@@ -16,7 +16,13 @@ from kudu_storage._native.base.posix cimport (
 
 import os
 
+from kudu_storage._native.base.awaited import awaited_ago_s
 from kudu_storage.errors import DiskError
+
+cdef double AWAITED_S = 0.1         # after a sync of a log, the next one is expected for so long
+
+cdef enum:
+    BEHIND_BYTES = 1 << 20
 
 cdef extern from "<fcntl.h>" nogil:
     int c_open "open"(const char* path, int flags, ...)
@@ -184,6 +190,20 @@ cdef class Disk:
                 written += self._checked(done, "write", path)
         finally:
             PyBuffer_Release(&view)
+
+    def write_behind(self, int fd, data, int64_t offset, str path=None):
+        """write() for a file that is written from front to back: the disk begins with each MiB that is now whole."""
+        cdef int64_t first = offset - offset % BEHIND_BYTES
+        cdef int64_t end = offset + memoryview(data).nbytes
+        self.write(fd, data, offset, path)
+        end -= end % BEHIND_BYTES
+        if end > first:
+            with nogil:
+                self.ops.start_writing(self.context, fd, first, end - first)
+
+    def is_awaited(self, device):
+        """Whether writers of this process are waiting for syncs of a log on this device (st_dev), or were just now."""
+        return awaited_ago_s(device) < AWAITED_S
 
     def sync(self, int fd, str path=None):
         """Make a file's bytes and size durable. A failure is EIO whatever the system said: space would not help."""
@@ -508,6 +528,7 @@ RECORDING.make_dir = recording_make_dir
 cdef class RecordingDisk(Disk):
     """A Disk for tests; see the module's head."""
     cdef Recorder* recorder
+    cdef public bint awaited
 
     def __cinit__(self):
         self.recorder = <Recorder*> malloc(sizeof(Recorder))
@@ -528,6 +549,10 @@ cdef class RecordingDisk(Disk):
             pthread_cond_destroy(&self.recorder.released)
             pthread_mutex_destroy(&self.recorder.mutex)
             free(self.recorder)
+
+    def is_awaited(self, device):
+        """What the test has set as `awaited`: a recording must not depend on the time."""
+        return self.awaited
 
     def fail(self, str kind, int64_t attempt, int error, *, int64_t partial=0, bint onwards=False):
         """Let the `attempt`-th call of `kind` from now on fail with `error` (an errno), and all later ones if `onwards`.

@@ -22,6 +22,7 @@ from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, realloc
 from libc.string cimport strdup
 
+from kudu_storage._native.base.awaited cimport note_awaited
 from kudu_storage._native.base.crc32c cimport crc32c_extend
 from kudu_storage._native.base.disk cimport DiskOps, iovec
 from kudu_storage._native.base.posix cimport (
@@ -57,6 +58,7 @@ cdef enum:
     SCRATCH_BYTES_MAX = 8 << 20         # room for a compressed group
     LINGER_BYTES = 256 << 10            # this much queued is worth a group of its own
     LINGER_US = 1000
+    BULK_BYTES = 256 << 10              # maintenance does not give way to groups of this size, nor to COMMITs alone
     CODEC_LZ4 = 3
 
 
@@ -430,7 +432,7 @@ cdef int64_t _write_pieces(LogCore* core, Group* group) noexcept nogil:
 
 cdef int64_t _write_group(LogCore* core, Group* group) noexcept nogil:
     """0: written; -errno or OUT_OF_MEMORY. On failure for want of space or memory the file is cut back (K4)."""
-    cdef int64_t status, offset
+    cdef int64_t status, offset, last_index
     cdef Batch* batch
     cdef int i
     status = _write_pieces(core, group)
@@ -440,7 +442,7 @@ cdef int64_t _write_group(LogCore* core, Group* group) noexcept nogil:
             if _cut_back(core) < 0:
                 return -EIO
         return status
-    offset = core.offset
+    offset, last_index = core.offset, core.segment_last_index
     for i in range(group.count):
         batch = group.batches[i]
         index_batch(core, batch, offset)
@@ -455,6 +457,8 @@ cdef int64_t _write_group(LogCore* core, Group* group) noexcept nogil:
             core.segment_max_index = max(core.segment_max_index, batch.first_index + batch.count - 1)
     core.offset = offset
     core.segment_groups += 1
+    if core.durability == DURABILITY_FSYNC and group.bytes < BULK_BYTES and core.segment_last_index != last_index:
+        note_awaited(core.lock_device)
     return 0
 
 

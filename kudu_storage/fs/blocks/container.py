@@ -28,11 +28,10 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage.errors import DiskError, InternalError, KuduStorageError
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.blocks.records import TYPE, Extent, FoldedRecords, align_up, compacted
+from kudu_storage.fs.pacing import PacedFile
 from kudu_storage.fs.pb_container import container_bytes
 
 if TYPE_CHECKING:
-    from typing_extensions import Buffer
-
     from kudu_storage._native.base.disk import Disk
 
 DATA_SUFFIX: Final = ".data"
@@ -59,11 +58,12 @@ class Container:
     damage: KuduStorageError | None = None      # why not all of its records are known (C7)
     reserved: bool = False          # a writer is at work behind next_offset; guarded by the manager's lock
     lock: Any = field(default_factory=lambda: StepLock("a call of the block store"), repr=False)
+    path: str = field(init=False)   # without a suffix, as Kudu's messages name it
+    _paced: PacedFile = field(init=False, repr=False)
 
-    @property
-    def path(self) -> str:
-        """Without a suffix, as Kudu's messages name it."""
-        return str(self.directory.path / self.name)
+    def __post_init__(self) -> None:
+        self.path = str(self.directory.path / self.name)
+        self._paced = PacedFile(self.disk, self.data_path)
 
     @property
     def data_path(self) -> str:
@@ -102,7 +102,7 @@ class Container:
         """A descriptor to write blocks with. Raises NoSpace, DirectoryFailed, DiskError."""
         return self._judged(self.disk.open, self.data_path, os.O_RDWR)  # type: ignore[no-any-return]
 
-    def write_data(self, fd: int, data: Buffer, offset: int, size: int, step: int) -> None:
+    def write_data(self, fd: int, data: memoryview, offset: int, size: int, step: int) -> None:
         """Write bytes at an offset that belongs to the caller, in preallocated space if that is possible."""
         if step and offset + size > self.data_end:
             end = align_up(offset + size, step)
@@ -113,7 +113,7 @@ class Container:
                     raise self.directory.judge(error) from error
             else:
                 self.data_end = end
-        self._judged(self.disk.write, fd, data, offset, self.data_path)
+        self._judged(self._paced.write, fd, data, offset)
         self.data_end = max(self.data_end, offset + size)
 
     def sync_data(self) -> None:
@@ -134,13 +134,19 @@ class Container:
             finally:
                 self.close_file(fd)
 
-    def punch(self, ranges: Iterable[tuple[int, int]]) -> bool:
-        """Give back (offset, size) ranges of whole blocks. False if the file system cannot, or failed."""
+    def punch(self, ranges: Iterable[tuple[int, int]], *, paced: bool = False) -> bool:
+        """Give back (offset, size) ranges of whole blocks. False if the file system cannot, or failed.
+
+        paced: the caller has the time to give way to logs.
+        """
         try:
             fd = self.open_data()
             try:
                 for offset, size in ranges:
-                    self.disk.punch_hole(fd, offset, size, self.data_path)
+                    if paced:
+                        self._paced.punch_hole(fd, offset, size)
+                    else:
+                        self.disk.punch_hole(fd, offset, size, self.data_path)
             finally:
                 self.close_file(fd)
         except DiskError as error:

@@ -33,6 +33,7 @@ from kudu_storage.fs.blocks.manager import BlockTransaction, ReadableBlock, Writ
 from kudu_storage.fs.blocks.report import FsReport
 from kudu_storage.fs.blocks.store import BlockStore
 from kudu_storage.fs.layout import TEMPORARY_INFIX
+from kudu_storage.fs.pacing import PacedFile
 
 if TYPE_CHECKING:
     from typing_extensions import Buffer
@@ -57,6 +58,7 @@ class FileWritableBlock:
         self.fd = fd
         self.temporary = temporary
         self.path = block_path(directory, block_id)
+        self._paced = PacedFile(manager.directories.disk, temporary)
         self._length = 0
         self._state = "open"
 
@@ -73,7 +75,7 @@ class FileWritableBlock:
             raise InvalidArgument(f"block {block_name(self._id)} is {self._state}")
         view = memoryview(data).cast("B")
         try:
-            self._manager.directories.disk.write(self.fd, view, self._length, self.temporary)
+            self._paced.write(self.fd, view, self._length)
         except DiskError as error:
             self.abort()
             raise self.directory.judge(error) from error

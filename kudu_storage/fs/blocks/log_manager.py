@@ -530,7 +530,7 @@ class LogBlockManager(BlockStore):
                     else:
                         free.append(extent)
             if not self._tidy(container):
-                container.punch(_holes(container, free))
+                container.punch(_holes(container, free), paced=True)
         return ids
 
     def _tidy(self, container: Container) -> bool:
