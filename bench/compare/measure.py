@@ -84,7 +84,7 @@ class Bench:
 
     def _build(self) -> None:
         flags = ["-std=gnu11", "-O3", "-Wall", *(["-msse4.2"] if os.uname().machine == "x86_64" else []),
-                 f"-I{ROOT / 'kudu_storage' / '_native'}"]
+                 f"-I{ROOT / 'kudu_storage' / '_native/base'}"]
         for program in PROGRAMS:
             source = str(ROOT / "bench" / "c" / f"{program}.c")
             for target, more in ((program, []), (f"{program}.so", ["-shared", "-fPIC"])):
