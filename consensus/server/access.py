@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.rpc.services import CallRefused, Service
+from kudu_storage.rpc.services import Service, only_for
 
 
 class Callers(enum.Flag):
@@ -38,19 +38,11 @@ class Access:
     def guarded(self, service: Service, callers: Callers, **exceptions: Callers) -> Service:
         """The service for these callers only. exceptions: the callers of single methods."""
         def guard(handlers: dict[str, Any]) -> dict[str, Any]:
-            return {method: self._guard(method, handler, exceptions.get(method, callers))
+            return {method: self._guard(handler, exceptions.get(method, callers))
                     for method, handler in handlers.items()}
 
         return Service(service.name, guard(service.methods), service.feature_flags, together=guard(service.together))
 
-    def _guard(self, method: str, handler: Callable[[Any], Any], callers: Callers) -> Callable[[Any], Any]:
+    def _guard(self, handler: Callable[[Any], Any], callers: Callers) -> Callable[[Any], Any]:
         allowed = self._superusers.union(*(self._others[kind] for kind in callers))
-        if "*" in allowed:
-            return handler
-
-        def checked(request: Any) -> Any:
-            if request.peer.user not in allowed:
-                raise CallRefused(f"Not authorized: unauthorized access to method: {method}")
-            return handler(request)
-
-        return checked
+        return handler if "*" in allowed else only_for(allowed, handler)

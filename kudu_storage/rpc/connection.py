@@ -9,6 +9,7 @@ C3  Calls made before the connection is open wait in it, under their deadlines, 
 C4  An error's `maybe_sent` is False only if no byte of the call was offered to the kernel.
 C5  Calls under way and bytes not yet sent are bounded (ConnectionOptions); beyond it a call is refused, not queued.
 C6  An answer to a call that is no longer waited for is dropped. One to a call that was never made ends the connection.
+What runs for each call is in core/calling.pyx.
 May not touch: files. Runs on one loop's thread.
 """
 from __future__ import annotations
@@ -17,13 +18,10 @@ import asyncio
 import copy
 import logging
 import socket
-from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from enum import Enum
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, TypeAlias
 
-from kudu_storage.common.limits import RPC_NEGOTIATION_FRAME_BYTES_MAX
 from kudu_storage.errors import (
     BadFrame,
     CallTimeout,
@@ -37,77 +35,33 @@ from kudu_storage.errors import (
 )
 from kudu_storage.rpc.aside import run_aside
 from kudu_storage.rpc.codes import is_fatal, remote_error
-from kudu_storage.rpc.deadlines import Deadlines
-from kudu_storage.rpc.framing import (
-    CALL_ID_MAX,
-    Buffer,
-    Frame,
-    FrameReader,
-    Method,
-    Payload,
-    encode_request,
-    parse_response,
-    size_bytes,
-)
-from kudu_storage.rpc.link import Link, Outgoing, SocketLink, os_text
+from kudu_storage.rpc.core.calling import Call, Calling
+from kudu_storage.rpc.core.stream import Outgoing
+from kudu_storage.rpc.core.values import ClientState as State
+from kudu_storage.rpc.core.values import Reply
+from kudu_storage.rpc.framing import CALL_ID_MAX, Frame, Method, Payload, parse_response
+from kudu_storage.rpc.link import Link, SocketLink, os_text
 from kudu_storage.rpc.negotiation import Agreed, ClientNegotiation, EncryptionPolicy, Terms, Work
 from kudu_storage.rpc.negotiation import State as NegotiationState
 from kudu_storage.rpc.negotiation.credentials import NOTHING_HELD
 from kudu_storage.rpc.options import ConnectionOptions
 from kudu_storage.rpc.tls_link import TlsLink
 
+__all__ = ["Call", "ClientConnection", "OnDone", "Reply", "State", "connect"]
+
 _log = logging.getLogger(__name__)
-
-
-class Reply(NamedTuple):
-    """The answer to a call: views of the memory that it was received in. Copy what is to be kept for long."""
-
-    message: memoryview
-    sidecars: tuple[memoryview, ...]
-
 
 # From the loop; must not block. An exception it raises goes to the loop's handler.
 OnDone: TypeAlias = Callable[[Reply | RpcError], None]
 
 
-class State(Enum):
-    """Where a connection is."""
-
-    NEW = "new"
-    CONNECTING = "connecting"
-    NEGOTIATING = "negotiating"
-    OPEN = "open"
-    CLOSING = "closing"
-    CLOSED = "closed"
-
-
-class Call(Outgoing):
-    """A call under way."""
-
-    __slots__ = ("_connection", "call_id", "method", "on_done", "tick")
-
-    def __init__(self, connection: ClientConnection, call_id: int, method: Method, on_done: OnDone,
-                 buffers: Sequence[Buffer], size: int) -> None:
-        self.buffers = buffers
-        self.size_bytes = size
-        self.started = self.dropped = self.ends_record = False
-        self.call_id = call_id
-        self.method = method
-        self.on_done = on_done
-        self.tick = -1
-        self._connection = connection
-
-    def cancel(self) -> bool:
-        """Stop waiting; `on_done` will not be called. False if it was already. The peer may still carry it out."""
-        return self._connection.forget(self)
-
-
-class ClientConnection:
+class ClientConnection(Calling):
     """One connection to a server. Make it with `connect`, or give it a Link (`attach`)."""
 
     def __init__(self, options: ConnectionOptions | None = None, *, loop: asyncio.AbstractEventLoop | None = None,
                  call_id_end: int = CALL_ID_MAX + 1) -> None:
         self.options = options or ConnectionOptions()
+        super().__init__(self.options, loop or asyncio.get_running_loop(), call_id_end)
         self.state = State.NEW
         self.peer_text = "the server"
         self.error: RpcError | None = None      # why it is closed, if not by `close`
@@ -115,42 +69,15 @@ class ClientConnection:
         credentials = self.options.credentials
         self.credentials_held = credentials.held if credentials is not None else NOTHING_HELD   # when it was negotiated
         self.on_end: Callable[[ClientConnection], None] | None = None   # told once, before the calls that are lost
-        self._loop = loop or asyncio.get_running_loop()
-        self._link: Link | None = None
         self._host = ""             # as the caller named it; what a socket pair leads to has no name
-        self._reader = FrameReader(RPC_NEGOTIATION_FRAME_BYTES_MAX)
         self._negotiation: ClientNegotiation | None = None
-        self._calls: dict[int, Call] = {}
-        self._early: deque[Call] = deque()      # made before the connection was open
-        self._early_bytes = 0
-        self._next_call_id = 0
-        self._call_id_end = call_id_end         # ids start again before it; never below calls_max
-        self._wrapped = False                   # call ids were used up once
-        self._deadlines = Deadlines(self._loop, self._expired)
         self._opened: asyncio.Future[None] = self._loop.create_future()
         self._closed: asyncio.Future[None] = self._loop.create_future()
-        self._room_waiters: deque[asyncio.Future[None]] = deque()
         self._open_task: asyncio.Task[None] | None = None
         self._setup_timer: asyncio.TimerHandle | None = None
         self._idle_timer: asyncio.TimerHandle | None = None
-        self._last_active = self._loop.time()
 
     # -- what can be asked ---------------------------------------------------------------------------------------------
-    @property
-    def in_flight(self) -> int:
-        """Calls that have no outcome yet."""
-        return len(self._calls)
-
-    @property
-    def queued_bytes(self) -> int:
-        """Bytes of calls that wait for the kernel, or for the connection to open."""
-        return self._early_bytes + (self._link.queued_bytes if self._link is not None else 0)
-
-    @property
-    def is_usable(self) -> bool:
-        """Whether a new call has a chance: it is open, or about to be."""
-        return self.state in (State.CONNECTING, State.NEGOTIATING, State.OPEN)
-
     @property
     def agreed(self) -> Agreed | None:
         """How the two sides know each other, and whether calls are encrypted; None before it is open."""
@@ -263,15 +190,15 @@ class ClientConnection:
     def _set_open(self, context: bytes) -> None:
         self.state = State.OPEN
         self.was_open = True
-        self._reader.frame_bytes_max = self.options.frame_bytes_max
+        self._reader.frame_bytes_max = self._frame_bytes_max
         self._cancel_timers()
         # A server that negotiates reads no further than this. What came in the same record of TLS, it would not see
         # before more bytes arrive.
         self._send_bytes(context, ends_record=True)
-        early, self._early, self._early_bytes = self._early, deque(), 0
         assert self._link is not None
-        for call in early:
-            self._link.send(call, now=False)
+        self._early_bytes = 0
+        while self._early:
+            self._link.send(self._early.popleft(), now=False)
         if self.options.idle_s:
             self._idle_timer = self._loop.call_later(self.options.idle_s, self._check_idle)
         self._opened.set_result(None)
@@ -282,40 +209,6 @@ class ClientConnection:
         self._link.send(Outgoing((data,), len(data), ends_record=ends_record), now=True)
 
     # -- calls ---------------------------------------------------------------------------------------------------------
-    def start_call(self, method: Method, message: Payload, on_done: OnDone, *, sidecars: Sequence[Payload] = (),
-                   timeout_s: float | None = None, required_flags: Sequence[int] = (), request_id: bytes = b"") -> Call:
-        """Send a request; `on_done` gets the Reply or the error (C1). Buffers must not change until then.
-
-        Raises RpcBackpressure, ConnectionClosed, ConnectionLost or InvalidArgument if nothing of it will be sent.
-        """
-        calls = self._calls
-        if self.state is not State.OPEN and not self.is_usable:
-            raise self._why_unusable()
-        call_id = self._next_call_id
-        timeout_ms = 0
-        if timeout_s is not None:
-            timeout_ms = min(max(int(timeout_s * 1000), 1), 0xFFFFFFFF)
-        buffers = encode_request(call_id, method, message, sidecars, timeout_ms=timeout_ms,
-                                 required_flags=required_flags, request_id=request_id)
-        size = len(buffers[0]) if len(buffers) == 1 else size_bytes(buffers)
-        if size > self.options.frame_bytes_max:
-            raise InvalidArgument(f"{method}: a call of {size} bytes; {self.options.frame_bytes_max} is the limit")
-        if len(calls) >= self.options.calls_max or self.queued_bytes >= self.options.queue_bytes_max:
-            raise RpcBackpressure(f"{len(calls)} calls to {self.peer_text} under way, {self.queued_bytes} bytes wait",
-                                  advice="wait_for_room(), or wait for answers")
-        call = Call(self, call_id, method, on_done, buffers, size)
-        calls[call_id] = call
-        self._advance_call_id()
-        if timeout_s is not None:
-            call.tick = self._deadlines.add(call_id, self._loop.time() + timeout_s)
-        if self.state is State.OPEN:
-            assert self._link is not None
-            self._link.send(call, now=len(calls) == 1)
-        else:
-            self._early.append(call)
-            self._early_bytes += size
-        return call
-
     async def call(self, method: Method, message: Payload, *, sidecars: Sequence[Payload] = (),
                    timeout_s: float | None = None, required_flags: Sequence[int] = (),
                    request_id: bytes = b"") -> Reply:
@@ -381,12 +274,9 @@ class ClientConnection:
                 waiter.set_result(None)
                 places -= 1
 
-    def _advance_call_id(self) -> None:
-        self._next_call_id += 1
-        if self._next_call_id >= self._call_id_end:
-            self._next_call_id, self._wrapped = 0, True
-        while self._wrapped and self._next_call_id in self._calls and len(self._calls) < self._call_id_end:
-            self._next_call_id = (self._next_call_id + 1) % self._call_id_end
+    def _why_full(self) -> RpcError:
+        return RpcBackpressure(f"{self.in_flight} calls to {self.peer_text} under way, {self.queued_bytes} bytes wait",
+                               advice="wait_for_room(), or wait for answers")
 
     def forget(self, call: Call) -> bool:
         """Drop a call without an outcome (Call.cancel)."""
@@ -414,61 +304,37 @@ class ClientConnection:
             self._link.close()
 
     def _expired(self, call_id: int) -> None:
-        call = self._calls[call_id]
-        call.tick = -1
+        call = self._calls.get(call_id)
+        if call is None:
+            return      # cancelled by the `on_done` of one that expired with it
         self._remove(call)
         self._tell(call, CallTimeout(f"{call.method} on {self.peer_text}: no answer in time", maybe_sent=call.started))
 
-    def _tell(self, call: Call, outcome: Reply | RpcError) -> None:
-        try:
-            call.on_done(outcome)
-        except Exception as error:      # one caller's bug must not take the others' answers with it
-            self._loop.call_exception_handler({"message": f"kudu_storage.rpc: on_done of {call.method}",
-                                               "exception": error})
-
     # -- what the link tells -------------------------------------------------------------------------------------------
-    def room(self) -> memoryview:
-        """Where the link receives into."""
-        return self._reader.room()
-
-    def received(self, count: int) -> None:
-        """The link received so many bytes."""
-        self._last_active = self._loop.time()
-        self._reader.received(count)
-        try:
-            while (frame := self._reader.next_frame()) is not None:
-                if self.state is State.OPEN or self.state is State.CLOSING:
-                    self._answer(frame)
-                elif self.state is State.NEGOTIATING and self._negotiation is not None:
-                    self._negotiate(self._negotiation, self._negotiation.receive(frame))
-                else:
-                    return
-                del frame       # so that the reader finds its memory free
-        except RpcError as error:
-            self._fail(error)
+    def _take_frame(self) -> bool:
+        """A frame other than a usual answer on an open connection. False: nothing more is taken for now."""
+        frame = self._reader.next_frame()
+        if frame is None:
+            return False
+        if self.state is State.OPEN or self.state is State.CLOSING:
+            self._answer(frame)
+        elif self.state is State.NEGOTIATING and self._negotiation is not None:
+            self._negotiate(self._negotiation, self._negotiation.receive(frame))
+        else:
+            return False
+        return True
 
     def _answer(self, frame: Frame) -> None:
         response = parse_response(frame)
-        call = self._calls.pop(response.call_id, None)
-        if call is None:
-            if response.call_id < 0 or (response.call_id >= self._next_call_id and not self._wrapped):
-                raise BadFrame(f"an answer to call {response.call_id}, which was never made")
+        call = self._calls.get(response.call_id)
+        if call is None or not response.is_error:
+            self._answered(response.call_id, Reply(response.message, response.sidecars))
             return
-        if call.tick >= 0:
-            self._deadlines.discard(call.call_id, call.tick)
-        if not call.started:
-            call.dropped = True
-        outcome: Reply | RpcError
-        if response.is_error:
-            outcome = remote_error(response.message, f"{call.method} on {self.peer_text}")
-            if is_fatal(outcome.code) and self.state is State.OPEN:
-                self.state = State.CLOSING      # this side closes, once the other calls have their answers
-                self.error = ConnectionLost(f"{self.peer_text} said {outcome.detail}")
-        else:
-            outcome = Reply(response.message, response.sidecars)
-        self._tell(call, outcome)
-        if self._room_waiters or self.state is State.CLOSING:
-            self._call_gone()
+        error = remote_error(response.message, f"{call.method} on {self.peer_text}")
+        if is_fatal(error.code) and self.state is State.OPEN:
+            self.state = State.CLOSING      # this side closes, once the other calls have their answers
+            self.error = ConnectionLost(f"{self.peer_text} said {error.detail}")
+        self._answered(call.call_id, error)
 
     def drained(self) -> None:
         """The link has room again."""

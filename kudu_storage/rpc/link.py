@@ -1,8 +1,8 @@
 """The byte stream under a connection: one non-blocking socket, read into the owner's memory, written by scatter-gather.
 
 asyncio's own transports are not used: before Python 3.12 they join what `writelines` is given, and they copy what the
-socket does not take at once. Here a buffer is referred to until the kernel has it, and what is sent during one turn of
-the loop leaves in one call.
+socket does not take at once. Here a buffer is referred to until the kernel has it, and what is sent during one callback
+or turn of the loop leaves in one call. The system calls are in core/stream.pyx.
 
 L1  The owner's `lost` is called exactly once, from the loop and never from within `send`, `close` or `abort`.
 L2  Frames leave in the order of `send`, whole. One that is dropped before it is offered to the kernel never leaves.
@@ -17,34 +17,15 @@ import asyncio
 import ipaddress
 import os
 import socket
-from collections import deque
-from collections.abc import Sequence
 from typing import Any, Final, Protocol
 
-from kudu_storage.common.limits import KIB, MIB
-from kudu_storage.rpc.framing import Buffer
+from kudu_storage.common.limits import KIB
+from kudu_storage.rpc.core.stream import Outgoing, Stream
 
-_IOV_MAX: Final = os.sysconf("SC_IOV_MAX") if "SC_IOV_MAX" in os.sysconf_names else 1024
-# One sendmsg is offered no more than this: above it calls cost nothing beside the copying, and what has been offered
-# can no longer be dropped.
-_BATCH_BYTES: Final = 1 * MIB
 LINGER_S: Final = 1.0
 _DISCARD_BYTES: Final = 64 * KIB
 # As Kudu's --tcp_keepalive_* flags: a peer whose machine is gone is noticed after 90 s, without any call.
 _KEEPALIVE: Final = (("TCP_KEEPIDLE", 60), ("TCP_KEEPINTVL", 3), ("TCP_KEEPCNT", 10))
-
-
-class Outgoing:
-    """One frame to be sent. `started` is set when its first byte is offered to the kernel."""
-
-    __slots__ = ("buffers", "dropped", "ends_record", "size_bytes", "started")
-
-    def __init__(self, buffers: Sequence[Buffer], size_bytes: int, *, ends_record: bool = False) -> None:
-        self.ends_record = ends_record      # in TLS nothing that follows it is encrypted together with it
-        self.buffers = buffers      # emptied when they are on their way
-        self.size_bytes = size_bytes
-        self.started = False
-        self.dropped = False        # set by the owner; it has no effect once started
 
 
 class LinkOwner(Protocol):
@@ -129,33 +110,18 @@ def os_text(error: OSError) -> str:
     return os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror or str(error)
 
 
-class SocketLink:
+class SocketLink(Stream):
     """A Link over a connected socket, which it owns."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, sock: socket.socket, owner: LinkOwner) -> None:
         prepare(sock)
-        self.queued_bytes = 0
-        self.notify_below = -1
+        super().__init__(loop, sock, owner)
         local, peer = sock.getsockname(), sock.getpeername()
         self.local_text, self.peer_text = address_text(local), address_text(peer)
         self.peer_host = str(peer[0]) if isinstance(peer, tuple) else ""
         self.is_local = not isinstance(peer, tuple) or is_loopback(self.peer_host) or peer[0] == local[0]
-        self._loop, self._sock, self._owner = loop, sock, owner
-        self._queue: deque[Outgoing] = deque()  # not started
-        self._iov: list[Buffer] = []            # offered to the kernel, not yet taken
-        self._iov_bytes = 0
-        self._corked = False        # the owner is being told of received bytes; its answers leave together afterwards
-        self._scheduled = False     # a flush is due in the next turn of the loop
-        self._blocked = False       # the kernel's buffer is full; the loop tells when it is not
-        self._closing = False
-        self._closed = False
-        self._reading = False
         self._linger_timer: asyncio.TimerHandle | None = None
 
-    def hand_over(self, owner: LinkOwner) -> None:
-        self._owner = owner
-
-    # -- receiving -----------------------------------------------------------------------------------------------------
     def pause_reading(self) -> None:
         if self._reading:
             self._reading = False
@@ -166,131 +132,22 @@ class SocketLink:
             self._reading = True
             self._loop.add_reader(self._sock, self._readable)
 
-    def _readable(self) -> None:
-        if not self._reading:
-            return      # paused earlier in the same turn
-        try:
-            count = self._sock.recv_into(self._owner.room())
-        except (BlockingIOError, InterruptedError):
-            return
-        except OSError as error:
-            self._lose(error)
-            return
-        if not count:
-            self._lose(None)
-            return
-        self._corked = True
-        try:
-            self._owner.received(count)
-        except Exception as error:      # a bug above: this connection cannot go on, the loop's handler tells of it
-            self._report(error)
-            self._lose(error)
-            return
-        finally:
-            self._corked = False
-        if self._queue and not self._blocked:
-            self._flush()
-
+    # -- ending --------------------------------------------------------------------------------------------------------
     def _report(self, error: Exception) -> None:
         self._loop.call_exception_handler({"message": f"kudu_storage.rpc: connection to {self.peer_text}",
                                            "exception": error})
 
-    # -- sending -------------------------------------------------------------------------------------------------------
-    def send(self, out: Outgoing, *, now: bool) -> None:
-        if self._closed or self._closing:
-            return
-        if now and not (self.queued_bytes or self._corked or self._blocked or out.dropped) and len(out.buffers) == 1:
-            self._send_alone(out)
-            return
-        self._queue.append(out)
-        self.queued_bytes += out.size_bytes
-        if self._corked or self._blocked or self._scheduled:
-            return
-        if now:
-            self._flush()
-        else:
-            self._scheduled = True
-            self._loop.call_soon(self._flush_scheduled)
-
-    def _send_alone(self, out: Outgoing) -> None:
-        """Past the empty queue, as most small frames go."""
-        buffer, out.buffers, out.started = out.buffers[0], (), True
-        try:
-            sent = self._sock.send(buffer)
-        except (BlockingIOError, InterruptedError):
-            sent = 0
-        except OSError as error:
-            self._broke(error)
-            return
-        if sent < out.size_bytes:
-            self._iov.append(memoryview(buffer).cast("B")[sent:])
-            self.queued_bytes = self._iov_bytes = out.size_bytes - sent
-            self._flush()
-
-    def _broke(self, error: OSError) -> None:
+    def _broke(self, error: Exception) -> None:
         self._blocked = True        # nothing more is tried; the loss is told from the loop (L1)
         self._loop.call_soon(self._lose, error)
 
-    def _flush_scheduled(self) -> None:
-        self._scheduled = False
-        if not self._blocked and not self._closed:
-            self._flush()
-
-    def _gather(self) -> bool:
-        """Refill the scatter-gather list from the queue. False if nothing waits."""
-        iov, queue, size = self._iov, self._queue, 0
-        while queue and size < _BATCH_BYTES and len(iov) < _IOV_MAX:
-            out = queue.popleft()
-            if out.dropped:
-                self.queued_bytes -= out.size_bytes
-                continue
-            out.started = True
-            iov.extend(out.buffers)
-            out.buffers = ()
-            size += out.size_bytes
-        self._iov_bytes = size
-        return bool(iov)
-
-    def _flush(self) -> None:
-        iov = self._iov
-        try:
-            while iov or (self._queue and self._gather()):
-                if len(iov) == 1:
-                    sent = self._sock.send(iov[0])
-                else:
-                    sent = self._sock.sendmsg(iov if len(iov) <= _IOV_MAX else iov[:_IOV_MAX])
-                self.queued_bytes -= sent
-                self._iov_bytes -= sent
-                if self._iov_bytes:
-                    _cut(iov, sent)
-                else:
-                    iov.clear()
-        except (BlockingIOError, InterruptedError):
-            if not self._blocked:
-                self._blocked = True
-                self._loop.add_writer(self._sock, self._writable)
-        except OSError as error:
-            self._broke(error)
-            return
-        if self.queued_bytes <= self.notify_below:
-            self.notify_below = -1
-            self._loop.call_soon(self._owner.drained)
-        if self._closing and not self._blocked:
-            self._linger()
-
-    def _writable(self) -> None:
-        self._loop.remove_writer(self._sock)
-        self._blocked = False
-        self._flush()
-
-    # -- ending --------------------------------------------------------------------------------------------------------
     def close(self) -> None:
         if self._closing or self._closed:
             return
         self.pause_reading()
         self._closing = True
         if not self._blocked:
-            self._loop.call_soon(self._flush_scheduled)
+            self._loop.call_soon(self._flush)
 
     def _linger(self) -> None:
         """All is sent: say so, and wait for the peer to end the stream too (L3)."""
@@ -328,19 +185,6 @@ class SocketLink:
         self._loop.remove_writer(self._sock)
         if self._linger_timer is not None:
             self._linger_timer.cancel()
-        self._queue.clear()
-        self._iov.clear()
-        self.queued_bytes = 0
+        self._drop_all()
         self._sock.close()
         self._owner.lost(error)
-
-
-def _cut(iov: list[Buffer], sent: int) -> None:
-    """Take the first `sent` bytes off a scatter-gather list, which is longer."""
-    for index, buffer in enumerate(iov):
-        view = memoryview(buffer)
-        if sent < view.nbytes:
-            iov[index] = view.cast("B")[sent:] if sent else buffer
-            del iov[:index]
-            return
-        sent -= view.nbytes

@@ -10,6 +10,7 @@ V3  No task belongs to a call unless its handler is a coroutine. A future that a
     it is not cancelled when that ends.
 V4  Stopping refuses new calls (FATAL_SERVER_SHUTTING_DOWN), lets those under way finish within the grace, then ends.
 V5  A call whose deadline has passed before it could be handled is answered SERVER_TOO_BUSY, as Kudu does.
+What runs for each request is in core/serving.pyx.
 May not touch: files. Runs on one loop's thread.
 """
 from __future__ import annotations
@@ -20,38 +21,21 @@ import inspect
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from enum import Enum
 from functools import partial
 from typing import Final
 
-from kudu_storage.common.limits import RPC_NEGOTIATION_FRAME_BYTES_MAX
 from kudu_storage.errors import ConnectionLost, InternalError, KuduStorageError, NegotiationFailed, RpcError
 from kudu_storage.rpc.aside import run_aside
 from kudu_storage.rpc.codes import RpcCode
-from kudu_storage.rpc.framing import (
-    Buffer,
-    FrameReader,
-    RequestFrame,
-    encode_error,
-    encode_response,
-    encode_responses,
-    parse_request,
-    size_bytes,
-)
-from kudu_storage.rpc.link import Link, Outgoing, SocketLink, address_text, os_text
+from kudu_storage.rpc.core.serving import Serving
+from kudu_storage.rpc.core.stream import Outgoing
+from kudu_storage.rpc.core.values import ServerState as State
+from kudu_storage.rpc.framing import Buffer, encode_error, parse_request
+from kudu_storage.rpc.link import Link, SocketLink, address_text, os_text
 from kudu_storage.rpc.negotiation import CONNECTION_HEADER, Identity, ServerNegotiation, Work, is_trusted
 from kudu_storage.rpc.negotiation import State as NegotiationState
 from kudu_storage.rpc.options import ServerOptions
-from kudu_storage.rpc.services import (
-    LATER,
-    Answer,
-    CallRefused,
-    Handler,
-    Request,
-    Requests,
-    Response,
-    ServiceRegistry,
-)
+from kudu_storage.rpc.services import Answer, CallRefused, Request, Requests, ServiceRegistry
 from kudu_storage.rpc.tls_link import TlsLink
 
 _log = logging.getLogger(__name__)
@@ -63,46 +47,24 @@ _REFUSALS_EVERY_S: Final = 1.0      # in the log, which strangers must not be ab
 _OUT_OF_DESCRIPTORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
-class State(Enum):
-    """Where a connection is."""
-
-    HEADER = "before the connection header"
-    NEGOTIATING = "negotiating"
-    OPEN = "open"
-    DRAINING = "draining"
-    CLOSED = "closed"
-
-
-class ServerConnection:
+class ServerConnection(Serving):
     """One peer. Give it a Link with `attach`."""
 
     def __init__(self, registry: ServiceRegistry, options: ServerOptions, loop: asyncio.AbstractEventLoop,
                  server: Server | None = None) -> None:
+        super().__init__(registry, options, loop)
         self.options = options
         self.state = State.HEADER
         self.peer_text = "a peer"
         self.error: Exception | None = None     # why it is closed, if anything was wrong
         self.end_callbacks: list[Callable[[Exception | None], None]] = []
-        self.running: dict[int, Request | Requests] = {}    # by call id; only with a call log
-        self._call_log = options.call_log
-        self._registry, self._loop, self._server = registry, loop, server
-        self._link: Link | None = None
-        self._reader = FrameReader(RPC_NEGOTIATION_FRAME_BYTES_MAX)
+        self._registry, self._server = registry, server
         self._negotiation = ServerNegotiation()
-        self._pending_count = 0     # requests without an answer yet
-        self._pending_bytes = 0     # their frames
+        self.user = self.identity.user
         self._tasks: set[asyncio.Task[None]] = set()
-        self._paused = False        # nothing is received (V1)
         self._resuming = False
-        self._late = False          # frames being handled have waited in memory; deadlines may have passed
         self._unsent_before = 0     # bytes of answers that waited when it was last looked whether the peer is idle
         self._timer: asyncio.TimerHandle | None = None
-        self._last_active = loop.time()
-
-    @property
-    def user(self) -> str:
-        """The name of `identity`."""
-        return self._negotiation.identity.user
 
     @property
     def identity(self) -> Identity:
@@ -114,21 +76,11 @@ class ServerConnection:
         """Whether a secret may be sent to it."""
         return self._negotiation.is_confidential
 
-    @property
-    def pending_calls(self) -> int:
-        """Requests without an answer yet."""
-        return self._pending_count
-
-    @property
-    def unsent_bytes(self) -> int:
-        """Bytes of answers that the peer has not taken yet."""
-        return 0 if self._link is None else self._link.queued_bytes
-
     def check(self) -> None:
         """Derive each relation between the parts again (tests call it after each step)."""
         options = self.options
-        assert len(self.running) <= self._pending_count <= options.calls_max
-        assert (self._pending_count == 0) <= (self._pending_bytes == 0)
+        assert len(self.running) <= self.pending_calls <= options.calls_max
+        assert (self.pending_calls == 0) <= (self._pending_bytes == 0)
         assert self._pending_bytes <= options.pending_bytes_max + options.frame_bytes_max
         if self._link is not None and self.state is State.OPEN:
             assert self._paused or self._pending_bytes <= options.pending_bytes_max
@@ -144,16 +96,6 @@ class ServerConnection:
         link.resume_reading()
 
     # -- what the link tells -------------------------------------------------------------------------------------------
-    def room(self) -> memoryview:
-        """Where the link receives into."""
-        return self._reader.room()
-
-    def received(self, count: int) -> None:
-        """The link received so many bytes."""
-        self._last_active = self._loop.time()
-        self._reader.received(count)
-        self._pump()
-
     def drained(self) -> None:
         """Half of the unsent answers are gone."""
         self._resume()
@@ -175,31 +117,18 @@ class ServerConnection:
                 self._loop.call_exception_handler({"message": f"kudu_storage.rpc: end of the connection from "
                                                               f"{self.peer_text}", "exception": failed})
 
-    def _pump(self) -> None:
-        reader = self._reader
-        try:
-            if self.state is State.HEADER and not self._take_header():
-                return
-            while not self._paused:
-                if self.state is State.OPEN:
-                    if self._registry.together and not self._late and self._take_together():
-                        continue
-                    if (request := reader.next_request()) is not None:
-                        self._handle(request)
-                        del request     # so that the reader finds its memory free
-                        continue
-                frame = reader.next_frame()
-                if frame is None:
-                    return
-                if self.state is State.OPEN or self.state is State.DRAINING:
-                    self._handle(parse_request(frame))
-                elif self.state is State.NEGOTIATING:
-                    self._negotiate(partial(self._negotiation.receive, frame))
-                else:
-                    return
-                del frame       # so that the reader finds its memory free
-        except RpcError as error:
-            self._fail(error)
+    def _take_frame(self) -> bool:
+        """What came, other than a usual request on an open connection. False: nothing more is taken for now."""
+        if self.state is State.HEADER:
+            return self._take_header()
+        frame = self._reader.next_frame()
+        if frame is None or self.state is State.CLOSED:
+            return False
+        if self.state is State.NEGOTIATING:
+            self._negotiate(partial(self._negotiation.receive, frame))
+        else:
+            self._handle(parse_request(frame))
+        return True
 
     def _take_header(self) -> bool:
         header = self._reader.take(len(CONNECTION_HEADER))
@@ -234,7 +163,8 @@ class ServerConnection:
             self._negotiation.go_on()
         elif self._negotiation.state is NegotiationState.DONE:
             self.state = State.OPEN
-            self._reader.frame_bytes_max = self.options.frame_bytes_max
+            self.user = self.identity.user
+            self._reader.frame_bytes_max = self._frame_bytes_max
             if self._timer is not None:
                 self._timer.cancel()
                 self._timer = None
@@ -250,91 +180,31 @@ class ServerConnection:
         self._fail(NegotiationFailed(f"{self.peer_text} did not introduce itself in {self.options.negotiation_s:g} s"))
 
     # -- requests ------------------------------------------------------------------------------------------------------
-    def _handle(self, parsed: RequestFrame) -> None:
-        timeout_ms = parsed.timeout_ms
-        deadline = self._last_active + timeout_ms / 1000 if timeout_ms else None
-        request = Request(self, parsed, deadline, self._reader.last_bytes, self._last_active)
-        if self._pending_count >= self.options.calls_max:
-            request.mark_answered()
-            self._send(encode_error(request.call_id, RpcCode.ERROR_SERVER_TOO_BUSY,
-                                    f"Service unavailable: {request.method} request on {request.service} from "
-                                    f"{self.peer_text} dropped due to backpressure: {self._pending_count} calls of "
-                                    "this connection are being handled"))
-            return
-        if self._late and deadline is not None and deadline <= self._loop.time():
-            request.mark_answered()
-            self._send(encode_error(request.call_id, RpcCode.ERROR_SERVER_TOO_BUSY,
-                                    "Timed out: Call waited in the queue past client deadline"))
-            return
-        self._pending_count += 1
-        self._pending_bytes += request.size_bytes
-        if self._pending_bytes > self.options.pending_bytes_max:
-            self._pause()
-        handler = self._find_handler(request)
-        if handler is not None:
-            if self._call_log is not None:
-                self.running[request.call_id] = request
-            self._run(handler, request)
+    def _too_busy(self, request: Request) -> list[Buffer]:
+        """The answer to a request that is one too many (V1), or too late (V5)."""
+        text = "Timed out: Call waited in the queue past client deadline"
+        if self.pending_calls >= self.options.calls_max:
+            text = (f"Service unavailable: {request.method} request on {request.service} from {self.peer_text} dropped "
+                    f"due to backpressure: {self.pending_calls} calls of this connection are being handled")
+        return encode_error(request.call_id, RpcCode.ERROR_SERVER_TOO_BUSY, text)
 
-    def _take_together(self) -> bool:
-        """Requests of a method that is served several at a time. False: what came next is another, or needs a look."""
-        together = self._registry.together
-        found = self._reader.next_requests(together, self.options.calls_max - self._pending_count)
-        if found is None:
-            return False
-        requests = Requests(self, found, self._last_active + found.timeout_ms / 1000 if found.timeout_ms else None,
-                            self._last_active)
-        if self._call_log is not None:
-            self.running[found.call_ids[0]] = requests
-        self._pending_count += len(found.call_ids)
-        self._pending_bytes += found.size_bytes
-        if self._pending_bytes > self.options.pending_bytes_max:
-            self._pause()
-        try:
-            together[found.service, found.method](requests)
-        except Exception as error:
-            if requests.answered:
-                self._tell_of_bug(requests, error)
-            else:
-                requests.set_exception(error)
-        return True
-
-    def _find_handler(self, request: Request) -> Handler | None:
-        """The handler; None if the request was refused already, in Kudu's words."""
+    def _refuse_unserved(self, request: Request) -> None:
+        """Say why no handler gets it, in Kudu's words."""
+        service = self._registry.find(request.service)
         if self.state is State.DRAINING:
             self.refuse(request, RpcCode.FATAL_SERVER_SHUTTING_DOWN, "Service unavailable: Service is shutting down")
-            return None
-        service = self._registry.find(request.service)
-        if service is None:
+        elif service is None:
             where = self._link.local_text if self._link is not None else ""
             self.refuse(request, RpcCode.ERROR_NO_SUCH_SERVICE,
                         f"Not found: service {request.service} not registered on {where}")
-            return None
-        if request.required_flags:
-            unknown = [flag for flag in request.required_flags if flag not in service.feature_flags]
-            if unknown:
-                self.refuse(request, RpcCode.ERROR_INVALID_REQUEST, "unsupported feature flags",
-                            unsupported_flags=unknown)
-                return None
-        handler = service.methods.get(request.method)
-        if handler is None:
+        elif unknown := [flag for flag in request.required_flags if flag not in service.feature_flags]:
+            self.refuse(request, RpcCode.ERROR_INVALID_REQUEST, "unsupported feature flags", unsupported_flags=unknown)
+        else:
             self.refuse(request, RpcCode.ERROR_NO_SUCH_METHOD,
                         f"Invalid argument: call on service {request.service} received at {self.peer_text} with an "
                         f"invalid method name: {request.method}")
-        return handler
 
-    def _run(self, handler: Handler, request: Request) -> None:
-        try:
-            result = handler(request)
-        except Exception as error:
-            self.refuse_for(request, error)
-            return
-        kind = result.__class__     # the common kinds first: asking whether something can be awaited is slow
-        if kind is bytes or kind is Response or kind is memoryview:
-            self.answer(request, result)    # type: ignore[arg-type]  # as just found
-            return
-        if result is LATER:
-            return
+    def _answer_when_done(self, request: Request, result: Answer | Awaitable[Answer]) -> None:
         if isinstance(result, asyncio.Future):      # a task for it would cost more than the rest of the call
             result.add_done_callback(partial(self._settled, request))
         elif inspect.isawaitable(result):
@@ -342,7 +212,7 @@ class ServerConnection:
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         else:
-            self.answer(request, result)    # type: ignore[arg-type]  # what is left of the union
+            self.answer(request, result)
 
     def _settled(self, request: Request, done: asyncio.Future[Answer]) -> None:
         if request.answered:
@@ -386,63 +256,16 @@ class ServerConnection:
         self._loop.call_exception_handler({"message": f"kudu_storage.rpc: handler of {request!r}", "exception": error})
 
     # -- answers -------------------------------------------------------------------------------------------------------
-    def answer(self, request: Request, answer: Answer) -> None:
-        """Send the answer to a request (Request.respond)."""
-        if isinstance(answer, Response):
-            buffers = encode_response(request.call_id, answer.message, answer.sidecars)
-        else:
-            buffers = encode_response(request.call_id, answer)
-        self._finish(request, buffers)
-
-    def answer_all(self, requests: Requests, answers: Sequence[Answer | Exception]) -> None:
-        """Send the answers to requests that came together."""
-        requests.mark_answered()
-        frames = encode_responses(requests.call_ids, answers)   # type: ignore[arg-type]  # it looks at each
-        if frames is not None:
-            self._settle(len(answers), requests.size_bytes, [frames], len(frames))
-            if self._call_log is not None and (call := self.running.pop(requests.call_ids[0], None)) is not None:
-                self._call_log.ended(call, self._loop.time())
-            return
-        for request, answer in zip(requests.one_by_one(), answers, strict=True):
-            if isinstance(answer, Exception):
-                request.set_exception(answer)
-            else:
-                request.set_result(answer)
-
     def refuse(self, request: Request, code: int, text: str, extensions: Mapping[int, Buffer] | None = None,
                unsupported_flags: Sequence[int] = ()) -> None:
         """Send an ErrorStatusPB in answer to a request (Request.fail)."""
         self._finish(request, encode_error(request.call_id, code, text, extensions, unsupported_flags), code)
 
-    def _finish(self, request: Request, buffers: list[Buffer], refusal: int | None = None) -> None:
-        size = len(buffers[0]) if len(buffers) == 1 else size_bytes(buffers)
-        if size > self.options.frame_bytes_max:
-            buffers = encode_error(request.call_id, RpcCode.ERROR_APPLICATION,
-                                   f"Runtime error: the answer to {request.method} takes {size} bytes; "
-                                   f"{self.options.frame_bytes_max} is the limit")
-            size, refusal = len(buffers[0]), RpcCode.ERROR_APPLICATION
-        request.mark_answered()
-        self._settle(1, request.size_bytes, buffers, size)
-        if self._call_log is not None and (call := self.running.pop(request.call_id, None)) is not None:
-            self._call_log.ended(call, self._loop.time(), refusal)
-
-    def _settle(self, count: int, request_bytes: int, buffers: list[Buffer], size: int) -> None:
-        """So many requests have their answers."""
-        self._pending_count -= count
-        self._pending_bytes -= request_bytes
-        self._send(buffers, size)
-        if self._paused:
-            self._resume()
-        if self.state is State.DRAINING and not self._pending_count and self._link is not None:
-            self._link.close()
-
-    def _send(self, buffers: list[Buffer], size: int = 0) -> None:
-        if self.state is State.CLOSED or self._link is None:
-            return      # S2 of services.py
-        self._link.send(Outgoing(buffers, size or size_bytes(buffers)), now=not self._pending_count)
-        if self._link.queued_bytes > self.options.send_bytes_max:
-            self._link.notify_below = self.options.send_bytes_max // 2
-            self._pause()
+    def _too_large(self, request: Request, size: int) -> list[Buffer]:
+        """What is sent in the place of an answer of so many bytes."""
+        return encode_error(request.call_id, RpcCode.ERROR_APPLICATION,
+                            f"Runtime error: the answer to {request.method} takes {size} bytes; "
+                            f"{self.options.frame_bytes_max} is the limit")
 
     # -- backpressure --------------------------------------------------------------------------------------------------
     def _pause(self) -> None:
@@ -476,7 +299,7 @@ class ServerConnection:
     # -- ending --------------------------------------------------------------------------------------------------------
     def drain(self) -> None:
         """Refuse new calls; close when the last answer is out."""
-        if self.state is State.OPEN and self._pending_count:
+        if self.state is State.OPEN and self.pending_calls:
             self.state = State.DRAINING
         elif self._link is not None and self.state is not State.CLOSED:
             self.state = State.DRAINING
@@ -500,7 +323,7 @@ class ServerConnection:
         unsent = self._link.queued_bytes if self._link is not None else 0
         if left <= 0 and unsent and unsent == self._unsent_before:
             self._fail(ConnectionLost(f"{self.peer_text} takes no answers: {unsent} bytes wait for it"))
-        elif left > 0 or unsent or self._pending_count:
+        elif left > 0 or unsent or self.pending_calls:
             self._unsent_before = unsent
             self._timer = self._loop.call_later(left if left > 0 else self.options.idle_s, self._check_idle)
         else:

@@ -14,9 +14,11 @@ import threading
 from collections import deque
 from typing import Final
 
+from kudu_storage._native.base.follow_ups import follow_up
 from kudu_storage.common.limits import KIB
+from kudu_storage.rpc.core.stream import Outgoing
 from kudu_storage.rpc.framing import Buffer
-from kudu_storage.rpc.link import Link, LinkOwner, Outgoing
+from kudu_storage.rpc.link import Link, LinkOwner
 from kudu_storage.rpc.negotiation.tls import TlsSession
 
 # What is encrypted at once, and what may wait below before encrypting goes on.
@@ -45,7 +47,7 @@ class TlsLink:
         self._waiting_bytes = 0                     # in the queue
         self._notify_below = -1
         self._reading = True
-        self._scheduled = False     # a flush is due in the next turn of the loop
+        self._scheduled = False     # a flush is due
         self._corked = False        # the owner is being told of received bytes; its answers leave together afterwards
         self._closing = False
         self._has_ended = False     # the peer was told that nothing more will come
@@ -134,7 +136,7 @@ class TlsLink:
             self._flush()
         else:
             self._scheduled = True
-            self._loop.call_soon(self._flush_scheduled)
+            follow_up(self._loop, self._flush_scheduled)
 
     def _flush_scheduled(self) -> None:
         self._scheduled = False

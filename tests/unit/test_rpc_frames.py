@@ -8,23 +8,29 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kudu_storage._native.messages.rpc_frames import (
-    request_header,
-    requests_together,
-    response_header,
-    small_frame,
-    small_frames,
-    whole_frame,
-    whole_request,
-)
+from kudu_storage._native.messages.rpc_frames import encode_responses
+from kudu_storage.common.limits import RPC_SIDECARS_MAX
 from kudu_storage.common.varint import encode_varint
-from kudu_storage.errors import BadFrame
+from kudu_storage.errors import BadFrame, InvalidArgument
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.framing import FrameReader, Method, encode_request, encode_response, parse_request
+from kudu_storage.rpc.framing import (
+    COPY_BYTES_MAX,
+    Frame,
+    FrameReader,
+    Method,
+    encode_request,
+    encode_response,
+    parse_request,
+    parse_response,
+)
 
 request_pb: Any = message_class("kudu.rpc.RequestHeader")
 response_pb: Any = message_class("kudu.rpc.ResponseHeader")
 METHOD = Method("kudu.consensus.ConsensusService", "UpdateConsensus")
+MAIN = b"the main part"
+REQUEST_ID = {"client_id": "c", "seq_no": 300, "attempt_no": 1, "first_incomplete_seq_no": -1}
+EVERYTHING = {"timeout_millis": 300, "required_feature_flags": [1, 900], "sidecar_offsets": [3, 3, 9],
+              "request_id": REQUEST_ID}
 
 
 def header(**fields: Any) -> bytes:
@@ -38,21 +44,40 @@ def frame(head: bytes, main: bytes) -> bytes:
     return len(body).to_bytes(4, "big") + body
 
 
+def holding(data: bytes, bytes_max: int = 1 << 20) -> FrameReader:
+    """Its memory ends with these bytes, so that a sanitizer sees a read behind them."""
+    reader = FrameReader(bytes_max, len(data))
+    reader.room()[:] = data
+    reader.received(len(data))
+    return reader
+
+
+def request_header(data: bytes) -> tuple[int, str, str, int] | None:
+    found = holding(frame(data, MAIN)).next_request()
+    return found and found[:4]
+
+
+def response_header(data: bytes) -> int | None:
+    found = holding(frame(data, MAIN)).next_response()
+    return found and found[0]
+
+
+def by_protobuf(whole: Frame) -> tuple[Any, ...]:
+    parsed = parse_request(whole)
+    return parsed._replace(required_flags=list(parsed.required_flags) or (),
+                           request_id=parsed.request_id and parsed.request_id.SerializeToString())
+
+
 def agrees(data: bytes) -> None:
-    """What is taken natively is what protobuf finds."""
-    found = request_header(data)
-    if found is not None:
-        message = request_pb.FromString(data)
-        assert found == (message.call_id, message.remote_method.service_name, message.remote_method.method_name,
-                         message.timeout_millis)
-        assert message.call_id >= 0 and found[1] and found[2]
-        assert not message.required_feature_flags and not message.sidecar_offsets
-        assert not message.HasField("request_id") and message.IsInitialized()
-    call_id = response_header(data)
-    if call_id is not None:
-        answer = response_pb.FromString(data)
-        assert (call_id, answer.is_error, len(answer.sidecar_offsets)) == (answer.call_id, False, 0)
-        assert answer.HasField("call_id")
+    """What is taken natively is what protobuf finds; all else stays in the reader."""
+    whole, reader = Frame(data, memoryview(MAIN)), holding(frame(data, MAIN))
+    if (request := reader.next_request()) is not None:
+        assert request == by_protobuf(whole)
+    elif (response := reader.next_response()) is not None:
+        assert (response[0], False, *response[1]) == parse_response(whole)
+    else:
+        assert reader.next_frame() == whole
+    assert not reader.pending_bytes
 
 
 def test_headers_of_most_calls_are_taken() -> None:
@@ -61,11 +86,13 @@ def test_headers_of_most_calls_are_taken() -> None:
                                                                                    2**32 - 1)
     assert response_header(response_pb(call_id=0, is_error=False).SerializeToString()) == 0
     assert response_header(response_pb(call_id=300).SerializeToString()) == 300
+    assert request_header(header(**EVERYTHING)) == (7, "a.Service", "Ask", 300)
+    assert response_header(response_pb(call_id=1, sidecar_offsets=[0] * RPC_SIDECARS_MAX).SerializeToString()) == 1
 
 
 @pytest.mark.parametrize("data", [
-    b"", header(call_id=-1), header(call_id=-33), header(required_feature_flags=[1]), header(sidecar_offsets=[1]),
-    header(request_id={"client_id": "c", "seq_no": 1, "attempt_no": 1, "first_incomplete_seq_no": 1}),
+    b"", header(call_id=-1), header(call_id=-33), header(sidecar_offsets=[2, 1]), header(sidecar_offsets=[14]),
+    header(request_id={"client_id": "c", "seq_no": 1, "attempt_no": 1}),
     header(remote_method={"service_name": "s"}), header(remote_method={"service_name": "", "method_name": "m"}),
     header() + header(), header() + b"\xa0\x06\x01", header().replace(b"Ask", b"\xff\xff\xff"), b"\x18\x01",
     header()[2:], header()[:-1], b"\x18" + b"\xff" * 9 + b"\x01" + header()[2:]], ids=range(15))
@@ -76,14 +103,15 @@ def test_other_request_headers_are_left_to_protobuf(data: bytes) -> None:
 @pytest.mark.parametrize("data", [
     b"", b"\x08", response_pb(call_id=-1).SerializeToString(),
     response_pb(call_id=1, is_error=True).SerializeToString(),
-    response_pb(call_id=1, sidecar_offsets=[0]).SerializeToString(), b"\x10\x00", b"\x08\x01\x08\x02",
-    b"\x08\x01\x28\x01"], ids=range(8))
+    response_pb(call_id=1, sidecar_offsets=[0] * (RPC_SIDECARS_MAX + 1)).SerializeToString(), b"\x10\x00",
+    b"\x08\x01\x08\x02", b"\x08\x01\x28\x01"], ids=range(8))
 def test_other_response_headers_are_left_to_protobuf(data: bytes) -> None:
     assert response_header(data) is None
 
 
 def broken() -> Iterator[bytes]:
-    for whole in (header(timeout_millis=10_000), response_pb(call_id=77, is_error=False).SerializeToString()):
+    for whole in (header(timeout_millis=10_000), response_pb(call_id=77, is_error=False).SerializeToString(),
+                  header(**EVERYTHING), response_pb(call_id=77, sidecar_offsets=[0, 5]).SerializeToString()):
         for at in range(len(whole)):
             yield whole[:at]
             for bit in range(8):
@@ -112,11 +140,15 @@ def test_names_of_methods_are_not_remembered_without_end() -> None:
         assert request_header(header(remote_method={"service_name": "s", "method_name": name})) == (7, "s", name, 0)
 
 
-@given(st.sampled_from([0x18, 0x08]), st.integers(-40, 2**31 - 1), st.binary(max_size=200), st.binary(max_size=5000))
+@given(st.integers(-40, 2**31 - 1), st.integers(0, 2**32 - 1), st.integers(0, 2 * COPY_BYTES_MAX),
+       st.sampled_from([bytes, bytearray, memoryview]))
 @settings(max_examples=200, deadline=None)
-def test_small_frames_are_put_together_as_the_format_says(tag: int, call_id: int, tail: bytes, message: bytes) -> None:
-    assert small_frame(tag, call_id, tail, message) == frame(
-        bytes((tag,)) + encode_varint(call_id & 2**64 - 1) + tail, message)
+def test_frames_are_put_together_as_the_format_says(call_id: int, timeout_ms: int, size: int, kind: Any) -> None:
+    message = (MAIN * size)[:size]
+    assert b"".join(encode_request(call_id, Method("a.Service", "Ask"), kind(message), timeout_ms=timeout_ms)) == frame(
+        header(call_id=call_id, timeout_millis=timeout_ms or None), message)
+    assert b"".join(encode_response(call_id, kind(message))) == frame(
+        response_pb(call_id=call_id, is_error=False).SerializeToString(), message)
 
 
 @given(st.binary(max_size=1100), st.binary(max_size=300), st.binary(max_size=20), st.binary(max_size=20))
@@ -124,14 +156,16 @@ def test_small_frames_are_put_together_as_the_format_says(tag: int, call_id: int
 def test_whole_frames_are_found_between_others(head: bytes, main: bytes, before: bytes, after: bytes) -> None:
     data = before + frame(head, main) + after
     end = len(data) - len(after)
-    found = whole_frame(data, len(before), len(data), 1 << 20)
-    if found is None:       # left to the long way: nothing behind the header but an empty main part, or a large header
-        assert len(head) > 1024 or not head
-    else:
-        assert found == (end, head, end - len(main))
-    for size in range(len(before), end, 7):
-        assert whole_frame(data, len(before), size, 1 << 20) is None
-    assert whole_frame(data, len(before), len(data), end - len(before) - 1) is None
+
+    def found(size: int, bytes_max: int = 1 << 20) -> Frame | None:
+        reader = holding(data[:size], bytes_max)
+        assert reader.take(len(before)) == before
+        return reader.next_frame()
+
+    assert found(len(data)) == (head, main)
+    assert not any(found(size) for size in range(len(before), end, 7))
+    with pytest.raises(BadFrame):
+        found(len(data), end - len(before) - 1)
 
 
 @pytest.mark.parametrize("data", [
@@ -139,15 +173,15 @@ def test_whole_frames_are_found_between_others(head: bytes, main: bytes, before:
     b"\x00\x00\x00\x08\x81\x80\x80\x80\x80\x00x\x00",       # a length in six bytes
     b"\x00\x00\x00\x0c\x00" + b"\x80" * 9 + b"\x01x", b"\xff\xff\xff\xff\x00\x00"], ids=range(6))
 def test_damaged_frames_are_left_to_the_long_way_which_refuses_them(data: bytes) -> None:
-    assert whole_frame(data, 0, len(data), 1 << 20) is None
+    assert holding(data).next_request() is None and holding(data).next_response() is None
     with pytest.raises(BadFrame):
         list(FrameReader(1 << 20).feed(data))
 
 
 def test_places_outside_of_the_buffer_are_refused() -> None:
-    data = frame(b"\x18\x01", b"main")
-    for start, end in ((-1, len(data)), (0, len(data) + 1), (5, 2), (len(data) + 4, len(data) + 9)):
-        assert whole_frame(data, start, end, 1 << 20) is None
+    for count in (-1, 101):
+        with pytest.raises(InvalidArgument):
+            FrameReader(chunk_bytes=100).received(count)
 
 
 def test_calls_with_everything_go_the_long_way_and_arrive() -> None:
@@ -159,52 +193,54 @@ def test_calls_with_everything_go_the_long_way_and_arrive() -> None:
     assert bytes(next(FrameReader().feed(large)).main) == b"x" * 5000 + b"y"
 
 
-def test_a_request_is_taken_at_once_exactly_where_frame_and_header_are() -> None:
-    data = b"before" + frame(header(timeout_millis=300), b"the message") + b"next"
+def test_a_request_is_taken_at_once_only_where_frame_and_header_are() -> None:
+    data = frame(header(timeout_millis=300), b"the message") + b"next"
     taken = 0
-    for at in range(6, len(data)):
+    for at in range(len(data)):
         for bit in range(8):
             bad = data[:at] + bytes([data[at] ^ 1 << bit]) + data[at + 1:]
             for end in (at, len(bad)):
-                found = whole_frame(bad, 6, end, 1000)
-                parsed = None if found is None else request_header(found[1])
-                expected = None if found is None or parsed is None else (found[0], found[2], *parsed)
-                assert whole_request(bad, 6, end, 1000) == expected
-                taken += expected is not None
-    assert taken > 100 and whole_request(data, 6, len(data), 10) is None
+                if (found := holding(bad[:end]).next_request()) is not None:
+                    assert found == by_protobuf(holding(bad[:end]).next_frame())
+                    taken += 1
+    assert taken > 100 and holding(data, 10).next_request() is None
 
 
 ASK = {("a.Service", "Ask"): None}
 OTHER = {"service_name": "a.Service", "method_name": "Tell"}
 
 
-def one_by_one(data: bytes, bytes_max: int, count_max: int) -> tuple[int, str, str, int, list[int], list[bytes]] | None:
-    """What requests_together() must find, by whole_request()."""
-    at, kind, call_ids, messages = 0, None, [], []
-    while len(call_ids) < count_max and (found := whole_request(data, at, len(data), bytes_max)) is not None:
-        end, main_at, call_id, *what = found
+def one_by_one(data: bytes, bytes_max: int, count_max: int) -> tuple[str, str, int, list[int], list[bytes], int] | None:
+    """What next_requests() must find, by next_request()."""
+    reader, at, kind, call_ids, messages = holding(data, bytes_max), 0, None, [], []
+    while len(call_ids) < count_max and (found := reader.next_request()) is not None:
+        call_id, *what, flags, request_id, message, sidecars = found
+        end = at + reader.last_bytes
+        if flags or request_id or sidecars:
+            break
         if kind is None and tuple(what[:2]) in ASK:
             kind = what
         elif kind != what or end > bytes_max:
             break
         call_ids.append(call_id)
-        messages.append(data[main_at:end])
+        messages.append(bytes(message))
         at = end
-    return None if kind is None else (at, *kind, call_ids, messages)
+    return None if kind is None else (*kind, call_ids, messages, at)
 
 
 def test_requests_that_came_together_are_those_that_come_one_by_one() -> None:
     asks = [frame(header(call_id=number), b"m%d" % number) for number in range(4)]
     data = b"".join(asks)
-    assert requests_together(data, 0, len(data), 1000, ASK, 10) == (
-        len(data), "a.Service", "Ask", 0, [0, 1, 2, 3], [b"m0", b"m1", b"m2", b"m3"])
+    assert holding(data, 1000).next_requests(ASK, 10) == (
+        "a.Service", "Ask", 0, [0, 1, 2, 3], [b"m0", b"m1", b"m2", b"m3"], len(data))
     for stop in (frame(header(remote_method=OTHER), b""), frame(header(timeout_millis=5), b""),
-                 frame(header(sidecar_offsets=[0]), b""), frame(header(required_feature_flags=[1]), b"")):
-        found = requests_together(data + stop + data, 0, 2 * len(data) + len(stop), 1000, ASK, 10)
-        assert found is not None and found[0] == len(data)
-        assert requests_together(stop + data, 0, len(stop + data), 1000, ASK, 10) in (None, one_by_one(stop, 1000, 10))
-    assert requests_together(data, 0, len(data), 1000, {}, 10) is None
-    assert requests_together(data, 0, len(data), 1000, ASK, 0) is None
+                 frame(header(sidecar_offsets=[0]), b""), frame(header(required_feature_flags=[1]), b""),
+                 frame(header(request_id=REQUEST_ID), b"")):
+        found = holding(data + stop + data, 1000).next_requests(ASK, 10)
+        assert found is not None and found[-1] == len(data)
+        assert holding(stop + data, 1000).next_requests(ASK, 10) in (None, one_by_one(stop, 1000, 10))
+    assert holding(data, 1000).next_requests({}, 10) is None
+    assert holding(data, 1000).next_requests(ASK, 0) is None
 
 
 def test_damaged_requests_are_taken_together_exactly_where_they_are_one_by_one() -> None:
@@ -214,7 +250,7 @@ def test_damaged_requests_are_taken_together_exactly_where_they_are_one_by_one()
         for bit in range(8):
             bad = data[:at] + bytes([data[at] ^ 1 << bit]) + data[at + 1:]
             for bytes_max, count_max in ((1000, 10), (1000, 2), (len(data) // 3 + 3, 10)):
-                found = requests_together(bad, 0, len(bad), bytes_max, ASK, count_max)
+                found = holding(bad, bytes_max).next_requests(ASK, count_max)
                 assert found == one_by_one(bad, bytes_max, count_max)
                 several += found is not None and len(found[4]) > 1
     assert several > 100
@@ -224,8 +260,7 @@ def test_damaged_requests_are_taken_together_exactly_where_they_are_one_by_one()
 @settings(max_examples=100, deadline=None)
 def test_small_frames_are_one_behind_the_other(parts: list[tuple[int, bytes]]) -> None:
     call_ids, messages = [part[0] for part in parts], [part[1] for part in parts]
-    expected = b"".join(small_frame(0x08, *part[:1], b"\x10\x00", part[1]) for part in parts)
-    assert small_frames(0x08, call_ids, b"\x10\x00", messages, 300) == expected
-    for other in (None, memoryview(b"x"), b"x" * 301, ValueError("no")):
-        assert small_frames(0x08, [*call_ids, 1], b"", [*messages, other], 300) is None
-    assert small_frames(0x08, [*call_ids, 1], b"", messages, 300) is None
+    assert encode_responses(call_ids, messages) == b"".join(encode_response(*part)[0] for part in parts)
+    for other in (None, memoryview(b"x"), bytes(COPY_BYTES_MAX + 1), ValueError("no")):
+        assert encode_responses([*call_ids, 1], [*messages, other]) is None
+    assert encode_responses([*call_ids, 1], messages) is None

@@ -1,38 +1,75 @@
-from typing import Any
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias, final, type_check_only
 
-from typing_extensions import Buffer
+_Buffer: TypeAlias = bytes | bytearray | memoryview
+_Payload: TypeAlias = _Buffer | Sequence[_Buffer]
+COPY_BYTES_MAX: Final[int]
 
-def whole_frame(data: Buffer, start: int, end: int, bytes_max: int) -> tuple[int, bytes, int] | None:
-    """The frame that starts at `start`: where it ends, its header, and where its main part starts.
+@type_check_only
+class _Method(Protocol):
+    encoded: bytes      # the field remote_method of a header
 
-    None: it is not whole yet, too large, damaged, or has an uncommonly large header.
-    """
+class Frame(NamedTuple):
+    """One frame: the header's bytes, and the main part as a view of the received buffer."""
 
-def whole_request(data: Buffer, start: int, end: int, bytes_max: int) -> tuple[int, int, int, str, str, int] | None:
-    """whole_frame() and request_header() in one: where the frame ends, where its main part starts, call id, service,
-    method, timeout in ms. None: one of them says None."""
+    header: bytes
+    main: memoryview
 
-def requests_together(data: Buffer, start: int, end: int, bytes_max: int, methods: dict[tuple[str, str], Any],
-                      count_max: int) -> tuple[int, str, str, int, list[int], list[bytes]] | None:
-    """Requests one behind the other, of one of `methods` (service, method) and with one timeout: where the last frame
-    ends, service, method, timeout in ms, call ids, and copies of the messages.
+@final
+class FrameReader:
+    """Cuts what was received into frames. The caller receives into `room()`, says how much, and asks for frames."""
 
-    At most `count_max`, and together no larger than one may be. None: the first is another, or whole_request() says
-    None.
-    """
+    frame_bytes_max: int    # length word included; may be changed between frames
 
-def request_header(header: bytes) -> tuple[int, str, str, int] | None:
-    """Call id, service, method, timeout in ms (0: none) of a RequestHeader that has no other fields. None: another."""
+    def __init__(self, frame_bytes_max: int = ..., chunk_bytes: int = ...) -> None: ...
+    @property
+    def last_bytes(self) -> int:
+        """Size of the last whole frame."""
+    @property
+    def pending_bytes(self) -> int:
+        """Bytes received that belong to no frame yet."""
+    @property
+    def capacity_bytes(self) -> int:
+        """Memory held for bytes to come; frames handed out hold theirs themselves."""
+    def room(self) -> memoryview:
+        """Where the next bytes go; never empty once `next_frame` (or `take`) has said None."""
+    def received(self, count: int) -> None:
+        """So many bytes were written to the start of `room()`."""
+    def feed(self, data: _Buffer) -> Iterator[Frame]:
+        """The frames that end in `data`: for callers that have bytes already."""
+    def take(self, count: int) -> bytes | None:
+        """So many bytes outside of any frame (the connection header); None until they have come."""
+    def next_frame(self) -> Frame | None:
+        """The next whole frame; None until it has come. A BadFrame ends the stream: there is no way to go on."""
+    def next_request(self) -> tuple[int, str, str, int, Sequence[int], bytes | None, memoryview,
+                                    tuple[memoryview, ...]] | None:
+        """next_frame() and parse_request() in one, but the request id stays serialized.
 
-def response_header(header: bytes) -> int | None:
-    """Call id of a ResponseHeader that says no error and has no sidecars. None: another."""
+        None: it has not come, or is not as writers write it; next_frame() knows.
+        """
+    def next_requests(self, methods: dict[tuple[str, str], Any],
+                      count_max: int) -> tuple[str, str, int, list[int], list[bytes], int] | None:
+        """Requests one behind the other, of one of `methods` (service, method), with one timeout and no other field:
+        service, method, timeout in ms, call ids, copies of the messages, and the bytes of their frames.
 
-def small_frame(tag: int, call_id: int, tail: bytes, message: bytes) -> bytes:
-    """A frame whose header is `tag`, the call id and `tail`, and whose main part is `message`."""
+        At most `count_max`, and together no larger than one may be. None: next_request() knows.
+        """
+    def next_response(self) -> tuple[int, tuple[memoryview, tuple[memoryview, ...]]] | None:
+        """The call id, and the message with its sidecars. None: as of next_request(), or it tells of an error."""
 
-def small_frames(tag: int, call_ids: list[int], tail: bytes, messages: list[Any],
-                 message_bytes_max: int) -> bytes | None:
-    """A small_frame() for each, one behind the other. None: a message is larger or no `bytes`, or one is missing."""
+def size_bytes(payload: _Payload) -> int:
+    """Bytes of a payload, all its parts together."""
 
-def receive_buffer(size_bytes: int) -> bytearray:
-    """Memory that is not cleared first: only what was received into it may be read."""
+def encode_request(call_id: int, method: _Method, message: _Payload, sidecars: Sequence[_Payload] = (), *,
+                   timeout_ms: int = 0, required_flags: Sequence[int] = (), request_id: bytes = b"") -> list[_Buffer]:
+    """A request as buffers to be written in order. `request_id` is a serialized RequestIdPB."""
+
+def encode_control(call_id: int, message: bytes) -> bytes:
+    """A request that names no method: a step of the negotiation, or the connection context."""
+
+def encode_response(call_id: int, message: _Payload, sidecars: Sequence[_Payload] = (), *,
+                    is_error: bool = False) -> list[_Buffer]:
+    """A response as buffers to be written in order."""
+
+def encode_responses(call_ids: list[int], messages: list[Any]) -> bytes | None:
+    """A response to each call, as one buffer. None: not all are small and `bytes`; encode_response() them."""

@@ -1,0 +1,1 @@
+"""What runs for each call, as native classes. Their subclasses in the package above negotiate, refuse and close."""

@@ -1,0 +1,40 @@
+"""A client's calls from their start to their outcome. See calling.pyi."""
+cimport cython
+from libc.stdint cimport int64_t
+
+from kudu_storage.rpc.core.stream cimport Outgoing, Side
+
+
+@cython.final
+cdef class Deadlines:
+    cdef object loop, on_expired, timer
+    cdef dict by_tick               # sets of keys, none of them empty
+    cdef int64_t armed_tick
+
+    cpdef int64_t add(self, key, double deadline) except -1
+    cpdef object discard(self, key, tick)
+    cdef int arm(self, int64_t tick) except -1
+
+
+@cython.final
+cdef class Call(Outgoing):
+    cdef readonly object call_id, method, on_done
+    cdef readonly int64_t tick
+    cdef object connection
+
+
+cdef class Calling(Side):
+    cdef public dict _calls
+    cdef public Py_ssize_t _early_bytes
+    cdef readonly object _early, _room_waiters
+    cdef readonly Deadlines _deadlines
+    cdef Py_ssize_t calls_max, queue_bytes_max
+    cdef int64_t next_call_id
+    cdef int64_t call_id_end        # ids start again before it; never below calls_max
+    cdef bint has_wrapped           # call ids were used up once
+
+    # start_call() for native callers.
+    cdef Call start(self, method, message, on_done, timeout_s, sidecars=*, required_flags=*, request_id=*)
+    cdef int advance_call_id(self) except -1
+    cdef int answered(self, call_id, outcome) except -1
+    cdef int tell(self, Call call, outcome) except -1

@@ -1,0 +1,72 @@
+from asyncio import AbstractEventLoop, Future
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Final, final
+
+from kudu_storage.errors import RpcError
+from kudu_storage.rpc.connection import OnDone
+from kudu_storage.rpc.core.stream import Outgoing, Side
+from kudu_storage.rpc.core.values import ClientState, Reply
+from kudu_storage.rpc.framing import Method, Payload
+from kudu_storage.rpc.options import ConnectionOptions
+
+TICKS_PER_S: Final[int]
+
+@final
+class Deadlines:
+    """Call ids by deadline. `on_expired` is called with each that expires; it was then removed already.
+
+    A timer for each call would cost more than the call. Calls are kept by their deadline rounded up to TICKS_PER_S, and
+    share one timer, so an expiry is told at most one tick late and never early.
+    """
+
+    def __init__(self, loop: AbstractEventLoop, on_expired: Callable[[int], None]) -> None: ...
+    def __len__(self) -> int: ...
+    def add(self, key: int, deadline: float) -> int:
+        """Watch a deadline (by the loop's clock). Gives the tick, which `discard` wants back."""
+    def discard(self, key: int, tick: int) -> None:
+        """Stop watching. The timer is left alone: it finds out by itself, at most once for each tick armed."""
+    def clear(self) -> None:
+        """Watch nothing any more."""
+
+@final
+class Call(Outgoing):
+    """A call under way."""
+
+    call_id: int
+    method: Method
+    on_done: OnDone
+    tick: int       # of its deadline; -1: it has none
+
+    def cancel(self) -> bool:
+        """Stop waiting; `on_done` will not be called. False if it was already. The peer may still carry it out."""
+
+class Calling(Side):
+    """The half of ClientConnection that each call runs through.
+
+    It calls `forget`, `_expired`, `_call_gone`, `_why_unusable` and `_why_full` of that class.
+    """
+
+    state: ClientState
+    _calls: dict[int, Call]
+    _early: deque[Call]     # made before the connection was open
+    _early_bytes: int
+    _deadlines: Deadlines
+    _room_waiters: deque[Future[None]]
+
+    def __init__(self, options: ConnectionOptions, loop: AbstractEventLoop, call_id_end: int) -> None: ...
+    @property
+    def in_flight(self) -> int: ...
+    @property
+    def queued_bytes(self) -> int: ...
+    @property
+    def is_usable(self) -> bool: ...
+    def start_call(self, method: Method, message: Payload, on_done: OnDone, *, sidecars: Sequence[Payload] = (),
+                   timeout_s: float | None = None, required_flags: Sequence[int] = (), request_id: bytes = b"") -> Call:
+        """Send a request; `on_done` gets the Reply or the error, once. Buffers must not change until then.
+
+        Raises RpcBackpressure, ConnectionClosed, ConnectionLost or InvalidArgument if nothing of it will be sent.
+        """
+    def _answered(self, call_id: int, outcome: Reply | RpcError) -> None:
+        """End a call with what the peer said. Raises BadFrame (C6 of connection.py)."""
+    def _tell(self, call: Call, outcome: Reply | RpcError) -> None: ...

@@ -1,0 +1,192 @@
+# cython: boundscheck=True, nonecheck=True, auto_pickle=False
+"""A client's calls from their start to their outcome. C1 to C6 are in rpc/connection.py. Runs on one loop's thread."""
+cimport cython
+from libc.math cimport isnan
+from libc.stdint cimport INT64_MAX, UINT32_MAX, int64_t, uint32_t
+
+from kudu_storage._native.base.loop_time cimport loop_time
+from kudu_storage._native.messages.rpc_frames cimport request_buffers
+from kudu_storage.rpc.core.stream cimport Outgoing, Side, as_limit
+
+from collections import deque
+
+from kudu_storage.errors import BadFrame, InvalidArgument
+from kudu_storage.rpc.core.values import ClientState, Reply
+
+cdef double TICKS = 256             # a second; a power of two, so that a tick's time is exact
+cdef double DEADLINE_MAX = 1e12     # later ones count as this, so that their tick fits into 64 bits
+TICKS_PER_S = int(TICKS)
+
+cdef object CONNECTING = ClientState.CONNECTING, NEGOTIATING = ClientState.NEGOTIATING
+cdef object OPEN = ClientState.OPEN, CLOSING = ClientState.CLOSING
+cdef object REPLY = Reply
+cdef object new_tuple = tuple.__new__       # a NamedTuple's own __new__ is written in Python
+
+
+@cython.final
+cdef class Deadlines:
+    """See calling.pyi."""
+
+    def __init__(self, loop, on_expired):
+        self.loop, self.on_expired = loop, on_expired
+        self.by_tick = {}
+        self.armed_tick = INT64_MAX
+
+    def __len__(self):
+        return sum(map(len, self.by_tick.values()))
+
+    cpdef int64_t add(self, key, double deadline) except -1:
+        cdef int64_t tick = <int64_t> (min(deadline, DEADLINE_MAX) * TICKS) + 1 if deadline > 0 else 0
+        cdef object number = tick
+        cdef set members = self.by_tick.get(number)
+        if members is not None:
+            members.add(key)
+        else:
+            self.by_tick[number] = {key}
+            if tick < self.armed_tick:
+                self.arm(tick)
+        return tick
+
+    cpdef object discard(self, key, tick):
+        cdef set members = self.by_tick.get(tick)
+        if members is not None:
+            members.discard(key)
+            if not members:
+                del self.by_tick[tick]
+
+    def clear(self):
+        self.by_tick.clear()
+        self.arm(INT64_MAX)
+
+    cdef int arm(self, int64_t tick) except -1:
+        """INT64_MAX: never."""
+        if self.timer is not None:
+            self.timer.cancel()
+        self.armed_tick = tick
+        self.timer = None if tick == INT64_MAX else self.loop.call_at(tick / TICKS, self._fire)
+        return 0
+
+    def _fire(self):
+        cdef list expired = []
+        self.timer, self.armed_tick = None, INT64_MAX
+        now = self.loop.time() * TICKS
+        for tick in sorted(self.by_tick):
+            if tick > now:
+                self.arm(tick)
+                break
+            expired.extend(sorted(self.by_tick.pop(tick)))
+        for key in expired:
+            self.on_expired(key)
+
+
+@cython.final
+cdef class Call(Outgoing):
+    """A call under way."""
+
+    def cancel(self):
+        """Stop waiting; `on_done` will not be called. False if it was already. The peer may still carry it out."""
+        return self.connection.forget(self)
+
+
+cdef class Calling(Side):
+    """See calling.pyi."""
+
+    def __init__(self, options, loop, call_id_end):
+        Side.__init__(self, loop, options.frame_bytes_max)
+        self.calls_max, self.queue_bytes_max = as_limit(options.calls_max), as_limit(options.queue_bytes_max)
+        self.call_id_end = call_id_end
+        self._calls, self._early, self._room_waiters = {}, deque(), deque()
+        self._deadlines = Deadlines(loop, self._expired)
+
+    @property
+    def in_flight(self):
+        """Calls that have no outcome yet."""
+        return len(self._calls)
+
+    @property
+    def queued_bytes(self):
+        """Bytes of calls that wait for the kernel, or for the connection to open."""
+        return self._early_bytes + self.link_bytes()
+
+    @property
+    def is_usable(self):
+        """Whether a new call has a chance: it is open, or about to be."""
+        return self.state is OPEN or self.state is NEGOTIATING or self.state is CONNECTING
+
+    def start_call(self, method, message, on_done, *, sidecars=(), timeout_s=None, required_flags=(), request_id=b""):
+        """Send a request; `on_done` gets the Reply or the error. Buffers must not change until then."""
+        return self.start(method, message, on_done, timeout_s, sidecars, required_flags, request_id)
+
+    cdef Call start(self, method, message, on_done, timeout_s, sidecars=(), required_flags=(), request_id=b""):
+        cdef double seconds = 0
+        cdef uint32_t timeout_ms = 0
+        if self.state is not OPEN and not self.is_usable:
+            raise self._why_unusable()
+        if timeout_s is not None:
+            seconds = timeout_s
+            if isnan(seconds):
+                raise InvalidArgument(f"{method}: a timeout that is not a number")
+            timeout_ms = <uint32_t> min(max(seconds * 1000, 1.0), <double> UINT32_MAX)
+        cdef Call call = Call.__new__(Call)
+        call.call_id, call.method, call.on_done, call.connection = self.next_call_id, method, on_done, self
+        call.buffers = request_buffers(self.next_call_id, method.encoded, message, sidecars, timeout_ms, required_flags,
+                                       request_id, &call.size_bytes)
+        if call.size_bytes > self._frame_bytes_max:
+            raise InvalidArgument(f"{method}: a call of {call.size_bytes} bytes; {self._frame_bytes_max} is the limit")
+        if len(self._calls) >= self.calls_max or self._early_bytes + self.link_bytes() >= self.queue_bytes_max:
+            raise self._why_full()
+        self._calls[call.call_id] = call
+        self.advance_call_id()
+        call.tick = -1 if timeout_s is None else self._deadlines.add(call.call_id, loop_time(self.clock) + seconds)
+        if self.state is OPEN:
+            self.put(call, len(self._calls) == 1)
+        else:
+            self._early.append(call)
+            self._early_bytes += call.size_bytes
+        return call
+
+    cdef int advance_call_id(self) except -1:
+        self.next_call_id += 1
+        if self.next_call_id >= self.call_id_end:
+            self.next_call_id, self.has_wrapped = 0, True
+        while self.has_wrapped and self.next_call_id in self._calls and len(self._calls) < self.call_id_end:
+            self.next_call_id = (self.next_call_id + 1) % self.call_id_end
+        return 0
+
+    cdef bint take_next(self) except -1:
+        if not self._reader.has_frame():
+            return False
+        cdef tuple response = self._reader.next_response() if self.state is OPEN else None
+        if response is None:
+            return Side.take_next(self)
+        self.answered(response[0], new_tuple(REPLY, response[1]))
+        return True
+
+    def _answered(self, call_id, outcome):
+        self.answered(call_id, outcome)
+
+    cdef int answered(self, call_id, outcome) except -1:
+        cdef Call call = self._calls.pop(call_id, None)
+        if call is None:
+            if call_id < 0 or (call_id >= self.next_call_id and not self.has_wrapped):
+                raise BadFrame(f"an answer to call {call_id}, which was never made")
+            return 0
+        if call.tick >= 0:
+            self._deadlines.discard(call_id, call.tick)
+        if not call.started:
+            call.dropped = True
+        self.tell(call, outcome)
+        if self._room_waiters or self.state is CLOSING:
+            self._call_gone()
+        return 0
+
+    def _tell(self, Call call not None, outcome):
+        self.tell(call, outcome)
+
+    cdef int tell(self, Call call, outcome) except -1:
+        try:
+            call.on_done(outcome)
+        except Exception as error:      # one caller's bug must not take the others' answers with it
+            self._loop.call_exception_handler({"message": f"kudu_storage.rpc: on_done of {call.method}",
+                                               "exception": error})
+        return 0

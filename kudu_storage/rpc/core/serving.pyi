@@ -1,0 +1,93 @@
+from asyncio import AbstractEventLoop
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, final
+
+from kudu_storage.common.durations import Durations
+from kudu_storage.rpc.call_log import CallRecord
+from kudu_storage.rpc.core.stream import Side
+from kudu_storage.rpc.core.values import Later, ServerState
+from kudu_storage.rpc.framing import Buffer, Payload, RequestFrame
+from kudu_storage.rpc.options import ServerOptions
+from kudu_storage.rpc.services import Answer, Peer, ServiceRegistry, TogetherHandler, Trace
+
+class Incoming:
+    """What a Request and Requests share. Both stand in for a future, and answer without a turn of the loop."""
+
+    peer: Peer
+    service: str
+    method: str
+    deadline: float | None      # by the loop's clock; None is none
+    received: float             # by the same
+    trace: Trace | None
+    size_bytes: int
+    answered: bool
+
+    def done(self) -> bool: ...
+
+@final
+class Request(Incoming):
+    """One request. The message and sidecars are views of received memory: copy what is kept beyond the answer."""
+
+    call_id: int
+    message: memoryview
+    sidecars: tuple[memoryview, ...]
+    required_flags: Sequence[int]
+    request_id_bytes: bytes | None      # `request_id` as protobuf serializes it
+
+    @property
+    def request_id(self) -> Any: ...
+    def respond(self, message: Payload, sidecars: Sequence[Payload] = ()) -> None: ...
+    def fail(self, text: str, code: int = ..., extensions: Mapping[int, Buffer] | None = None) -> None: ...
+    def set_result(self, answer: Answer) -> None: ...
+    def set_exception(self, error: Exception) -> None: ...
+
+@final
+class Requests(Incoming):
+    """Requests of one method and one peer that came together. Does as a future whose result is a list."""
+
+    call_ids: list[int]
+    messages: list[bytes]
+
+    def set_result(self, answers: Sequence[Answer | Exception]) -> None: ...
+    def set_exception(self, error: Exception) -> None: ...
+
+def serve_alone(handler: TogetherHandler, request: Request) -> Later:
+    """Give it a request that came with what only one can have. Raises CallRefused if that has sidecars."""
+
+def serve_only(users: frozenset[str], handler: Callable[[Any], Any], call: Incoming) -> Any:
+    """What the handler gives, if the caller is one of these users. Raises CallRefused otherwise."""
+
+@final
+class MethodLog:
+    """The calls of one method that have ended."""
+
+    durations: Durations
+    refused_count: int
+    sample: CallRecord | None
+    sample_due: float
+
+class CallCounts:
+    """The half of CallLog that each call runs through. It calls `_record` of that class for a sample or a slow call."""
+
+    slow_s: float
+    methods: dict[tuple[str, str], MethodLog]
+
+class Serving(Side):
+    """The half of ServerConnection that each request runs through. It calls that class to refuse, wait and pause."""
+
+    state: ServerState
+    user: str                   # the name of the peer's identity
+    running: dict[int, Request | Requests]      # by call id; only with a call log
+    pending_calls: int          # requests without an answer yet
+    _pending_bytes: int         # their frames
+    _paused: bool               # nothing is received (V1 of server.py)
+    _late: bool                 # frames being handled have waited in memory; deadlines may have passed
+
+    def __init__(self, registry: ServiceRegistry, options: ServerOptions, loop: AbstractEventLoop) -> None: ...
+    @property
+    def unsent_bytes(self) -> int:
+        """Bytes of answers that the peer has not taken yet."""
+    def answer(self, request: Request, answer: Answer) -> None:
+        """Send the answer to a request."""
+    def _handle(self, frame: RequestFrame) -> None: ...
+    def _finish(self, request: Request, buffers: list[Buffer], refusal: int) -> None: ...

@@ -1,0 +1,318 @@
+# cython: boundscheck=True, nonecheck=True, auto_pickle=False
+"""A server's requests from their frames to their answers. V1 to V5 are in rpc/server.py, S1 and S2 in rpc/services.py.
+
+Runs on one loop's thread.
+"""
+cimport cython
+from cpython.buffer cimport PyObject_CheckBuffer
+from libc.math cimport INFINITY
+
+from kudu_storage._native.base.loop_time cimport loop_time
+from kudu_storage._native.messages.rpc_frames cimport encode_responses, response_buffers, size_bytes
+from kudu_storage.common.durations cimport Durations
+from kudu_storage.rpc.core.stream cimport Outgoing, Side, as_limit
+
+from kudu_storage.errors import InternalError
+from kudu_storage.protos import message_class
+from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core import values
+
+cdef object OPEN = values.ServerState.OPEN, DRAINING = values.ServerState.DRAINING, CLOSED = values.ServerState.CLOSED
+cdef object LATER = values.LATER
+cdef type Response = values.Response
+cdef object parse_request_id = message_class("kudu.rpc.RequestIdPB").FromString
+
+
+# -- what a handler gets -----------------------------------------------------------------------------------------------
+cdef class Incoming:
+    """What a Request and Requests share."""
+
+    def done(self):
+        """Whether it was answered."""
+        return self.answered
+
+    cdef int like(self, Incoming other) except -1:
+        self.peer, self.service, self.method = other.peer, other.service, other.method
+        self.deadline, self.received, self.size_bytes = other.deadline, other.received, other.size_bytes
+        return 0
+
+
+@cython.final
+cdef class Request(Incoming):
+    """One request. The message and sidecars are views of received memory: copy what is kept beyond the answer."""
+
+    def __repr__(self):
+        return f"{self.service}.{self.method} (call {self.call_id} from {self.peer.peer_text})"
+
+    @property
+    def request_id(self):
+        """A RequestIdPB, or None."""
+        if self.parsed_id is None and self.request_id_bytes is not None:
+            self.parsed_id = parse_request_id(self.request_id_bytes)
+        return self.parsed_id
+
+    cpdef object respond(self, message, sidecars=()):
+        """Answer. Buffers must not change until the peer has taken them."""
+        self.peer.reply(self, message, sidecars)
+
+    def fail(self, text, code=RpcCode.ERROR_APPLICATION, extensions=None):
+        """Answer with an ErrorStatusPB."""
+        self.peer.refuse(self, code, text, extensions)
+
+    cpdef object set_result(self, answer):
+        """Answer, as if the handler had given this."""
+        try:
+            self.peer.reply(self, answer, ())
+        except Exception as error:
+            self.peer.refuse_for(self, error)
+
+    def set_exception(self, error):
+        """Answer, as if the handler had raised this."""
+        self.peer.refuse_for(self, error)
+
+
+@cython.final
+cdef class Requests(Incoming):
+    """Requests of one method and one peer that came together. Does as a future whose result is a list."""
+
+    def __repr__(self):
+        return f"{len(self.call_ids)} x {self.service}.{self.method} (from {self.peer.peer_text})"
+
+    cpdef object set_result(self, answers):
+        """Answer each, in their order. An exception refuses one, as if a handler had raised it."""
+        cdef list listed = list(answers)
+        cdef Py_ssize_t at
+        if len(listed) != len(self.call_ids):
+            raise InternalError(f"{len(listed)} answers to {self!r}")
+        if self.answered:
+            raise InternalError(f"{self!r} were answered twice")
+        self.answered = True
+        frames = encode_responses(self.call_ids, listed)
+        if frames is not None:
+            self.peer.settle(len(listed), self.size_bytes, [frames], len(frames))
+            self.peer.log_end(self.call_ids[0], None)
+            return
+        for at, answer in enumerate(listed):
+            if isinstance(answer, Exception):
+                self.single(at).set_exception(answer)
+            else:
+                self.single(at).set_result(answer)
+
+    def set_exception(self, error):
+        """Refuse all of them."""
+        self.set_result([error] * len(self.call_ids))
+
+    cdef Request single(self, Py_ssize_t at):
+        """One of them, only to be answered by itself."""
+        cdef Request request = Request.__new__(Request)
+        request.like(self)
+        request.call_id = self.call_ids[at]
+        if at < len(self.call_ids) - 1:
+            request.size_bytes = 0      # the memory counts until the last is answered
+        return request
+
+
+def serve_alone(handler, Request request not None):
+    if request.sidecars:
+        raise values.CallRefused(f"Invalid argument: {request.method} takes no sidecars",
+                                 code=RpcCode.ERROR_INVALID_REQUEST)
+    cdef Requests requests = Requests.__new__(Requests)
+    requests.like(request)
+    requests.call_ids, requests.messages = [request.call_id], [bytes(request.message)]
+    handler(requests)
+    return LATER
+
+
+def serve_only(frozenset users not None, handler, Incoming call not None):
+    if call.peer.user not in users:
+        raise values.CallRefused(f"Not authorized: unauthorized access to method: {call.method}")
+    return handler(call)
+
+
+# -- what is remembered ------------------------------------------------------------------------------------------------
+@cython.final
+cdef class MethodLog:
+    """See serving.pyi."""
+
+    def __cinit__(self):
+        self.durations = Durations()
+        self.sample_due = -INFINITY
+
+
+cdef class CallCounts:
+    """See serving.pyi."""
+
+    def __cinit__(self):
+        self.methods = {}
+
+    cdef int ended(self, Incoming call, double now, refusal) except -1:
+        names = (call.service, call.method)
+        cdef MethodLog method = self.methods.get(names)
+        if method is None:
+            self.methods[names] = method = MethodLog()
+        method.durations.add(now - call.received)
+        if refusal is not None:
+            method.refused_count += 1
+        if now >= method.sample_due or now - call.received >= self.slow_s:
+            self._record(method, call, now, refusal)
+        return 0
+
+
+# -- the connection ----------------------------------------------------------------------------------------------------
+cdef class Serving(Side):
+    """See serving.pyi."""
+
+    def __init__(self, registry, options, loop):
+        Side.__init__(self, loop, options.frame_bytes_max)
+        self.calls_max = as_limit(options.calls_max)
+        self.pending_bytes_max = as_limit(options.pending_bytes_max)
+        self.send_bytes_max = as_limit(options.send_bytes_max)
+        self.services, self.together, self.call_log = registry.by_name, registry.together, options.call_log
+        self.running = {}
+
+    @property
+    def unsent_bytes(self):
+        return self.link_bytes()
+
+    cdef bint take_next(self) except -1:
+        cdef tuple found
+        if self._paused:
+            return False
+        if self.state is OPEN:
+            if not self._reader.has_frame():
+                return False
+            if self.together and not self._late:
+                found = self._reader.next_requests(self.together, self.calls_max - self.pending_calls)
+                if found is not None:
+                    self.handle_together(found)
+                    return True
+            found = self._reader.next_request()
+            if found is not None:
+                self.handle(found)
+                return True
+        return Side.take_next(self)
+
+    cdef int stamp(self, Incoming call, double timeout_ms) except -1:
+        call.peer, call.received = self, self._last_active
+        if timeout_ms:
+            call.deadline = call.received + timeout_ms / 1000
+        return 0
+
+    cdef int admit(self, Py_ssize_t count, Py_ssize_t size) except -1:
+        self.pending_calls += count
+        self._pending_bytes += size
+        if self._pending_bytes > self.pending_bytes_max:
+            self._pause()
+        return 0
+
+    def _handle(self, frame):
+        if frame.request_id is not None:
+            frame = frame._replace(request_id=frame.request_id.SerializeToString())
+        self.handle(tuple(frame))
+
+    cdef int handle(self, tuple frame) except -1:
+        cdef Request request = Request.__new__(Request)
+        (request.call_id, request.service, request.method, timeout_ms, request.required_flags, request.request_id_bytes,
+         request.message, request.sidecars) = frame
+        request.size_bytes = self._reader.last_bytes
+        self.stamp(request, timeout_ms)
+        if self.pending_calls >= self.calls_max \
+                or (self._late and request.deadline is not None and request.deadline <= loop_time(self.clock)):
+            buffers = self._too_busy(request)
+            return self.transmit(buffers, size_bytes(buffers))
+        self.admit(1, request.size_bytes)
+        handler = self.handler_of(request)
+        if handler is None:
+            self._refuse_unserved(request)
+            return 0
+        if self.call_log is not None:
+            self.running[request.call_id] = request
+        try:
+            result = handler(request)
+        except Exception as error:
+            self.refuse_for(request, error)
+            return 0
+        if result is LATER:
+            return 0
+        if PyObject_CheckBuffer(result) or isinstance(result, (tuple, list)):
+            return self.reply(request, result, ())
+        self._answer_when_done(request, result)
+        return 0
+
+    cdef object handler_of(self, Request request):
+        """None: the request is not served."""
+        service = self.services.get(request.service)
+        if service is None or self.state is DRAINING \
+                or (request.required_flags and not service.feature_flags.issuperset(request.required_flags)):
+            return None
+        return (<dict?> service.methods).get(request.method)
+
+    cdef int handle_together(self, tuple frames) except -1:
+        cdef Requests requests = Requests.__new__(Requests)
+        (requests.service, requests.method, timeout_ms, requests.call_ids, requests.messages,
+         requests.size_bytes) = frames
+        self.stamp(requests, timeout_ms)
+        if self.call_log is not None:
+            self.running[requests.call_ids[0]] = requests
+        self.admit(len(requests.call_ids), requests.size_bytes)
+        try:
+            self.together[requests.service, requests.method](requests)
+        except Exception as error:
+            if requests.answered:
+                self._tell_of_bug(requests, error)
+            else:
+                requests.set_exception(error)
+        return 0
+
+    # -- answers -------------------------------------------------------------------------------------------------------
+    def answer(self, Request request not None, answer):
+        self.reply(request, answer, ())
+
+    cdef int reply(self, Request request, message, sidecars) except -1:
+        cdef Py_ssize_t size = 0
+        if isinstance(message, tuple) and isinstance(message, Response) and not sidecars:
+            message, sidecars = message
+        buffers = response_buffers(request.call_id, message, sidecars, False, &size)
+        return self.finish(request, buffers, size, None)
+
+    def _finish(self, Request request not None, buffers, refusal):
+        self.finish(request, buffers, size_bytes(buffers), refusal)
+
+    cdef int finish(self, Request request, list buffers, Py_ssize_t size, refusal) except -1:
+        if size > self._frame_bytes_max:
+            buffers = self._too_large(request, size)
+            size, refusal = size_bytes(buffers), RpcCode.ERROR_APPLICATION
+        if request.answered:
+            raise InternalError(f"{request!r} was answered twice")
+        request.answered = True
+        self.settle(1, request.size_bytes, buffers, size)
+        return self.log_end(request.call_id, refusal)
+
+    cdef int settle(self, Py_ssize_t count, Py_ssize_t request_bytes, list buffers, Py_ssize_t size) except -1:
+        """So many requests have their answers."""
+        self.pending_calls -= count
+        self._pending_bytes -= request_bytes
+        self.transmit(buffers, size)
+        if self._paused:
+            self._resume()
+        if self.state is DRAINING and not self.pending_calls and self.link is not None:
+            self.link.close()
+        return 0
+
+    cdef int log_end(self, call_id, refusal) except -1:
+        if self.call_log is not None:
+            call = self.running.pop(call_id, None)
+            if call is not None:
+                self.call_log.ended(call, loop_time(self.clock), refusal)
+        return 0
+
+    cdef int transmit(self, list buffers, Py_ssize_t size) except -1:
+        if self.state is CLOSED or self.link is None:
+            return 0    # S2
+        cdef Outgoing out = Outgoing.__new__(Outgoing)
+        out.buffers, out.size_bytes = buffers, size
+        self.put(out, self.pending_calls == 0)
+        if self.link_bytes() > self.send_bytes_max:
+            self.link.notify_below = self.send_bytes_max // 2
+            self._pause()
+        return 0
