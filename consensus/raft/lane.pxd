@@ -59,7 +59,6 @@ cdef class Lane:
     cdef tuple names
     cdef int64_t first_index, first_seq, next_heartbeat_us
     cdef int64_t heartbeat_us, election_timeout_us, commit_delay_us, requests_in_flight_max, bytes_in_flight_max
-    cdef bint kudu_rules
     # These move. NEVER stands for a time that is None.
     cdef int64_t now_us, clock, seq, batch, last_index, durable_index, commit_index, floor, safe
     cdef int64_t scheduled_us, tell_commit_us, election_at_us, withhold_until_us, leader_commit, all_replicated_index

@@ -76,7 +76,7 @@ cdef class Lane:
         self.state = state
         self.calls, self.answered, self.names = [], [], ()
         self.heartbeat_us, self.election_timeout_us = timing.heartbeat_us, timing.election_timeout_us
-        self.commit_delay_us, self.kudu_rules = timing.commit_delay_us, timing.kudu_rules
+        self.commit_delay_us = timing.commit_delay_us
         self.requests_in_flight_max, self.bytes_in_flight_max = timing.requests_in_flight_max, timing.bytes_in_flight_max
 
     def __dealloc__(self):
@@ -124,8 +124,7 @@ cdef class Lane:
         self.clock = self.floor = last_timestamp
         _append(self, count, size_bytes)
         _push(&self.times, self.last_index, first_timestamp)
-        if self.kudu_rules:
-            self.tell_commit_us = NEVER
+        self.tell_commit_us = NEVER
         for i in range(self.peer_count):
             _pump(self, &self.peers[i])
         return _end_step(self)

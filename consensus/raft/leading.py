@@ -60,8 +60,7 @@ def on_propose(s: State, event: Propose) -> None:
         last = first + event.count - 1
         s.times.appended(last, event.first_timestamp, event.last_timestamp)
         s.append((Run(s.term, first, last, Kind.DATA, event.size_bytes),), event.payload, event.token)
-        if s.timing.kudu_rules:
-            lead.tell_commit_us = None      # it travels with these; a request of its own would hold up the next ones
+        lead.tell_commit_us = None      # it travels with these; a request of its own would hold up the next ones
         pump_all(s)
 
 
