@@ -27,7 +27,7 @@ from sim.mutations import MUTATIONS, Mutation
 ROOT = Path(__file__).resolve().parents[2]
 # Where what was built is: the checkout itself, or where the package was installed.
 BUILT = Path(kudu_storage.__file__).resolve().parents[1]
-SEEDS = {"core": 120, "stack": 40, "": 0}
+SEEDS = {"core": 120, "lane": 120, "stack": 40, "": 0}
 TIMEOUT_S = 600
 
 
@@ -91,7 +91,9 @@ def _run(into: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
         return subprocess.CompletedProcess(arguments, 1, f"nothing within {TIMEOUT_S} s", "")
 
 
+# A bug of the core must be noticed by what it does, not because the lane does otherwise: BothWays is switched off.
 _PLAY = ("import sys; from pathlib import Path; from sim.stage import Stage; import consensus.raft as r; "
+         "from sim.both_ways import BothWays; del BothWays.step; "
          "assert r.__file__.startswith(sys.argv[2]), r.__file__; Stage().play(Path(sys.argv[1]))")
 
 # What a bug makes of the rest of a run may be any error. The first seed is wanted, so they come one after the other.
@@ -102,6 +104,9 @@ assert raft.__file__.startswith(sys.argv[1]), raft.__file__
 logging.disable(logging.CRITICAL)
 from sim.stack import StackWorld
 from sim.world import World
+from sim.both_ways import BothWays
+if sys.argv[2] != "lane":
+    del BothWays.step
 for seed in range(int(sys.argv[3])):
     try:
         if sys.argv[2] == "stack":
@@ -176,7 +181,8 @@ R1 to R16 are the invariants of Raft, O1 to O3 those of empty folders ([raft.md]
 ([log.md](log.md)): W1 durable when told, W2 a poisoned log tells nothing, W3 a torn tail is cut and nothing else, W4
 names are durable, W5 what is needed is not collected, W6 a full disk, W7 lengths are checked, W8 opening syncs. D, L, P
 and A are those that `driver.py`, `log_port.py`, `rounds.pyx` and `state_machine.py` of `consensus/replica` state
-([replica.md](replica.md)), K8 is of `kudu_storage/_native/wal/core.pyx`.
+([replica.md](replica.md)), K8 is of `kudu_storage/_native/wal/core.pyx`, X and Y are the
+[express lane](internals/lane.md)'s.
 
 | rule | mutation | transcript and line, or test, that notices | first seed that notices |
 | --- | --- | --- | --- |
@@ -223,7 +229,7 @@ def main() -> int:
     parser.add_argument("--markdown", metavar="FILE")
     parser.add_argument("--keep", type=Path, metavar="FILE", help="verdicts, to go on from when stopped")
     arguments = parser.parse_args()
-    seeds = {"core": arguments.core_seeds, "stack": arguments.stack_seeds, "": 0}
+    seeds = {"core": arguments.core_seeds, "lane": arguments.core_seeds, "stack": arguments.stack_seeds, "": 0}
     chosen = [m for m in MUTATIONS if not arguments.names or m.rule in arguments.names]
     verdicts = run_all(chosen, seeds, arguments.workers, arguments.keep)
     missed = sum(v.missed for v in verdicts)

@@ -1,8 +1,8 @@
 """Deliberate bugs: what to replace in which file, and what must notice. Pure data; mutate.py makes and runs them.
 
 `scenario`: a transcript of tests/scenarios. `tests`: pytest's arguments. `seeds`: which simulator finds it by itself,
-"core" or "stack"; one that need not find it (the bug only costs time, or the simulator cannot see it) has `tests` or a
-transcript instead.
+"core", "lane" (the core's, both ways) or "stack"; one that need not find it (the bug only costs time, or the simulator
+cannot see it) has `tests` or a transcript instead.
 """
 # ruff: noqa: E501
 from __future__ import annotations
@@ -343,4 +343,28 @@ DRIVER = [
              "            while self._busy and not self._closed:\n", "            while False:\n", "", "tests/unit/test_replica_group.py", "stack"),
 ]
 
-MUTATIONS = CORE + LOG + DRIVER
+_LANE_DRIVER = "consensus/replica/lane_driver.pyx"
+_LANE_WIRE = "consensus/transport/lane_wire.pyx"
+_BYTES = "tests/sim/test_lane_bytes.py"
+
+# Brothers, in the express lane, of bugs above.
+LANE = [
+    Mutation("X1", "lane, R2: a request of another term is taken", "lane.pyx", "if term != self.term or leader_id != self.leader_id or preceding", "if preceding", seeds="lane", tests=_BYTES),
+    Mutation("X1", "lane, R5: the preceding operation is not compared", "lane.pyx", " or preceding_index != self.last_index:", ":", seeds="lane"),
+    Mutation("X1", "lane, R8: it opens before the term's first operation is committed", "steady.py", "s.commit_index < lead.first_index or ", "", seeds="lane"),
+    Mutation("X1", "lane, R9: it opens while a configuration is pending", "steady.py", "s.configs.pending or ", "", seeds="lane"),
+    Mutation("X1", "lane, R10: learners are counted", "lane.pyx", "        if s.peers[i].is_voter:\n", "        if True:\n", seeds="lane"),
+    Mutation("X1", "lane, R11: a follower does not put off its election", "lane.pyx", "        if self.election_at_us != NEVER:\n", "        if False:\n", seeds="lane"),
+    Mutation("X1", "lane, R13: half of the voters are a majority", "lane.pyx", "ordered[(count - 1) // 2]", "ordered[count // 2]", seeds="lane"),
+    Mutation("X1", "lane, R13: what is not durable is acknowledged", "lane.pyx", "- 1, s.durable_index", "- 1, s.last_index", seeds="lane"),
+    Mutation("X1", "lane, R14: a follower commits what it may still lose", "lane.pyx", "min(s.leader_commit, s.durable_index)", "min(s.leader_commit, s.last_index)", seeds="lane"),
+    Mutation("X1", "lane, R15: safe time passes an operation that is not committed", "lane.pyx", "    if s.times.count:\n", "    if False:\n", seeds="lane"),
+    Mutation("X3", "lane: it stays open while the core steps", "core.py", "self.lane.close()", "self.lane.show()", seeds="lane"),
+    Mutation("Y1", "lane, D1: an input does not wait for the last effect", _LANE_DRIVER, "or self._running or self._blocked is not None or", "or self._running or", "", _BYTES, ""),
+    Mutation("Y2", "lane: operations that found no room count as appended", _LANE_DRIVER, "payload, 0) is not None:\n            return False", "payload, 0) is not None:\n            pass", "", _BYTES, ""),
+    Mutation("Y2", "lane, D5: every timestamp is believed", _LANE_DRIVER, "if not self._clock.believes(latest):", "if False:", "", _BYTES, ""),
+    Mutation("Y2", "lane: a request for another server is taken", _LANE_WIRE, "<bytes> head[1] != self.uuid or ", "", "", _BYTES, ""),
+    Mutation("Y2", "lane, R5: the preceding operation's term is not compared", _LANE_WIRE, "return <int64_t> preceding[0] == update.term", "return True", "", _BYTES, ""),
+]
+
+MUTATIONS = CORE + LOG + DRIVER + LANE

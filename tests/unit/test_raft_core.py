@@ -213,12 +213,14 @@ def test_a_commit_index_waits_for_operations_to_travel_with_and_then_goes_alone(
     (replicate,) = [e for e in effects if isinstance(e, Replicate)]
     assert replicate.request.committed_index == 1           # it travelled
     replicated(core, replicate.request.seq)
-    effects = core.step(Tick(), begun + 2000, 0.0, 101)
+    committed_us = core.state.now_us                        # the new commit index has its own time to wait
+    assert core.state.leadership.tell_commit_us == committed_us + 2000      # type: ignore[union-attr]
+    effects = core.step(Tick(), committed_us + 2000, 0.0, 101)
     (send,) = [e for e in effects if isinstance(e, Send)]
     assert isinstance(send.message, UpdateRequest) and send.message.committed_index == 2
     core.step(UpdateResponse("b", 1, core.state.terms.last, core.state.terms.last, 2, seq=send.message.seq),
-              begun + 2001, 0.0, 102)
-    assert not [e for e in core.step(Tick(), begun + 4001, 0.0, 103) if isinstance(e, Send)]
+              committed_us + 2001, 0.0, 102)
+    assert not [e for e in core.step(Tick(), committed_us + 4001, 0.0, 103) if isinstance(e, Send)]
     core.check()
 
 

@@ -302,9 +302,10 @@ def test_status_tells_how_far_behind_a_peer_is(tmp_path: Path) -> None:
     run(main())
 
 
-def test_a_follower_that_is_far_behind_is_served_from_disk(tmp_path: Path) -> None:
+@pytest.mark.parametrize("wire", [False, True], ids=["memory", "lane"])
+def test_a_follower_that_is_far_behind_is_served_from_disk(tmp_path: Path, wire: bool) -> None:
     async def main() -> None:
-        async with Group(tmp_path, cache_size="64KiB", segment_size="64KiB") as group:
+        async with Group(tmp_path, wire=wire, cache_size="64KiB", segment_size="64KiB") as group:
             leader = await group.leader()
             behind = next(n for n in "abc" if n != leader.name)
             await group.stop(behind)
@@ -539,11 +540,12 @@ def test_a_snapshot_that_is_damaged_on_the_way_changes_nothing(tmp_path: Path) -
 
 
 # -- disks -------------------------------------------------------------------------------------------------------------
-def test_a_failed_sync_stops_that_replica_alone(tmp_path: Path) -> None:
+@pytest.mark.parametrize("wire", [False, True], ids=["memory", "lane"])
+def test_a_failed_sync_stops_that_replica_alone(tmp_path: Path, wire: bool) -> None:
     disk = RecordingDisk()
 
     async def main() -> None:
-        async with Group(tmp_path, names="abc") as group:
+        async with Group(tmp_path, wire=wire, names="abc") as group:
             await group.stop("a")
             broken = await group.start("a", disk=disk)
             leader = await group.leader()
@@ -591,11 +593,12 @@ def test_a_vote_that_cannot_be_written_is_not_given(tmp_path: Path) -> None:
     run(main())
 
 
-def test_a_leader_whose_disk_is_full_steps_down_and_says_that_it_is_not_sure(tmp_path: Path) -> None:
+@pytest.mark.parametrize("wire", [False, True], ids=["memory", "lane"])
+def test_a_leader_whose_disk_is_full_steps_down_and_says_that_it_is_not_sure(tmp_path: Path, wire: bool) -> None:
     disk = RecordingDisk()
 
     async def main() -> None:
-        async with Group(tmp_path) as group:
+        async with Group(tmp_path, wire=wire) as group:
             await group.stop("a")
             full = await group.start("a", disk=disk)
             leader = await group.leader()
