@@ -349,7 +349,7 @@ _BYTES = "tests/sim/test_lane_bytes.py"
 
 # Brothers, in the express lane, of bugs above.
 LANE = [
-    Mutation("X1", "lane, R2: a request of another term is taken", "lane.pyx", "if term != self.term or leader_id != self.leader_id or preceding", "if preceding", seeds="lane", tests=_BYTES),
+    Mutation("X1", "lane, R2: a request of another term is taken", "lane.pyx", "if term != self.term or leader_id != self.leader_id or preceding", "if preceding", "", _BYTES, ""),
     Mutation("X1", "lane, R5: the preceding operation is not compared", "lane.pyx", " or preceding_index != self.last_index:", ":", seeds="lane"),
     Mutation("X1", "lane, R8: it opens before the term's first operation is committed", "steady.py", "s.commit_index < lead.first_index or ", "", seeds="lane"),
     Mutation("X1", "lane, R9: it opens while a configuration is pending", "steady.py", "s.configs.pending or ", "", seeds="lane"),

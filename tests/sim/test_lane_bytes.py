@@ -136,6 +136,8 @@ def changed(data: bytes, is_answer: bool, random: Random) -> bytes:
         return data[:at] + bytes([data[at] ^ 1 << random.randrange(8)]) + data[at + 1:]
     part = message = message_class(f"kudu.consensus.Consensus{'Response' if is_answer else 'Request'}PB")()
     message.ParseFromString(data)
+    if random.random() < 0.3:
+        return of_another_term(message, is_answer, random.choice((-1, -1, 1)))
     path = random.choice(ANSWER_NUMBERS if is_answer else UPDATE_NUMBERS)
     if not is_answer and message.ops and random.random() < 0.3:
         part, path = message.ops[-1], random.choice(("id.term", "id.index"))
@@ -143,6 +145,19 @@ def changed(data: bytes, is_answer: bool, random: Random) -> bytes:
     for name in way:
         part = getattr(part, name)
     setattr(part, field, random.choice((getattr(part, field) - 1, getattr(part, field) + 1, -1)))
+    return message.SerializePartialToString()
+
+
+def of_another_term(message: Any, is_answer: bool, by: int) -> bytes:
+    """In all its fields, so that it is sound in itself."""
+    if is_answer:
+        message.responder_term += by
+        ids = [message.status.last_received, message.status.last_received_current_leader]
+    else:
+        message.caller_term += by
+        ids = [message.preceding_id, *(op.id for op in message.ops)]
+    for op_id in ids:
+        op_id.term += by
     return message.SerializePartialToString()
 
 
@@ -175,6 +190,8 @@ def befall(nodes: dict[str, Node], random: Random, harm: float) -> None:
         node.disk.fail("write", 1, errno.EIO)
     elif lot < 0.002:
         node.disk.fail("write", 1, errno.ENOSPC)
+    elif lot < 0.0025 and harm:
+        node.observe(node.timestamp() + (1 << 28))      # its clock leaps further than the others believe
     elif lot < 0.01:
         node.driver.feed(ReadBarrier() if random.random() < 0.9 else Transfer())
     elif lot < 0.03:
