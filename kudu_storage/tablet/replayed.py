@@ -5,8 +5,11 @@ May not touch: the log. Thread-safe: nothing changes after replay, and each scan
 """
 from __future__ import annotations
 
+import os
+import threading
 from collections.abc import Iterator, Sequence
 from copy import copy
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from kudu_storage._native.columns.merge import BlockMerge
@@ -26,6 +29,24 @@ if TYPE_CHECKING:
     from kudu_storage.tablet.disk_rowset import DiskRowSet
 
 BATCH_ROWS = 4096
+_CHECKSUM_THREADS_MAX = 8
+_THREAD_ROWS_MIN = 10_000
+
+
+def _summed(scans: Sequence[RowScan]) -> tuple[int, int]:
+    """The number of their rows and the sum of the checksums. Each scan but the first gets a thread."""
+    sums: dict[RowScan, tuple[int, int]] = {}
+
+    def add(scan: RowScan) -> None:
+        sums[scan] = scan.checksum()
+
+    threads = [threading.Thread(target=add, args=(scan,), name="kudu-storage sum", daemon=True) for scan in scans[1:]]
+    for thread in threads:
+        thread.start()
+    add(scans[0])
+    for thread in threads:
+        thread.join()
+    return sum(sums[scan][0] for scan in scans), sum(sums[scan][1] for scan in scans) % 2**64
 
 
 class ReplayedTablet:
@@ -131,7 +152,9 @@ class ReplayedTablet:
     def count_and_checksum(self, *, at: int | None = None) -> tuple[int, int]:
         """count() and checksum() in one scan."""
         if self._rowsets is None:
-            return RowScan([self._rows], self._layout, [self._bound(at)], BATCH_ROWS).checksum()
+            parts = min(len(os.sched_getaffinity(0)), _CHECKSUM_THREADS_MAX, self._rows.row_count // _THREAD_ROWS_MIN)
+            return _summed([RowScan([self._rows], self._layout, [self._bound(at)], BATCH_ROWS, lower=lower, upper=upper)
+                            for lower, upper in pairwise([None, *self._rows.cutting_keys(parts), None])])
         rows = total = 0
         # By key, so that a row which is live in two stores is found out.
         for block in scan_stores(self._rowsets, [self._rows], self._layout, self._snapshot(at), ordered=True):

@@ -1,1 +1,4 @@
-# Arena memory for other native modules; nothing is visible from Python.
+def make_spare_chunks() -> None:
+    """Map 6 MiB for the arenas that grow next, so that the threads which fill them need not wait for the kernel."""
+
+def drop_spare_chunks() -> None: ...

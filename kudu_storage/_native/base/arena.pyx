@@ -2,7 +2,7 @@
 from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcpy, memset
 
-from kudu_storage._native.base.atomics cimport store_pointer
+from kudu_storage._native.base.atomics cimport load_pointer, store_pointer
 
 cdef extern from "<stdlib.h>" nogil:
     int posix_memalign(void** memory, size_t alignment, size_t size)
@@ -17,8 +17,47 @@ cdef extern from *:
     #else
     #define kudu_populate(memory, size) ((void) 0)
     #endif
+    #define kudu_exchange(at, value) __atomic_exchange_n((at), (value), __ATOMIC_ACQ_REL)
     """
     void kudu_populate(void* memory, size_t size) nogil
+    void* kudu_exchange(void** at, void* value) nogil
+
+cdef enum:
+    SPARE_CHUNKS = 3
+
+# Chunks whose pages are mapped already, or NULL. Any thread takes or puts one, by an exchange.
+cdef void* _spares[SPARE_CHUNKS]
+
+
+def make_spare_chunks():
+    cdef void* memory
+    cdef int i
+    with nogil:
+        for i in range(SPARE_CHUNKS):
+            if load_pointer(&_spares[i]) == NULL and posix_memalign(&memory, ARENA_CHUNK_BYTES, ARENA_CHUNK_BYTES) == 0:
+                kudu_populate(memory, ARENA_CHUNK_BYTES)
+                free(kudu_exchange(&_spares[i], memory))
+
+
+def drop_spare_chunks():
+    cdef int i
+    for i in range(SPARE_CHUNKS):
+        free(kudu_exchange(&_spares[i], NULL))
+
+
+cdef void* _take_chunks(size_t pieces, bint mapped) noexcept nogil:
+    """NULL: out of memory."""
+    cdef void* memory = NULL
+    cdef int i
+    for i in range(SPARE_CHUNKS if mapped and pieces == 1 else 0):
+        memory = kudu_exchange(&_spares[i], NULL)
+        if memory != NULL:
+            return memory
+    if posix_memalign(&memory, ARENA_CHUNK_BYTES, pieces << ARENA_CHUNK_SHIFT) != 0:
+        return NULL
+    if mapped:
+        kudu_populate(memory, pieces << ARENA_CHUNK_SHIFT)
+    return memory
 
 
 cdef int arena_init(Arena* arena) noexcept nogil:
@@ -74,10 +113,9 @@ cdef uint32_t arena_grow(Arena* arena, size_t size) noexcept nogil:
     cdef size_t i
     if pieces > ARENA_CHUNKS_MAX or not _reserve_entries(arena, <uint32_t> pieces):
         return 0
-    if posix_memalign(&memory, ARENA_CHUNK_BYTES, pieces << ARENA_CHUNK_SHIFT) != 0:
+    memory = _take_chunks(pieces, first > 0)    # a small MemRowSet stays in its first chunk and touches few of its pages
+    if memory == NULL:
         return 0
-    if first > 0:               # a small MemRowSet stays in its first chunk and touches only the pages it needs
-        kudu_populate(memory, pieces << ARENA_CHUNK_SHIFT)
     for i in range(pieces):
         arena.chunks[first + i] = <uint8_t*> memory + (i << ARENA_CHUNK_SHIFT)
         arena.owned[first + i] = i == 0

@@ -442,6 +442,21 @@ cdef class MemRowSet:
         """No more writes; scans may start."""
         self.frozen = True
 
+    def cutting_keys(self, int64_t parts):
+        cdef Leaf* leaf = self.first_leaf if self.frozen else NULL
+        cdef const RowHeader* row
+        cdef int64_t passed = 0, part = 1
+        cdef list keys = []
+        while leaf != NULL and part < parts:
+            if leaf.count and passed >= self.row_count // parts * part:
+                row = <const RowHeader*> arena_at(&self.arena, leaf.rows[0])
+                keys.append(int(leaf.prefixes[0]).to_bytes(8)[:self.current.key_fixed_bytes] if self.key_in_prefix
+                            else key_of(row)[:key_size_of(row)])
+                part += 1
+            passed += leaf.count
+            leaf = leaf.next
+        return keys
+
     @property
     def min_log_index(self):
         """The lowest log index of an operation in here, which its anchor holds, or None."""
@@ -972,6 +987,18 @@ cdef inline size_t _binary_bytes(const LayoutInfo* base, int32_t place, const ui
     return total
 
 
+cdef inline void _copy_cell(uint8_t* out, const uint8_t* cell, size_t size) noexcept nogil:
+    """Most cells are short: two moves that may overlap cost less than a call of memcpy."""
+    if 16 <= size <= 32:
+        memcpy(out, cell, 16)
+        memcpy(out + size - 16, cell + size - 16, 16)
+    elif 8 <= size < 16:
+        memcpy(out, cell, 8)
+        memcpy(out + size - 8, cell + size - 8, 8)
+    elif size:
+        memcpy(out, cell, size)
+
+
 cdef void _emit_column(const LayoutInfo* base, int32_t place, const uint8_t** stored, int32_t count,
                        ColumnBuffers* column, int64_t first) noexcept nogil:
     """Into a column whose values are zeros, and that has room for the bytes of binary cells."""
@@ -993,9 +1020,8 @@ cdef void _emit_column(const LayoutInfo* base, int32_t place, const uint8_t** st
             memcpy(out + n * width, row + cell, width)
         else:
             memcpy(span, row + cell, 8)
-            if span[1]:
-                memcpy(out + used, row + span[0], span[1])
-                used += span[1]
+            _copy_cell(out + used, row + span[0], span[1])
+            used += span[1]
         if not width:
             column.offsets[n + 1] = <int32_t> used
     column.data_bytes = used

@@ -1,4 +1,7 @@
-"""The reading half of a replay: a thread that scans segments a few chunks ahead of the one that applies them."""
+"""The reading half of a replay: a thread that scans segments a few chunks ahead of the one that applies them.
+
+It has time left, so it also maps the memory for the rows: that would be a quarter of the other thread's work.
+"""
 from __future__ import annotations
 
 import queue
@@ -8,11 +11,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
+from kudu_storage._native.base.arena import drop_spare_chunks, make_spare_chunks
 from kudu_storage._native.wal.segment import BatchChunk, SegmentScanner
 from kudu_storage.errors import DiskError
 from kudu_storage.wal.reader import Segment
 
 QUEUE_CHUNKS = 3
+_SMALL_LOG_CHUNKS = 4       # the rows of so short a log need no memory ahead
 
 
 @dataclass(slots=True)
@@ -38,6 +43,7 @@ class SegmentFeed(threading.Thread):
         self._queue: queue.Queue[Item | BaseException | None] = queue.Queue(QUEUE_CHUNKS)
 
     def run(self) -> None:
+        chunk_count = 0
         try:
             for number, segment in enumerate(self._segments):
                 started = time.perf_counter()
@@ -47,6 +53,8 @@ class SegmentFeed(threading.Thread):
                     while (chunk := scanner.next_chunk()) is not None:
                         if not self._put((number, chunk, scanner.offset)):
                             return
+                        if (chunk_count := chunk_count + 1) > _SMALL_LOG_CHUNKS:
+                            make_spare_chunks()
                 except DiskError as error:      # what was read is good all the same, and so may the next segments be
                     refused = error
                 if not self._put(ScannedSegment(number, scanner, time.perf_counter() - started, refused)):
@@ -76,3 +84,4 @@ class SegmentFeed(threading.Thread):
         self._given_up.set()
         if self.is_alive():
             self.join()
+        drop_spare_chunks()
