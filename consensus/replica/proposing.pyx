@@ -118,11 +118,7 @@ cdef class ApplierBase:
         if index <= self.committed:
             return
         self.committed = index
-        if self._busy or self._held:
-            return
-        if self._spent_s > TURN_S:      # A2, also where each result brings the next proposal and its commit
-            self._go_on()
-        else:
+        if not self._busy and not self._held:
             self._busy = True
             follow_up(self._loop, self._turn)
 
@@ -157,6 +153,9 @@ cdef class ApplierBase:
     cdef int _apply_cached(self) except -1:
         cdef double begun_s = loop_time(self._time) - self._spent_s
         while self.applied < self.committed:
+            if self._spent_s > TURN_S:      # A2, also where each result brings the next proposal and its commit
+                self._go_on()
+                break
             found = self._log.applicable(self.applied + 1, self.committed)
             if found is None:
                 self._fetch()
@@ -166,9 +165,6 @@ cdef class ApplierBase:
                 break
             self._tell(found.runs, self._results(found.operations))
             self._spent_s = loop_time(self._time) - begun_s
-            if self._spent_s > TURN_S:
-                self._go_on()
-                break
         return 0
 
     # -- applying ------------------------------------------------------------------------------------------------------

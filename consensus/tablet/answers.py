@@ -1,12 +1,16 @@
-"""What a client is told of a write that is not done, in Kudu's codes. Clients go by the status: ILLEGAL_STATE and
-ABORTED send them to another replica, a server that is too busy gets the write again."""
+"""What a client is told of a write that is not done at once, in Kudu's codes. Clients go by the status: ILLEGAL_STATE
+and ABORTED send them to another replica, a server that is too busy gets the write again."""
 from __future__ import annotations
 
+import asyncio
 from typing import Any, Final
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, system_us
+from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import InvalidArgument, NotLeader, ProposalsFull, ReplicaClosed, Timeout
 from kudu_storage.protos import message_class
+from kudu_storage.replicated import timestamp_of
 from kudu_storage.replicated.admission import Unfit
 from kudu_storage.rpc.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Request
@@ -35,6 +39,20 @@ def unfit(why: Unfit) -> TabletRefusal | CallRefused:
     if why.kind == "forbidden":
         return CallRefused(f"Not authorized: {why.text}", code=RpcCode.FATAL_UNAUTHORIZED)
     return TabletRefusal(*_UNFIT.get(why.kind, (_MISMATCHED, AppStatus.INVALID_ARGUMENT)), why.text)
+
+
+def stale(client: bytes, number: int) -> CallRefused:
+    return CallRefused(f"Incomplete: Request with id {{ client_id: {client.decode('ascii', 'replace')!r} "
+                       f"seq_no: {number} }} is stale.", code=RpcCode.ERROR_REQUEST_STALE)
+
+
+def too_far_ahead() -> TabletRefusal:
+    return TabletRefusal(_UNKNOWN, AppStatus.INVALID_ARGUMENT,
+                         f"the propagated timestamp is over {AHEAD_US_MAX} us ahead of this server's clock")
+
+
+def unsupported(why: str) -> TabletRefusal:
+    return TabletRefusal(_UNKNOWN, AppStatus.NOT_SUPPORTED, why)
 
 
 def not_leader(uuid: str, role: str) -> TabletRefusal:
@@ -70,3 +88,9 @@ def refuse_write(request: Request, refusal: TabletRefusal) -> None:
     response: Any = message_class("kudu.tserver.WriteResponsePB")()
     refusal.fill(response.error)
     request.respond(response.SerializeToString())
+
+
+def answer_after_wait(request: Request, response: bytes) -> None:
+    """COMMIT_WAIT: not before this machine's clock has passed the write's timestamp."""
+    ahead_us = min(to_micros(timestamp_of(response)) + 1 - system_us(), AHEAD_US_MAX)
+    asyncio.get_running_loop().call_later(max(ahead_us, 0) / 1e6, request.set_result, response)

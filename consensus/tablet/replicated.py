@@ -27,21 +27,19 @@ from consensus.tablet import answers
 from consensus.tablet.admin import TabletAdmin
 from consensus.tablet.machine import TabletMachine
 from consensus.tablet.opening import OpenedTablet
-from consensus.tablet.proposer import Proposer, stamp
+from consensus.tablet.proposer import Proposer
 from consensus.tablet.shared import Shared
 from consensus.tablet.upkeep import Upkeep
+from consensus.tablet.writing import stamp
 from consensus.transport.ports import TabletCopier
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.opid import OpId
 from kudu_storage.copies.held_files import HeldFiles
 from kudu_storage.errors import InvalidArgument, KuduStorageError
-from kudu_storage.replicated import Applied
 
 _log = logging.getLogger(__name__)
 # A reader that waits asks for a safe time again so often: its timestamp may have been ahead of the leader's clock.
 ASK_AGAIN_S: Final = 0.1
-# The cache is told what peers have after so many bytes were applied.
-EVICT_EVERY_BYTES: Final = 64 << 10
 # An operation travels to the peers in one frame, of which so much is left for the rest of the request.
 ENVELOPE_BYTES: Final = 2 << 20
 
@@ -66,9 +64,8 @@ class ReplicatedTablet:
         self._leaving: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[OpId] | None = None
         self._schema_version = store.rows.view.schema_version
-        self._evict_at_bytes = 0
         in_loop = shared.loop.call_soon_threadsafe
-        self._upkeep = Upkeep(store, shared.scheduler, partial(in_loop, self._look_at_peers),
+        self._upkeep = Upkeep(store, shared.scheduler, partial(in_loop, self.look_at_peers),
                               lambda error: in_loop(self.fail, error))
         self._machine = TabletMachine(shared, store, self, self._upkeep.weigh)
         self._transport = shared.endpoint.transport(self.tablet_id)
@@ -83,6 +80,7 @@ class ReplicatedTablet:
         self._transport.on_failure = self.peer_failures.failed
         self.stages = self.member.watcher = self._machine.stages
         self._proposer = Proposer(shared, store, self.member, self.stages.waiting)
+        self._machine.report_to(self.member, self._proposer)
         self.write = self._proposer.write
         self.write_own, self.until_writable = self._proposer.write_own, self._proposer.until_writable
         self.alter_schema = self._proposer.alter
@@ -145,7 +143,7 @@ class ReplicatedTablet:
     # -- where it stands -----------------------------------------------------------------------------------------------
     @property
     def is_leader(self) -> bool:
-        return self._ended_by is None and self.member.raft.state.leadership is not None
+        return self._ended_by is None and self.member.is_leader
 
     @property
     def superblock(self) -> Any:
@@ -183,24 +181,16 @@ class ReplicatedTablet:
                 raise answers.throttled(f"Timed out waiting for timestamp {timestamp} to be safe: this replica {lag}")
 
     # -- what the machine tells ----------------------------------------------------------------------------------------
-    def applied(self, applied: Applied) -> None:
+    def look_at_schema(self) -> None:
         """machine.Host."""
-        member = self.member
-        for term, first, responses in applied.answers:
-            member.applied(term, first, responses)
-        member.port.commits_queued()
-        self._proposer.applied(applied.last)
-        if self.store.applier.applied_bytes >= self._evict_at_bytes:
-            self._look_at_peers()
         if self.rows.view.schema_version != self._schema_version:
             self._schema_version = self.rows.view.schema_version
             self._on_change(self)
 
-    def _look_at_peers(self) -> None:
+    def look_at_peers(self) -> None:
         """What every peer has and this replica has applied need not stay in the log's cache, nor for them on disk."""
         if self._ended_by is None:
             store, applied = self.store, self._machine.applied
-            self._evict_at_bytes = store.applier.applied_bytes + EVICT_EVERY_BYTES
             store.kept.peers_need = needed = self.member.raft.retention_index()
             self._shared.log_caches.evict(store.log, min(applied, needed - 1) if self.is_leader else applied)
             self.member.marks.forget_before(applied)

@@ -3,30 +3,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.tablet import answers
 from consensus.tablet.replicated import ReplicatedTablet
-from consensus.transport.codes import TabletRefusal
+from consensus.tablet.writing import WriteHandler
 from consensus.tserver.authorization import TableAccess
-from kudu_storage.errors import BadFormat
-from kudu_storage.replicated import Proposal
-from kudu_storage.rpc.services import LATER, Handler, Later, Request
+from kudu_storage.rpc.services import Handler
 
 
 def write_handler(running: Callable[[str], ReplicatedTablet], access: TableAccess | None = None) -> Handler:
     """running: the tablet of that id; raises TabletRefusal."""
-
-    def write(request: Request) -> Later:
-        try:
-            proposal = Proposal.write(request.message)
-            tablet = running(proposal.tablet_id)
-        except BadFormat as error:
-            raise answers.unparsed(error.detail) from None
-        except TabletRefusal as refusal:
-            answers.refuse_write(request, refusal)
-        else:
-            if access is not None:
-                access.check_write(request, proposal, tablet)
-            tablet.write(proposal, request)
-        return LATER
-
-    return write
+    return WriteHandler(running, None if access is None else access.check_write).write

@@ -4,7 +4,7 @@ consensus.tablet is the other half. It takes the native parts from here.
 """
 from kudu_storage._native.applying.log_follower import Applied
 from kudu_storage._native.applying.proposals import Proposal, append_proposals
-from kudu_storage._native.applying.write_results import STALE, timestamp_of
+from kudu_storage._native.applying.write_results import STALE, request_key, timestamp_of
 from kudu_storage._native.cfile.block_cache import BlockCache
 
-__all__ = ["STALE", "Applied", "BlockCache", "Proposal", "append_proposals", "timestamp_of"]
+__all__ = ["STALE", "Applied", "BlockCache", "Proposal", "append_proposals", "request_key", "timestamp_of"]

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from kudu_storage._native.applying.proposals import Proposal, WriteCheck
+from kudu_storage._native.applying.proposals import WriteCheck
 from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage.common.cell_text import column_text
 from kudu_storage.common.limits import KIB, MIB, RPC_FRAME_BYTES_MAX, SEGMENT_HEADER_BYTES_MAX
@@ -19,6 +19,7 @@ from kudu_storage.common.row_codec import map_columns, same_type
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, Contradiction, KuduStorageError
 from kudu_storage.protos import message_class
+from kudu_storage.replicated.batches import AdmissionBase
 
 # If each of them is refused, the answer still fits into a frame of the usual size.
 ROWS_MAX: Final = 1_500_000
@@ -50,7 +51,7 @@ class Unfit(NamedTuple):
     text: str
 
 
-class Admission:
+class Admission(AdmissionBase):
     """For one layout of one tablet. auto_counter: the last number that the log has given to a row."""
 
     def __init__(self, superblock: Any, layout: RowLayout, auto_counter: int, frame_bytes_max: int) -> None:
@@ -68,15 +69,10 @@ class Admission:
             table.range_columns, partition.range_start, partition.range_end,
             ROWS_MAX * frame_bytes_max // RPC_FRAME_BYTES_MAX)
         self._check.auto_counter = auto_counter
-        self._schemas: dict[bytes, tuple[Projection, bytes]] = {}       # by the client's SchemaPB
+        self._schemas = {}
 
-    def check(self, write: Proposal) -> Unfit | None:
-        """None: it may be proposed."""
-        schema = write.schema
-        if schema not in self._schemas and (unfit := self._learn(schema)) is not None:
-            return unfit
-        kind = self._check.check(write, *self._schemas[schema])
-        return None if kind is None else Unfit(kind, _TEXTS[kind].format(row=self._check.row))
+    def _unfit(self, kind: str) -> Unfit:
+        return Unfit(kind, _TEXTS[kind].format(row=self._check.row))
 
     def _learn(self, data: bytes) -> Unfit | None:
         client = _parsed(data)

@@ -1,5 +1,5 @@
-"""A replica's log as its rows see it: COMMITs go in, and segments go once nothing needs them. Operations are appended
-by the replica's member, beside this.
+"""A replica's log as its rows see it: segments go once nothing needs them. Beside this, operations are appended by the
+replica's member, and COMMITs by its applier.
 
  K1  A COMMIT that found no space, or was never made, is an error from then on: no store is named as flushed behind it
      (C2 of docs/tablet.md).
@@ -7,19 +7,17 @@ by the replica's member, beside this.
  K3  What a peer lacks stays, up to `segments_max` segments. Behind that the peer needs a copy.
  K4  A schema change stays until the header of the first segment that is kept has its columns. Segments are begun
      between its append and its turn to be applied, and a replay could not decode their writes without it.
-Thread-safe. commit() does not block.
+Thread-safe.
 """
 from __future__ import annotations
 
 import os
 import threading
-from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from kudu_storage._native.applying.write_results import WriteResults
 from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.wal.writer import Append
 from kudu_storage.errors import NoSpace, TabletFailed
 from kudu_storage.fs.layout import segment_name
 from kudu_storage.replicated.log_start import write_log_start
@@ -45,20 +43,12 @@ class KeptLog:
         self._results = results
         self._segments_max = segments_max
         self._disk = disk
-        self._commits: deque[Append] = deque()      # not known to be written; under rows.applying
         self._lock = threading.RLock()              # over the rest; taken before rows.applying
         self._alterations = list(alterations)
         self._anchors: dict[str, Anchor] = {}
         self._versions: dict[int, int] = {}         # of the schemas in headers, by sequence number
 
     # -- COMMITs -------------------------------------------------------------------------------------------------------
-    def commit(self, entries: bytes) -> None:
-        """Queue a batch of COMMITs, to be written with what comes next. Raises NoSpace (K1), LogPoisoned."""
-        commits = self._commits
-        while commits and commits[0].done:
-            commits.popleft()
-        commits.append(self.log.writer.append_entries(entries, lazy=True))
-
     def note_failure(self, error: Exception) -> None:
         """Rows may have changed that have no COMMIT. Under rows.applying."""
         if self.rows.failure is None:

@@ -100,14 +100,15 @@ class TabletRows:
         self.columns = Columns.of_view(view)
         self._view = view
         self._micros = clock or system_us
-        self._applied = applied
-        self._applied_index = applied_index
+        self.applied_timestamp = applied
+        # Of the last operation applied. A thread that reads it before latest() has that operation in the snapshot.
+        self.applied_index = applied_index
         self._needs_log_from = needs_log_from           # under `applying`
         self._history_seconds = history_seconds
         self._history = History() if history is None else history
         self._history_mark = self._history.mark
-        self._latest = Snapshot(applied + 1)            # may lag behind _applied; latest() renews it
-        self._closed = self._is_released = False
+        self._latest = Snapshot(applied + 1)            # may lag behind; latest() renews it
+        self.closed = self._is_released = False
         self._is_numbered = is_numbered
         self._process = _process
         self._counts_before: dict[str, int] = {}        # of appliers before a schema change
@@ -145,17 +146,13 @@ class TabletRows:
         return {name: count + self._counts_before.get(name, 0) for name, count in self._writes.applier.counts.items()}
 
     # -- whether it can be used ----------------------------------------------------------------------------------------
-    @property
-    def closed(self) -> bool:
-        return self._closed
-
     def close(self) -> None:
-        self._closed = True
+        self.closed = True
 
     def release(self) -> None:
         """close(), and give up memory and blocks now: the collector of cycles does not know how large they are."""
         with self.applying:
-            self._closed = self._is_released = True     # first, so that no reader takes the empty view for the rows
+            self.closed = self._is_released = True     # first, so that no reader takes the empty view for the rows
             self._counts_before, self._writes = self.counts(), None
             self._view = View(self._view.layout, self._view.schema_version, ())
 
@@ -171,8 +168,8 @@ class TabletRows:
 
     def require_usable(self) -> None:
         """Raises TabletClosed or TabletFailed."""
-        if self._closed or self._process is not _process:
-            raise TabletClosed("the tablet is closed" if self._closed else "the tablet was opened before a fork",
+        if self.closed or self._process is not _process:
+            raise TabletClosed("the tablet is closed" if self.closed else "the tablet was opened before a fork",
                                advice="Tablet.open()")
         if self.failure is not None:
             raise self.failure
@@ -202,17 +199,8 @@ class TabletRows:
 
     def note_applied(self, timestamp: int, index: int) -> None:
         """The operation is applied, and all before it."""
-        self._applied = max(self._applied, timestamp)
-        self._applied_index = max(self._applied_index, index)
-
-    @property
-    def applied_timestamp(self) -> int:
-        return self._applied
-
-    @property
-    def applied_index(self) -> int:
-        """Of the last operation applied. A thread that reads it before latest() has that operation in the snapshot."""
-        return self._applied_index
+        self.applied_timestamp = max(self.applied_timestamp, timestamp)
+        self.applied_index = max(self.applied_index, index)
 
     def _new_writes(self, view: View, columns: Columns) -> NewWrites | None:
         if not self._is_numbered and any(column.auto_incrementing for column in view.schema):
@@ -255,9 +243,10 @@ class TabletRows:
             view = make(self._view)
             self._place(view)
             self._view = view
-            return Snapshot(self._applied + 1)
+            return Snapshot(self.applied_timestamp + 1)
 
     def _place(self, view: View) -> None:
+        self.is_one_memrowset = not view.flushed and len(view.memory) == 1      # so a write reads no file
         if self._writes is None:
             return
         frozen = view.memory[0] if len(view.memory) > 1 else None
@@ -288,7 +277,7 @@ class TabletRows:
             if flushed.disk.flushing is not None:
                 wanted[f"store {flushed.id}/{flushed.flushing_dms_id}"] = flushed.disk.flushing.min_log_index
         held = {owner: index for owner, index in wanted.items() if index is not None}
-        held[IN_FLIGHT_OWNER] = self._applied_index + 1
+        held[IN_FLIGHT_OWNER] = self.applied_index + 1
         return held
 
     # -- history -------------------------------------------------------------------------------------------------------
@@ -316,7 +305,7 @@ class TabletRows:
     @property
     def coming_history_mark(self) -> int:
         """What move_history_mark() would let go of: 0: nothing, however little can be read (H3 of history.py)."""
-        return min(mark_by_age(self._history_seconds, self._micros()), self._applied + 1)
+        return min(mark_by_age(self._history_seconds, self._micros()), self.applied_timestamp + 1)
 
     # -- reading -------------------------------------------------------------------------------------------------------
     def explained(self, error: KuduStorageError) -> KuduStorageError:
@@ -326,8 +315,8 @@ class TabletRows:
     def latest(self) -> Snapshot:
         """Everything that is applied (T3)."""
         latest = self._latest
-        if latest.all_before <= self._applied:
-            self._latest = latest = Snapshot(self._applied + 1)
+        if latest.all_before <= self.applied_timestamp:
+            self._latest = latest = Snapshot(self.applied_timestamp + 1)
         return latest
 
     def read_point(self, snapshot: Callable[[], Snapshot]) -> tuple[Snapshot, View]:

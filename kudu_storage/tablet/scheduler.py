@@ -216,7 +216,7 @@ class Scheduler:
         self._trouble: str | None = None        # why the last choice could not be made
         self._woken = False
         self._idle_s = self._interval_s
-        self._full = False                      # S6
+        self.is_full = False                    # S6
         self._counted_bytes = 0                 # by used_bytes(), last
         self._waiting_count = 0                 # writers
 
@@ -321,7 +321,7 @@ class Scheduler:
 
     @property
     def has_room(self) -> bool:
-        return not self._full
+        return not self.is_full
 
     def wait_for_room(self, tablet: Maintained, timeout: float | None) -> None:
         """Until memory is below the budget, or the scheduler does not flush the tablet any more.
@@ -332,7 +332,7 @@ class Scheduler:
             member = self._member_of(tablet)
 
             def is_settled() -> bool:
-                return (not self._full or self._stopped or not self._has(member)
+                return (not self.is_full or self._stopped or not self._has(member)
                         or (member is not None and member.flush_failure(self._clock.now()) is not None))
 
             self._wake()
@@ -342,7 +342,7 @@ class Scheduler:
             finally:
                 self._waiting_count -= 1
             failure = None if member is None else member.flush_failure(self._clock.now())
-            if not self._full or self._stopped or not self._has(member) or (in_time and failure is None):
+            if not self.is_full or self._stopped or not self._has(member) or (in_time and failure is None):
                 return
             used = self._count_memory().used_bytes
         why = f"a flush failed: {failure.error}" if failure else f"flushes made no room within {timeout} s"
@@ -361,11 +361,11 @@ class Scheduler:
         if counted is None:
             counted = self._counted_bytes if self._used_bytes else self._member_bytes
         self._counted_bytes, self._peak_bytes = counted, max(self._peak_bytes, counted)
-        was_full, self._full = self._full, counted >= self._budget_bytes
-        if self._full and not was_full:
+        was_full, self.is_full = self.is_full, counted >= self._budget_bytes
+        if self.is_full and not was_full:
             _log.warning("tablets hold %d bytes in memory, their budget is %d: writers wait for flushes", counted,
                          self._budget_bytes)
-        elif was_full and not self._full:
+        elif was_full and not self.is_full:
             self._condition.notify_all()
         self._memory = MemoryFacts(counted, self._budget_bytes)
         return self._memory
@@ -600,7 +600,7 @@ class Scheduler:
     def _memory_json(self) -> dict[str, Any] | None:
         return None if self._memory is None else {
             "used_bytes": self._memory.used_bytes, "budget_bytes": self._memory.budget_bytes,
-            "short": self._memory.is_short, "full": self._full, "writers_waiting": self._waiting_count}
+            "short": self._memory.is_short, "full": self.is_full, "writers_waiting": self._waiting_count}
 
     def check(self) -> None:
         """Derive S1, S2 and S6 again. Raises InternalError."""

@@ -87,7 +87,7 @@ def test_a_schema_change_that_the_superblock_has_and_no_commit_is_finished(follo
     follower.append(inserts((1, "one")))
     follower.apply()
     follower.append(alter_request(WIDE, 1))
-    monkeypatch.setattr(follower.store.kept, "commit", lambda _: None)
+    monkeypatch.setattr(follower.store.applier, "_commit", lambda _: None)
     follower.apply()
     follower.open()
     assert follower.store.rows.applied_index == 1

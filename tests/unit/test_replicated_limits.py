@@ -17,7 +17,7 @@ from kudu_storage.common.limits import KIB, MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.common.row_codec import RowOp
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import CorruptionError, RemoteError, TabletClosed
-from kudu_storage.replicated import STALE
+from kudu_storage.replicated import STALE, request_key
 from kudu_storage.replicated.admission import ROWS_MAX
 
 ROOMY = replace(OPTIONS, log={})
@@ -76,7 +76,7 @@ async def test_logs_cached_for_a_dead_peer_stay_within_the_servers_limit(tmp_pat
     async with group(tmp_path, options=replace(ROOMY, log_cache_bytes=256 * KIB)) as (a, b, c):
         await c.tablet.close()
         await fill(a, 30)
-        assert a.log.writer.state["cache_bytes"] < 400 * KIB and len(a.tablet.member.marks._ends) < 5
+        assert a.log.writer.state["cache_bytes"] < 400 * KIB and a.tablet.member.marks.count < 5
         await c.open()
         await level(a, b, c)
         assert len(c.rows()) == 30
@@ -87,10 +87,10 @@ async def test_logs_cached_for_a_dead_peer_stay_within_the_servers_limit(tmp_pat
 @in_loop
 async def test_a_follower_without_memory_caches_no_log(tmp_path):
     async with group(tmp_path, 2, options=ROOMY) as (a, b):
-        b.shared.scheduler._full = True
+        b.shared.scheduler.is_full = True
         await fill(a, 10)
         await until(lambda: not b.log.writer.state["cache_bytes"])
-        b.shared.scheduler._full = False
+        b.shared.scheduler.is_full = False
         await until(lambda: len(b.rows()) == 10)
 
 
@@ -132,3 +132,15 @@ async def test_a_leader_that_cannot_read_its_log_for_a_peer_fails(tmp_path):
         assert isinstance(await until(lambda: a.tablet.failure), CorruptionError)
         await b.lead()
         await until(lambda: len(c.rows()) == 6)
+
+
+@in_loop
+async def test_a_request_id_is_the_same_however_it_is_encoded(tmp_path):
+    """Of a field that comes twice the last one counts, and an unknown one means nothing."""
+    usual = request_id(7)
+    others = [b"\x0a\x05other" + usual, usual + b"\x28\x01", b"\x8a\x00" + usual[1:]]
+    assert request_key(usual)[1] == 7
+    assert not any(map(request_key, others + [usual[:size] for size in range(len(usual))]))
+    async with group(tmp_path, 1) as (node,):
+        first, *again = [await node.write(inserts((1, "one")), encoded) for encoded in (*others, usual)]
+        assert first.timestamp and not first.per_row_errors and again == [first] * 3

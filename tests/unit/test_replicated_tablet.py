@@ -236,14 +236,14 @@ async def test_a_follower_is_read_at_a_snapshot_once_it_is_complete(tmp_path):
 @in_loop
 async def test_without_memory_a_leader_refuses_and_a_follower_only_logs(tmp_path):
     async with group(tmp_path, 2) as (a, b):
-        b.shared.scheduler._full = True
+        b.shared.scheduler.is_full = True
         outcome(await a.write(inserts((1, "one"))))
         await until(lambda: b.tablet.status().commit_index == a.applied)
-        a.shared.scheduler._full = True
+        a.shared.scheduler.is_full = True
         with pytest.raises(ServerTooBusy, match="memory limit"):
             await a.write(inserts((2, "two")))
         assert b.rows() == []
-        b.shared.scheduler._full = False
+        b.shared.scheduler.is_full = False
         await until(lambda: b.rows() == [(1, "one")])
 
 
@@ -293,7 +293,7 @@ async def test_a_flush_without_space_fails_its_replica_only_at_the_memory_limit(
         await asyncio.to_thread(node.log.flush)
         disk.fail("write", 1, errno.ENOSPC, onwards=True)
         for is_full in False, True:
-            node.shared.scheduler._full = is_full
+            node.shared.scheduler.is_full = is_full
             with pytest.raises(NoSpace):
                 await asyncio.to_thread(node.tablet._upkeep.run, Action("flush_memrowset", node.tablet.tablet_id))
             assert isinstance(node.tablet.failure, NoSpace) == is_full

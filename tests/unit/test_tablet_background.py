@@ -274,12 +274,12 @@ def test_a_writer_that_waits_for_room_is_told_that_the_tablet_was_closed(full_ta
     writer = threading.Thread(target=write)
     writer.start()
     eventually(lambda: full_tablet.stats()["maintenance"]["memory"]["writers_waiting"] == 1, scheduler)
-    full_tablet._rows._closed = True       # as close() does, which waits for the flush first
+    full_tablet._rows.closed = True       # as close() does, which waits for the flush first
     scheduler.unregister_later = threading.Thread(  # type: ignore[attr-defined]
         target=scheduler.unregister, args=(full_tablet.maintained,))
     scheduler.unregister_later.start()  # type: ignore[attr-defined]
     writer.join(WAIT_S)
-    full_tablet._rows._closed = False
+    full_tablet._rows.closed = False
     full_tablet.go.set()  # type: ignore[attr-defined]
     scheduler.unregister_later.join(WAIT_S)  # type: ignore[attr-defined]
     assert [type(error) for error in outcome] == [TabletClosed]

@@ -17,6 +17,7 @@ from kudu_storage._native.wal.entry cimport (
 from collections import namedtuple
 
 Applied = namedtuple("Applied", "last timestamp commits ordered stopped answers")
+cdef object new_tuple = getattr(tuple, "__new__")       # a named tuple's own is Python
 
 cdef enum:
     SCRATCH_BYTES_KEPT = 256 << 10
@@ -48,9 +49,9 @@ cdef class LogFollower:
                 if status == APPLY_NEEDS_SCHEMA:
                     self.writes.add_wanted()
             self.writes.raise_trouble(status, run.term, run.next)
-            return Applied(run.next - 1, run.timestamp,
-                           PyBytes_FromStringAndSize(<const char*> run.commits.data, <Py_ssize_t> run.commits.size),
-                           run.ordered, run.stopped, _answers(self.results, &run.answers, first))
+            commits = PyBytes_FromStringAndSize(<const char*> run.commits.data, <Py_ssize_t> run.commits.size)
+            return new_tuple(Applied, (run.next - 1, run.timestamp, commits, run.ordered, run.stopped,
+                                       _answers(self.results, &run.answers, first)))
         finally:
             PyBuffer_Release(&view)
             buffer_free(&run.commits)

@@ -7,6 +7,9 @@ STALE: Final[bytes]
 def timestamp_of(response: bytes) -> int:
     """Of a WriteResponsePB that was made here."""
 
+def request_key(request_id: bytes) -> tuple[bytes, int] | None:
+    """Client and number of a RequestIdPB. None unless it has just its four fields, in order and shortest form."""
+
 class WriteResults:
     """Answers to one tablet's writes, by request id."""
 

@@ -48,6 +48,18 @@ cdef Slice request_id_of(Slice message) noexcept nogil:
     return _field(message, 8)
 
 
+def request_key(bytes request_id not None):
+    cdef Cursor cursor = cursor_of(<const uint8_t*> <const char*> request_id, len(request_id))
+    cdef Field[4] fields
+    cdef uint32_t at
+    cdef size_t shortest = 0
+    for at in range(4):
+        if not read_field(&cursor, &fields[at]) or fields[at].number != at + 1 or fields[at].wire != (0 if at else 2):
+            return None
+        shortest += 1 + (varint_size(fields[at].value) if at else varint_size(fields[0].bytes.size) + fields[0].bytes.size)
+    return (_bytes(fields[0].bytes), <int64_t> fields[1].value) if shortest == <size_t> len(request_id) else None
+
+
 cdef void put_response(ByteBuffer* out, Slice results, uint64_t timestamp, const WriteMetrics* metrics) noexcept nogil:
     """per_row_errors = 2 {row_index = 1, error = 2} | resource_metrics = 4 | timestamp = 3, last for timestamp_of()"""
     cdef Cursor cursor = cursor_of(results.data, results.size)

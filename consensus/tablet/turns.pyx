@@ -1,0 +1,163 @@
+# cython: boundscheck=True, auto_pickle=False
+"""A tablet's turns of applying, and the time that they make clean: what runs for each batch that is committed.
+
+These are the native bases of TabletMachine (machine.py, with M1 to M3) and CleanTime (clean_time.py), which do all that
+is rare. Runs on one loop's thread, but for the method that says otherwise.
+"""
+from libc.stdint cimport int64_t
+
+from consensus.replica.proposing cimport MemberBase
+from kudu_storage._native.base.follow_ups cimport follow_up
+from kudu_storage._native.base.loop_time cimport loop_time, own_time
+from kudu_storage.common.durations cimport Durations
+
+cdef enum:
+    # Safe times that wait for their operations. Beyond this the newest takes the place of the one before it.
+    UNAPPLIED_MAX = 64
+    # The cache is told what peers have after so many bytes were applied.
+    EVICT_EVERY_BYTES = 64 << 10
+
+
+cdef class CleanTimeBase:
+    cdef readonly object time
+    cdef readonly dict _waiting
+    cdef list unapplied         # (commit index, safe time)
+
+    def __init__(self, time):
+        self.time, self._waiting, self.unapplied = time, {}, []
+
+    cdef int safe_behind(self, int64_t index, timestamp) except -1:
+        """The time is clean once the operation `index` is applied."""
+        if len(self.unapplied) == UNAPPLIED_MAX:
+            self.unapplied.pop()
+        self.unapplied.append((index, timestamp))
+        return 0
+
+    cdef int applied(self, int64_t index, timestamp) except -1:
+        """Operations up to `index` are applied, and none will follow at or below `timestamp`."""
+        while self.unapplied and <int64_t> self.unapplied[0][0] <= index:
+            timestamp = max(timestamp, self.unapplied[0][1])
+            del self.unapplied[0]
+        if timestamp >= self.time and timestamp:
+            self.time = timestamp + 1
+            if self._waiting:
+                self._wake()
+        return 0
+
+
+cdef class MachineBase:
+    cdef readonly int64_t applied, _committed
+    cdef readonly CleanTimeBase clean
+    cdef readonly object stages, _shared, _applier
+    cdef public int64_t _weigh_at_bytes
+    cdef public bint _in_pool, _closed
+    cdef public object _rested
+    cdef MemberBase member
+    cdef object host, port, proposer, loop, time, scheduler
+    cdef Durations durations
+    cdef int64_t evict_at_bytes
+    cdef double due_since_s     # when the operations of the next turn began to wait for it
+    cdef bint is_due            # a turn is under way, or the loop is about to begin one
+    cdef bint is_stopped        # the next operation is applied alone
+
+    def __init__(self, shared, store, host, CleanTimeBase clean not None, stages):
+        self.applied = self._committed = store.rows.applied_index
+        self.clean, self.stages, self.durations = clean, stages, stages.apply
+        self._shared, self._applier, self.host = shared, store.applier, host
+        self.loop, self.time, self.scheduler = shared.loop, own_time(shared.loop), shared.scheduler
+
+    def report_to(self, MemberBase member not None, proposer):
+        self.member, self.port, self.proposer = member, member.port, proposer
+
+    # -- ports.StateMachine --------------------------------------------------------------------------------------------
+    def begin(self, runs, payload):
+        """M2."""
+
+    def commit(self, int64_t index):
+        if index <= self._committed:
+            return
+        assert self.member is not None, "report_to() comes first"
+        cdef double now = loop_time(self.time)
+        self._committed = index
+        self.stages.committed(index, now)
+        if not self.is_due:
+            self.is_due, self.due_since_s = True, now
+            follow_up(self.loop, self._turn)
+
+    def safe_time(self, timestamp):
+        if self.applied == self._committed:
+            self.clean.applied(self.applied, timestamp)
+        else:
+            self.clean.safe_behind(self._committed, timestamp)
+
+    # -- turns ---------------------------------------------------------------------------------------------------------
+    def _turn(self):
+        if self._closed:
+            return
+        if self.scheduler.is_full and not self.member.is_leader:
+            self._wait_for_room()
+            return
+        if self.is_stopped:
+            self._in_pool = True
+            self._shared.slow_pool.submit(self._apply_alone, self._done)
+            return
+        try:
+            applied = None if self.must_weigh() else self._applier.apply_short(self._committed)
+        except Exception as error:
+            self.host.fail(error)
+            return
+        if applied is None:
+            self._in_pool = True
+            self._shared.pool.submit(self._apply, self._done)
+        else:
+            self.end_turn([applied])
+
+    cdef bint must_weigh(self) except -1:
+        return <int64_t> self._applier.applied_bytes >= self._weigh_at_bytes
+
+    def _apply(self):
+        """In the pool."""
+        done = self._applier.apply(self._committed)
+        if self.must_weigh():
+            self._weigh()
+        return done
+
+    def _done(self, outcome):
+        self._in_pool = False
+        if self._closed:
+            if self._rested is not None:
+                self._rested.set_result(None)
+        elif isinstance(outcome, BaseException):
+            self.host.fail(outcome)
+        else:
+            self.end_turn(outcome)
+
+    cdef int end_turn(self, list outcome) except -1:
+        cdef double now = loop_time(self.time)
+        self.durations.add(now - self.due_since_s)
+        self.due_since_s = now
+        try:
+            for applied in outcome:
+                self.report(applied)
+        except Exception as error:
+            self.host.fail(error)
+        self.is_due = self.applied < self._committed
+        if self.is_due:
+            follow_up(self.loop, self._turn)
+        return 0
+
+    cdef int report(self, applied) except -1:
+        cdef bint was_alone = self.is_stopped
+        self.applied, self.is_stopped = applied.last, applied.stopped
+        self.clean.applied(self.applied, applied.ordered)
+        for term, first, responses in applied.answers:
+            self.member.tell_results(term, first, responses)
+        self.port.commits_queued()
+        self.proposer.applied(self.applied)
+        cdef int64_t applied_bytes = self._applier.applied_bytes
+        if applied_bytes >= self.evict_at_bytes:
+            self.evict_at_bytes = applied_bytes + EVICT_EVERY_BYTES
+            self.host.look_at_peers()
+        if was_alone:
+            self.host.look_at_schema()
+        return 0

@@ -1,0 +1,61 @@
+from asyncio import AbstractEventLoop
+from collections.abc import Callable
+from typing import final
+
+from consensus.raft.messages import Payload
+from consensus.replica.member import Member
+from consensus.replica.ports import Outcome
+from consensus.replica.rounds import Call
+from consensus.tablet.replicated import ReplicatedTablet
+from consensus.tablet.shared import Shared
+from kudu_storage.common.durations import Durations
+from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage.replicated import Proposal
+from kudu_storage.replicated.admission import Admission
+from kudu_storage.replicated.store import ReplicaStore
+from kudu_storage.rpc.services import Later, Request, Trace
+
+@final
+class WriteHandler:
+    """Args:
+        running: the tablet of that id; raises TabletRefusal.
+        check: raises if the caller may not write there.
+    """
+
+    def __init__(self, running: Callable[[str], ReplicatedTablet],
+                 check: Callable[[Request, Proposal, ReplicatedTablet], None] | None) -> None: ...
+    def write(self, request: Request) -> Later: ...
+
+class ProposerBase:
+    """A subclass has _hold() for writes that must wait, and _caught_up()."""
+
+    _member: Member
+    _under_way: dict[tuple[bytes, int], Outcome]    # by client and number
+    _admission: Admission | None                    # None: writes wait (L1), or this replica does not lead
+
+    def __init__(self, shared: Shared, store: ReplicaStore, member: Member) -> None: ...
+    def write(self, write: Proposal, request: Request) -> None:
+        """The request is answered, now or later."""
+    def applied(self, index: int) -> None:
+        """Operations up to this one are applied."""
+    def _propose(self, proposal: Proposal, outcome: Outcome) -> None:
+        """Raises TabletRefusal."""
+
+def stamp(clock: HybridClock, proposals: list[Proposal], first: int) -> tuple[Payload, int]:
+    """replica.ports.Stamp. Each operation has a timestamp of its own: versions of rows are told apart by them."""
+
+@final
+class Stages:
+    """Where the time of a tablet's writes goes. Implements replica.member.BatchWatcher."""
+
+    queue: Durations
+    replicate: Durations
+    apply: Durations        # the tablet's machine adds to it
+    waiting: Trace          # of writes that are not proposed yet
+
+    def __init__(self, tablet_id: str, loop: AbstractEventLoop) -> None: ...
+    def proposed(self, batch: int, last: int, calls: list[Call]) -> None: ...
+    def logged(self, batch: int) -> None: ...
+    def committed(self, index: int, now: float) -> None: ...
+    def replaced(self, first: int) -> None:
+        """What is committed from this index on will be another leader's."""

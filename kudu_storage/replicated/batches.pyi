@@ -1,0 +1,37 @@
+from typing_extensions import Buffer
+
+from kudu_storage._native.applying.log_follower import Applied, LogFollower
+from kudu_storage._native.applying.proposals import Proposal, WriteCheck
+from kudu_storage._native.rows.layout import Projection
+from kudu_storage.replicated.admission import Unfit
+from kudu_storage.replicated.kept_log import KeptLog
+from kudu_storage.tablet.rows import TabletRows
+
+class AdmissionBase:
+    """A subclass sets the attributes, and has _learn() and _unfit()."""
+
+    _check: WriteCheck
+    _schemas: dict[bytes, tuple[Projection, bytes]]     # by the client's SchemaPB
+
+    def check(self, write: Proposal) -> Unfit | None:
+        """None: it may be proposed."""
+
+class LogApplierBase:
+    """A subclass sets `_follower`, and has _new_follower() and _read()."""
+
+    applied_bytes: int      # of batches, since the tablet was opened
+    _kept: KeptLog
+    _rows: TabletRows
+    _lost_until: int
+    _follower: LogFollower | None
+
+    def __init__(self, kept: KeptLog, lost_until: int) -> None: ...
+    def apply_short(self, last: int) -> Applied | None:
+        """The next batch, up to `last`, if that takes microseconds: no file is read, no lock waited for. Else None."""
+    def apply(self, last: int) -> list[Applied]:
+        """About a MiB of the operations up to `last`. Where the last result is `stopped`, apply_alone() goes on."""
+    def _next_batches(self, last: int) -> list[Buffer]: ...
+    def _apply(self, part: Buffer, last: int, newest: int) -> Applied:
+        """Under rows.applying."""
+    def _commit(self, entries: bytes) -> None:
+        """Queue COMMITs, to be written with what comes next. Raises NoSpace (K1 of kept_log.py), LogPoisoned."""
