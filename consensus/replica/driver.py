@@ -324,9 +324,11 @@ class Driver(LaneDriver):
         fetched.add_done_callback(lambda done: self._fetched(effect.to, request, done))
 
     def _fetched(self, to: str, request: UpdateRequest, done: Future[Slice]) -> None:
-        if self.failure is not None or done.cancelled():
+        if done.cancelled():
             return
         error, state = done.exception(), self.raft.state
+        if self.failure is not None:        # only now: asyncio logs an error that was never asked for
+            return
         still_leads = state.leadership is not None and state.term == request.term
         if error is None and done.result().runs:
             if still_leads:

@@ -111,9 +111,11 @@ class Applier(ApplierBase):
 
     def _fetched(self, done: asyncio.Future[list[Applicable]]) -> None:
         self._rest()
-        if self._closed or done.cancelled():
+        if done.cancelled():
             return
         error = done.exception()
+        if self._closed:
+            return
         if error is not None:
             self._on_failed(error)
             return
