@@ -5,14 +5,23 @@
 """
 from __future__ import annotations
 
-from importlib.metadata import entry_points
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from kudu_storage.cli.flags import FlagGroup
 
+if TYPE_CHECKING:
+    from importlib.metadata import EntryPoints
+
 ENTRY_POINTS: Final = "kudu_storage.commands"
+
+
+def entry_points(**wanted: str) -> EntryPoints:
+    """The import takes as long as click's, and a group's own commands do without it."""
+    from importlib import metadata
+
+    return metadata.entry_points(**wanted)
 
 
 class PluggedGroup(FlagGroup):

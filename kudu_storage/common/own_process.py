@@ -4,6 +4,7 @@ Nothing here has an effect in a program that imports the package, since its inte
 """
 from __future__ import annotations
 
+import atexit
 import contextlib
 import gc
 import sys
@@ -18,9 +19,12 @@ _is_claimed = False
 def claim() -> None:
     """Say that the process runs no other program's code. To be called before the bulk of the imports."""
     global _is_claimed
-    if not _is_claimed and sys.version_info < (3, 13):
-        _defer_dataclass_methods()
+    if _is_claimed:
+        return
     _is_claimed = True
+    atexit.register(gc.freeze)      # the interpreter would search all objects for cycles several times before it ends
+    if sys.version_info < (3, 13):
+        _defer_dataclass_methods()
 
 
 def is_claimed() -> bool:
@@ -29,7 +33,7 @@ def is_claimed() -> bool:
 
 @contextlib.contextmanager
 def importing() -> Iterator[None]:
-    """Modules stay for good, so the collector looks at them neither while they load, nor later, nor at the exit."""
+    """Modules stay for good, so the collector looks at them neither while they load nor later."""
     if not _is_claimed or not gc.isenabled():
         yield
         return

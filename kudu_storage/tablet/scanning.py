@@ -82,6 +82,8 @@ class StoreScan:
 
     def rowset(self, rowset: DiskRowSet, ranges: Sequence[tuple[int, int]] | None = None) -> Iterator[ColumnBlock]:
         rows = self.row_ranges(rowset) if ranges is None else ranges
+        if self.limit and len(rows) == 1 and (enough := rows[0][0] + self.limit) < rows[0][1]:
+            rows = [(rows[0][0], enough), (enough, rows[0][1])]     # the second is read only if rows were deleted
         if rows:
             yield from rowset.batches(self.layout, self.snapshot, rows, batch_rows=self.batch_rows, since=self.since,
                                       deleted_column=self.deleted_column, tests=self.tests, kept=self.kept,
@@ -300,7 +302,7 @@ class TabletScan:
             tests, kept = None, len(read)
         batch_rows = batch_rows or (_batch_rows(read, bool(keys.rest), threads, limit) if only is None else 1)
         self._scan = StoreScan(shape.read, snapshot, kept, tests, lower, upper, points, batch_rows, since,
-                               deleted_column, pulses, None if keys.rest else limit)
+                               deleted_column, pulses, None if keys.rest or self._merged else limit)
 
     @property
     def stores_at_once(self) -> int:
