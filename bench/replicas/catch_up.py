@@ -1,12 +1,13 @@
 """A follower that is far behind, and a peer that is gone: what they cost the others.
 
-    python bench/replicas/catch_up.py [--mib 256] [--seconds 5] [--dir DIR] [--apart DIR]
+    python bench/replicas/catch_up.py [--mib 256] [--seconds 3] [--rounds 3] [--dir DIR] [--apart DIR]
 
 Three processes of ours, with sync. Written to: with all three, then as much with one of them killed; the leader's
 memory meanwhile is sampled, and what the second run adds is to be no more than the cache (32 MiB). Then the dead one
-comes back under a light load (one call at a time): how many bytes a second it takes until it is level, against what
-this disk takes when a file is written from end to end and synced at the end, and the load's latencies before and
-meanwhile. Before it is killed it takes a snapshot, so that it does not apply all of its log again at the same time.
+comes back, in each round once to an idle group and once under a light load (one call at a time). Measured: how many
+bytes a second it takes until it is level, against what this disk takes when a file is written from end to end and
+synced at the end; and the load's latencies from its first bytes on, against those of all three right afterwards. Before
+it is killed it takes a snapshot, so that it does not apply all of its log again at the same time.
 
 Three machines have three disks. With `--apart` the folder of the one that comes back is moved there, to another disk or
 to memory: then the others' syncs do not wait for its.
@@ -20,13 +21,15 @@ import os
 import random
 import shutil
 import signal
+import statistics
 import sys
 import tempfile
 import time
+from collections import defaultdict
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent))
-from load import Load
+from load import Figures, Load
 from systems import OurCaller, Ours, resident_bytes
 
 MIB = 1 << 20
@@ -83,15 +86,21 @@ async def lag_bytes(caller: OurCaller, name: str) -> int:
     return lag
 
 
-async def until_level(caller: OurCaller, name: str) -> tuple[float, float]:
-    """(MiB, seconds) from the first bytes that it takes until less than a MiB is left."""
-    before = lag = await lag_bytes(caller, name)
-    while (lag := await lag_bytes(caller, name)) >= before:
+async def until_level(system: Ours, leader: int, name: str, load: Load | None) -> tuple[float, Figures | None]:
+    """MiB a second from the first bytes that it takes until less than a MiB is left, and the load's figures of then."""
+    watcher = await system.caller(leader)
+    before = await lag_bytes(watcher, name)
+    while (first := await lag_bytes(watcher, name)) >= before:
         await asyncio.sleep(0.01)
-    first, began = lag, time.perf_counter()
-    while (lag := await lag_bytes(caller, name)) > MIB:
-        await asyncio.sleep(0.01)
-    return (first - lag) / MIB, time.perf_counter() - began
+    began = time.perf_counter()
+    meanwhile = load and asyncio.create_task(load.run(3600, 0))
+    while (lag := await lag_bytes(watcher, name)) > MIB:
+        await asyncio.sleep(0.02)
+    rate = (first - lag) / MIB / (time.perf_counter() - began)
+    if load is None:
+        return rate, None
+    load.end()
+    return rate, await meanwhile
 
 
 def move_apart(folder: Path, apart: Path) -> None:
@@ -111,29 +120,29 @@ async def run(args: argparse.Namespace, folder: Path, apart: Path | None) -> Non
         with_all, rate = await fill(caller, pid, args.mib)
         print(f"all three: {with_all / MIB:.0f} MiB in the leader at most, {rate:.0f} MiB/s")
         dead = (leader + 1) % 3
-        await (await system.caller(dead)).ask("Snapshot")
-        system.send_signal(dead, signal.SIGKILL)
-        without, rate = await fill(caller, pid, args.mib)
-        print(f"one dead:  {without / MIB:.0f} MiB in the leader at most, {rate:.0f} MiB/s; "
-              f"{(without - with_all) / MIB:+.0f} MiB")
-        if apart is not None:
-            move_apart(system.folder / "abc"[dead], apart / "abc"[dead])
-        before = await Load(caller, 1, 1, 1024).run(args.seconds)
-        rates = [disk_rate(folder, args.mib)]
-        light, watcher = Load(caller, 1, 1, 1024), await system.caller(leader)
-        await system.restart(dead)
-        level = asyncio.get_running_loop().create_task(until_level(watcher, "abc"[dead]))
-        meanwhile = asyncio.get_running_loop().create_task(light.run(3600, 0))
-        mib, seconds = await level
-        light.end()
-        figures = await meanwhile
-        rates.append(disk_rate(folder, args.mib))
-        after = await Load(caller, 1, 1, 1024).run(args.seconds)
-        disk = sum(rates) / 2
-        print(f"caught up: {mib:.0f} MiB in {seconds:.2f} s, {mib / seconds:.0f} MiB/s; the disk {rates[0]:.0f} and "
-              f"{rates[1]:.0f} MiB/s: {mib / seconds / disk:.2f} of it")
-        for name, found in (("before", before), ("meanwhile", figures), ("after, all three", after)):
-            print(f"  {name:17} p50 {found.p50_ms:.3f} ms, p99 {found.p99_ms:.3f} ms")
+        found: dict[str, list[float]] = defaultdict(list)
+        for turn, loaded in enumerate([True, False] * args.rounds):
+            await (await system.caller(dead)).ask("Snapshot")
+            system.send_signal(dead, signal.SIGKILL)
+            without, rate = await fill(caller, pid, args.mib)
+            if turn == 0:
+                print(f"one dead:  {without / MIB:.0f} MiB in the leader at most, {rate:.0f} MiB/s; "
+                      f"{(without - with_all) / MIB:+.0f} MiB")
+                if apart is not None:
+                    move_apart(system.folder / "abc"[dead], apart / "abc"[dead])
+            await system.restart(dead)
+            rate, busy = await until_level(system, leader, "abc"[dead], Load(caller, 1, 1, 1024) if loaded else None)
+            if busy is None:
+                figures = {"idle group, MiB/s": rate, "  of what the disk takes": rate / disk_rate(folder, args.mib)}
+            else:
+                level = await Load(caller, 1, 1, 1024).run(args.seconds)
+                figures = {"under load, MiB/s": rate, "  p50, ms": busy.p50_ms, "  p50 when level, ms": level.p50_ms,
+                           "  p99, ms": busy.p99_ms, "  p99 when level, ms": level.p99_ms,
+                           "  ratio of the p99": busy.p99_ms / level.p99_ms}
+            for name, figure in figures.items():
+                found[name].append(figure)
+        for name, values in found.items():
+            print(f"{name:26} {statistics.median(values):7.2f} ({min(values):.2f} to {max(values):.2f})")
         print(f"  load {os.getloadavg()[0]:.1f}, {time.strftime('%Y-%m-%d %H:%M')}")
     except BaseException:
         for number, member in enumerate(system.members):
@@ -146,7 +155,8 @@ async def run(args: argparse.Namespace, folder: Path, apart: Path | None) -> Non
 def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--mib", type=int, default=256)
-    parser.add_argument("--seconds", type=float, default=5)
+    parser.add_argument("--seconds", type=float, default=3)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--dir", default=None)
     parser.add_argument("--apart", default=None)
     args = parser.parse_args()

@@ -32,6 +32,7 @@ from consensus.raft.effects import Effect
 from consensus.raft.inputs import Input, LeaderLost, LogDurable, Propose, SendFailed, SendFailure, Sent, Start, Tick
 from consensus.raft.messages import SafeTimeRequest, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import Refusal, UpdateError, VoteDenial
+from consensus.replica.catch_up import CatchUp
 from consensus.replica.lane_driver import LaneDriver, Proposals
 from consensus.replica.log_tail import REQUEST_BYTES_MAX, LogTail, opaque
 from consensus.replica.ports import (
@@ -70,6 +71,7 @@ class Driver(LaneDriver):
         self._reading: Callable[[], int] = getattr(clock, "reading", clock.timestamp)
         self._random = random
         self._log = log
+        self._catch_up = CatchUp(loop, log, REQUEST_BYTES_MAX)
         self._metadata = metadata
         self._transport = transport
         self._machine = machine
@@ -314,14 +316,11 @@ class Driver(LaneDriver):
         self._transport.send(effect.to, message)
 
     def _replicate(self, effect: fx.Replicate) -> None:
-        request = effect.request
-        first = request.preceding.index + 1
-        found = self._log.read(first, effect.last, REQUEST_BYTES_MAX)
-        if found is not None:
-            self._send_slice(effect.to, request, found)
-            return
-        fetched = self._log.fetch(first, effect.last, REQUEST_BYTES_MAX)
-        fetched.add_done_callback(lambda done: self._fetched(effect.to, request, done))
+        found = self._catch_up.operations(effect)
+        if isinstance(found, Slice):
+            self._send_slice(effect.to, effect.request, found)
+        else:
+            found.add_done_callback(lambda done: self._fetched(effect.to, effect.request, done))
 
     def _fetched(self, to: str, request: UpdateRequest, done: Future[Slice]) -> None:
         if done.cancelled():

@@ -110,6 +110,10 @@ class LogPort(LogTail):
         self.events.cut(first - 1)
 
     # -- reading -------------------------------------------------------------------------------------------------------
+    @property
+    def appended_bytes(self) -> int:
+        return self._marks.total_bytes
+
     def read(self, first: int, last: int, max_bytes: int = REQUEST_BYTES_MAX) -> Slice | None:
         """From the cache, also what is not durable yet. None: fetch() it. Peers that are level ask for the same."""
         wanted = (first, last, max_bytes)

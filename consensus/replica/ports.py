@@ -116,6 +116,10 @@ class Log(Protocol):
     def write_short(self) -> None:
         """All effects so far are performed: what takes no longer here than to leave to others may be written."""
 
+    @property
+    def appended_bytes(self) -> int:
+        """Grows by the size of each operation that is appended."""
+
     def read(self, first: int, last: int, max_bytes: int) -> Slice | None:
         """None: fetch() it."""
 

@@ -27,6 +27,7 @@ class FakeLog:
         self.said = said
         self.full: asyncio.Future[None] | None = None
         self.cached = True
+        self.appended_bytes = 0
         self.fetching: asyncio.Future[Slice] | None = None
         self.runs: list[Run] = []
 
