@@ -213,7 +213,7 @@ cdef class LaneDriver(LaneEntrance):
         if not is_empty and (self.ops is None or self.ops_first != request.first):
             self.ops_first, self.ops_last = request.first, request.last
             self.ops = self.tail.cached_ops(request.first, &self.ops_last, &self.ops_bytes)
-            if self.ops is None:
+            if self.ops is None or self.ops_last < request.commit_index:        # a peer that is far behind is paced
                 return False
         if not self.wire.send(to, self.lane.term, request, None if is_empty else self.ops):
             return False

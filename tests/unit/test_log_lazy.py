@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import os
+import random
 import select
 import time
 from pathlib import Path
@@ -75,3 +76,16 @@ def test_a_log_that_must_sync_is_not_left_alone(tmp_path: Path) -> None:
             assert time.monotonic() < deadline
         lazy = log.writer.append_entries(commit_of(1), lazy=True)
         assert not log.writer.write_here() and not lazy.done
+
+
+def test_what_cannot_be_compressed_is_stored_and_compression_comes_back(tmp_path: Path) -> None:
+    noise = [random.Random(size).randbytes(size) for size in range(5000, 5600)]     # each remainder by 255
+    with Log.open(tmp_path, create=True, durability="os") as log:
+        for payload in noise:
+            log.append(payload).wait()
+        before = log.writer.state["bytes_written"]
+        for _ in range(100):
+            log.append(bytes(5000)).wait()
+        assert log.writer.state["bytes_written"] - before < 10 * 5000
+    with Log.open(tmp_path) as log:
+        assert [bytes(entry.payload) for entry in log.read(from_index=1)] == noise + [bytes(5000)] * 100

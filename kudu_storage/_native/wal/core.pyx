@@ -20,7 +20,7 @@ from libc.errno cimport EIO, ENOMEM, ESTALE
 from libc.stddef cimport size_t
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, realloc
-from libc.string cimport strdup
+from libc.string cimport memset, strdup
 
 from kudu_storage._native.base.awaited cimport note_awaited
 from kudu_storage._native.base.crc32c cimport crc32c_extend
@@ -60,6 +60,8 @@ cdef enum:
     LINGER_US = 1000
     BULK_BYTES = 256 << 10              # maintenance does not give way to groups of this size, nor to COMMITs alone
     CODEC_LZ4 = 3
+    TELLING_BYTES = 4 << 10             # a smaller batch says little of whether a log's payloads can be compressed
+    VAIN_TRIES = 8
 
 
 # -- life --------------------------------------------------------------------------------------------------------------
@@ -326,6 +328,27 @@ cdef int _piece_end(const Group* group, int first) noexcept nogil:
     return group.count
 
 
+cdef Py_ssize_t _compress(LogCore* core, const Batch* batch, uint8_t* out, size_t room) noexcept nogil:
+    """As lz4_compress(). Payloads that are compressed or encrypted already cost more to search than to write: after
+    VAIN_TRIES batches in a row that did not shrink by a sixteenth, only one in so many is tried, until one does."""
+    cdef const uint8_t* body = batch.bytes + ENTRY_HEADER_BYTES
+    cdef size_t size = batch.body_bytes
+    cdef Py_ssize_t stored
+    if size < TELLING_BYTES or batch.kind != ENTRY_REPLICATE:
+        return lz4_compress(body, size, out, room)
+    core.unshrunk_batches += 1
+    if core.unshrunk_batches > VAIN_TRIES and core.unshrunk_batches % VAIN_TRIES:
+        # An LZ4 block of literals alone: their number is 15, and the sum of bytes up to the first below 255.
+        stored = 1 + (size - 15) // 255
+        memset(out, 255, stored)
+        out[0], out[stored] = 15 << 4, (size - 15) % 255
+        return put_bytes(out + stored + 1, body, size) - out
+    stored = lz4_compress(body, size, out, room)
+    if stored < <Py_ssize_t> (size - size // 16):
+        core.unshrunk_batches = 0
+    return stored
+
+
 cdef int _encode(LogCore* core, Group* group, int first, int end) noexcept nogil:
     """Headers, checksums, LZ4 of batches [first, end), in memory that the next piece uses again. 0 or OUT_OF_MEMORY."""
     cdef Batch* batch
@@ -350,7 +373,7 @@ cdef int _encode(LogCore* core, Group* group, int first, int end) noexcept nogil
         elif core.codec == CODEC_LZ4:
             out = core.scratch + used
             room = core.scratch_bytes - used - ENTRY_HEADER_BYTES
-            stored = lz4_compress(batch.bytes + ENTRY_HEADER_BYTES, batch.body_bytes, out + ENTRY_HEADER_BYTES, room)
+            stored = _compress(core, batch, out + ENTRY_HEADER_BYTES, room)
             if stored < 0:
                 return OUT_OF_MEMORY
             used += ENTRY_HEADER_BYTES + <size_t> stored
@@ -724,7 +747,8 @@ cdef void _serve(LogCore* core) noexcept nogil:
             break
         core.urgent = False
         _pump(core, core.next_serial - 1)
-        if pool_is_wanted():
+        # An event loop writes its short batches itself, but not while this thread has the log (LogWriter.write_here).
+        if pool_is_wanted() or (core.durability == DURABILITY_OS and core.event_fd >= 0 and not _is_wanted(core)):
             break
     core.scheduled = False
     if _is_wanted(core) and not core.pumping and core.poison_errno == 0:

@@ -139,6 +139,7 @@ cdef struct LogCore:
     int64_t unsynced_since_us       # 0: all is synced
     uint8_t* scratch                # compressed entries of a group
     size_t scratch_bytes
+    int64_t unshrunk_batches        # since LZ4 last made one much smaller
     # index chunk: the pumper's
     int index_fd
     int64_t index_chunk

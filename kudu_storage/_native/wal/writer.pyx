@@ -668,8 +668,8 @@ cdef class LogWriter:
         if self.core.queue_first != NULL:
             core_schedule(self.core)
             alone = not self.core.scheduled
-        pthread_cond_signal(&self.core.work)
         pthread_mutex_unlock(&self.core.mutex)
+        pthread_cond_signal(&self.core.work)        # the thread that wakes finds the mutex free
         if alone:                       # the system gives no thread
             with nogil:
                 core_pump(self.core)
