@@ -29,6 +29,7 @@ cdef struct Effect:
     int64_t all_replicated_index
     int64_t safe_time
     int64_t time_floor
+    bint quiescing          # REPLY
 
 # One of the core's deques of tuples. Each use says what a row has.
 cdef struct Queue:
@@ -40,6 +41,7 @@ cdef struct Queue:
 cdef struct Peer:
     bint keeps_up
     bint is_voter
+    bint quiescing
     int64_t match_index, next_index, advanced, peer_committed, told_commit
     int64_t filling_seq, sent_seq, acked_seq, heard_seq
     int64_t contact_us, running_us, sent_us, withholds_until_us
@@ -56,6 +58,7 @@ cdef class Lane:
     # These stand still while it is open.
     cdef readonly int64_t term
     cdef str leader_id
+    cdef bint quiescing
     cdef tuple names
     cdef int64_t first_index, first_seq, next_heartbeat_us
     cdef int64_t heartbeat_us, election_timeout_us, commit_delay_us, requests_in_flight_max, bytes_in_flight_max
@@ -78,7 +81,7 @@ cdef class Lane:
                        int64_t last_timestamp) noexcept
     cpdef bint sent(self, int64_t now_us, str peer_id, int64_t seq, int64_t last, int64_t size_bytes) except -1
     cpdef bint answer(self, int64_t now_us, str peer_id, int64_t seq, int64_t term, int64_t agreed_index,
-                      int64_t committed_index, int64_t time_floor) except -1
+                      int64_t committed_index, int64_t time_floor, bint quiescing) except -1
     cpdef bint tick(self, int64_t now_us) noexcept
     cpdef bint update(self, int64_t now_us, double luck, str leader_id, int64_t term, int64_t preceding_index,
                       int64_t count, int64_t size_bytes, int64_t committed_index, int64_t all_replicated_index,

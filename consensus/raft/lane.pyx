@@ -148,7 +148,7 @@ cdef class Lane:
         return _end_step(self)
 
     cpdef bint answer(self, int64_t now_us, str peer_id, int64_t seq, int64_t term, int64_t agreed_index,
-                      int64_t committed_index, int64_t time_floor) except -1:
+                      int64_t committed_index, int64_t time_floor, bint quiescing) except -1:
         cdef Peer* p = _peer(self, peer_id)
         cdef int64_t match_index
         cdef int arrived = 0
@@ -163,7 +163,7 @@ cdef class Lane:
             return False        # the peer took less than it was given
         self.now_us = p.contact_us = p.running_us = now_us
         p.heard_seq, p.acked_seq = max(p.heard_seq, seq), max(p.acked_seq, seq)
-        p.peer_committed, p.time_floor = committed_index, max(p.time_floor, time_floor)
+        p.peer_committed, p.time_floor, p.quiescing = committed_index, max(p.time_floor, time_floor), quiescing
         p.advanced = match_index - p.match_index
         p.match_index = match_index
         for _ in range(arrived):
@@ -391,7 +391,7 @@ cdef int _reply(Lane s, int64_t seq, call) except -1:
     s.answered.append(call)
     cdef Effect* effect = _emit(s, REPLY, seq)
     effect.to, effect.last = <int> len(s.answered) - 1, s.durable_index
-    effect.commit_index, effect.time_floor = s.commit_index, s.floor
+    effect.commit_index, effect.time_floor, effect.quiescing = s.commit_index, s.floor, s.quiescing
     return 0
 
 
@@ -428,7 +428,7 @@ cdef bint _load_leader(Lane lane, s) except -1:
     lane.next_heartbeat_us, lane.tell_commit_us = lead.next_heartbeat_us, _time(lead.tell_commit_us)
     for name in names:
         p = lead.progress[name]
-        peer.keeps_up, peer.is_voter = keeps_up(p, lane.first_index), name in voters
+        peer.keeps_up, peer.is_voter, peer.quiescing = keeps_up(p, lane.first_index), name in voters, p.quiescing
         peer.match_index, peer.next_index, peer.advanced = p.match_index, p.next_index, p.advanced
         peer.peer_committed, peer.told_commit, peer.in_flight_bytes = p.peer_committed, p.told_commit, p.in_flight_bytes
         peer.filling_seq, peer.sent_seq, peer.acked_seq, peer.heard_seq = p.filling_seq, p.sent_seq, p.acked_seq, p.heard_seq
@@ -450,7 +450,7 @@ cdef int _store_leader(Lane lane, s) except -1:
         p.peer_committed, p.told_commit, p.in_flight_bytes = peer.peer_committed, peer.told_commit, peer.in_flight_bytes
         p.filling_seq, p.sent_seq, p.acked_seq, p.heard_seq = peer.filling_seq, peer.sent_seq, peer.acked_seq, peer.heard_seq
         p.contact_us, p.running_us, p.sent_us = peer.contact_us, peer.running_us, peer.sent_us
-        p.time_floor, p.sent_floor = peer.time_floor, peer.sent_floor
+        p.time_floor, p.sent_floor, p.quiescing = peer.time_floor, peer.sent_floor, peer.quiescing
         _store(&peer.in_flight, p.in_flight, 4)
         peer += 1
     return 0
@@ -460,7 +460,7 @@ cdef bint _load_follower(Lane lane, s) except -1:
     if len(s.waiting) >= WAITING_MAX:
         return False
     lane.election_at_us, lane.withhold_until_us = _time(s.election_at_us), s.withhold_until_us
-    lane.leader_commit, lane.all_replicated_index = s.leader_commit, s.all_replicated_index
+    lane.leader_commit, lane.all_replicated_index, lane.quiescing = s.leader_commit, s.all_replicated_index, s.quiescing
     lane.waiting.count, lane.calls = 0, []
     for waiting in s.waiting:
         _push(&lane.waiting, waiting[0], waiting[1].seq)
@@ -488,7 +488,7 @@ cdef object _as_value(Lane s, const Effect* e, payload, token):
     if e.kind == REPLY:
         agreed = OpId(term, last)
         return fx.Reply(s.answered[e.to],
-                        UpdateResponse(s.state.me, term, agreed, agreed, e.commit_index, None, number, e.time_floor))
+                        UpdateResponse(s.state.me, term, agreed, agreed, e.commit_index, None, number, e.time_floor, 0, e.quiescing))
     if e.kind == SEND or e.kind == REPLICATE:
         request = UpdateRequest(s.leader_id, term, OpId(term, e.first - 1), e.commit_index, (), e.all_replicated_index,
                                 e.safe_time, e.time_floor, last, number)

@@ -10,12 +10,12 @@ from consensus.raft.state import State
 
 def is_steady(s: State) -> bool:
     """Whether nothing is left to decide until a timer fires, or a message comes that does not fit."""
-    if s.configs.pending or s.quiescing or s.terms.last_term != s.term:
+    if s.configs.pending or s.terms.last_term != s.term:
         return False
     lead = s.leadership
     if lead is None:
         return _follows_steadily(s)
-    if s.commit_index < lead.first_index or lead.transfer or lead.barriers or lead.wanted_time:
+    if s.commit_index < lead.first_index or lead.transfer or lead.barriers or lead.wanted_time or s.quiescing:
         return False
     config = s.configs.active
     if len(config.voters) < len(config.peers) and any(peer.promote for peer in config.peers):
@@ -25,7 +25,7 @@ def is_steady(s: State) -> bool:
 
 def keeps_up(p: Progress, first_index: int) -> bool:
     """Whether the lane sends to this peer and takes its answers. `first_index` is where the leader's term begins."""
-    if p.paused or p.resting or p.quiescing or p.is_lost or p.awaited_seq or p.emptied_seq or p.doubts:
+    if p.paused or p.resting or p.is_lost or p.awaited_seq or p.emptied_seq or p.doubts:
         return False
     return (p.is_ours and p.sending is Sending.REPLICATE and p.told_health is Health.HEALTHY and p.last_error is None
             and p.match_index >= first_index)

@@ -128,8 +128,10 @@ cdef class LaneDriver(LaneEntrance):
         return True
 
     cdef bint take_answer(self, str peer_id, const Answer* answer) except -1:
-        if not self.may_offer(answer.is_to_operations) or not self.lane.answer(
-                self._now_us, peer_id, answer.seq, answer.term, answer.agreed_index, answer.committed_index, answer.time_floor):
+        if not self.may_offer(answer.is_to_operations):
+            return False
+        if not self.lane.answer(self._now_us, peer_id, answer.seq, answer.term, answer.agreed_index, answer.committed_index,
+                                answer.time_floor, answer.quiescing):
             return False
         if self._watches_answers:
             self._answered(peer_id, answer.seq)
@@ -212,8 +214,9 @@ cdef class LaneDriver(LaneEntrance):
         cdef bint is_empty = request.kind == SEND
         if not is_empty and (self.ops is None or self.ops_first != request.first):
             self.ops_first, self.ops_last = request.first, request.last
-            self.ops = self.tail.cached_ops(request.first, &self.ops_last, &self.ops_bytes)
-            if self.ops is None or self.ops_last < request.commit_index:        # a peer that is far behind is paced
+            # A peer that one request does not bring to the commit index is far behind, and catch_up.py paces it.
+            self.ops = self.tail.cached_ops(request.first, request.commit_index, &self.ops_last, &self.ops_bytes)
+            if self.ops is None:
                 return False
         if not self.wire.send(to, self.lane.term, request, None if is_empty else self.ops):
             return False

@@ -27,7 +27,8 @@ cdef class LogTail:
     cdef bint writes_here
     cdef bint is_unwritten          # write_short() is to come
     cdef double slow_until_s        # nothing is written here before that
-    # The field `ops` of a request, of whole batches of the cache from `first` on. None: they must be cut, or fetched.
-    cdef bytes cached_ops(self, int64_t first, int64_t* last, int64_t* size_bytes)
+    # The field `ops` of a request, of whole batches of the cache from `first` to at most *last, which is set to where they
+    # end. None: they must be cut or fetched, or end before `at_least`.
+    cdef bytes cached_ops(self, int64_t first, int64_t at_least, int64_t* last, int64_t* size_bytes)
     cpdef object write_short(self)
     cpdef object _wait_for(self, pending)

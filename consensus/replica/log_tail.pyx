@@ -158,7 +158,7 @@ cdef class LogTail:
         part = self._writer.cached(first, unwritten=True)
         return None if part is None else applicable_in(part, first, last)
 
-    cdef bytes cached_ops(self, int64_t first, int64_t* last, int64_t* size_bytes):
+    cdef bytes cached_ops(self, int64_t first, int64_t at_least, int64_t* last, int64_t* size_bytes):
         cdef CachedBatch part
         cdef list parts = []
         cdef int64_t end = first
@@ -172,7 +172,7 @@ cdef class LogTail:
             parts.append(part)
             size += part.batch.body_bytes
             end += part.batch.count
-        if not parts:
+        if not parts or end <= at_least:
             return None
         last[0], size_bytes[0] = end - 1, size
         return ops_field(parts, first, end - 1)

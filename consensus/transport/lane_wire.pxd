@@ -12,6 +12,7 @@ cdef struct Update:
 # An answer without error that has all up to an operation of its own term.
 cdef struct Answer:
     int64_t seq, term, agreed_index, committed_index, time_floor
+    bint quiescing
     bint is_to_operations
 
 

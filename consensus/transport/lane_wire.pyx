@@ -99,7 +99,7 @@ cdef class LaneWire:
     cdef int reply(self, call, int64_t term, const Effect* response) except -1:
         agreed = (term, <object> response.last)
         (<IncomingCall?> call).respond(
-            make_update_answer(self.uuid, term, agreed, agreed, response.commit_index, response.time_floor))
+            make_update_answer(self.uuid, term, agreed, agreed, response.commit_index, response.time_floor, response.quiescing))
         return 0
 
     cdef bint send(self, str to, int64_t term, const Effect* request, bytes ops) except -1:
@@ -149,6 +149,7 @@ cdef bint _read_answer(tuple fields, Answer* answer) except -1:
         return False
     cdef tuple agreed = fields[1]
     answer.term, answer.agreed_index, answer.committed_index, answer.time_floor = fields[0], agreed[1], fields[3], fields[4]
+    answer.quiescing = fields[5]
     return <int64_t> agreed[0] == answer.term
 
 

@@ -70,7 +70,6 @@ _vote_request_pb: Any = message_class("kudu.consensus.VoteRequestPB")
 _vote_response_pb: Any = message_class("kudu.consensus.VoteResponsePB")
 _run_election_pb: Any = message_class("kudu.consensus.RunLeaderElectionRequestPB")
 _start_copy_pb: Any = message_class("kudu.consensus.StartTabletCopyRequestPB")
-_QUIESCING: Final[bytes] = _update_response_pb(server_quiescing=True).SerializeToString()
 # Terms, indexes and timestamps above these are refused: no counter gets there, and what follows from them must
 # still fit into a message.
 _NUMBER_MAX: Final = 2**62
@@ -198,10 +197,9 @@ def encode_update_response(response: UpdateResponse, names: Names) -> bytes:
         answer: bytes = message.SerializeToString()
         return answer + encode_field("birth", response.birth)
     if error is None:
-        answer = make_update_answer(names.wire(response.peer_id), response.term, response.last_received,
-                                    response.last_received_current_leader, response.last_committed_index,
-                                    response.time_floor)
-        return answer + _QUIESCING if response.quiescing else answer
+        return make_update_answer(names.wire(response.peer_id), response.term, response.last_received,
+                                  response.last_received_current_leader, response.last_committed_index,
+                                  response.time_floor, response.quiescing)
     message = _update_response_pb(responder_uuid=names.wire(response.peer_id), responder_term=response.term)
     if error in CONSENSUS_ERRORS:
         if response.quiescing:
@@ -232,9 +230,9 @@ def decode_update_response(data: Buffer, peer: str, seq: int) -> UpdateResponse 
     """
     usual = update_answer(data)
     if usual is not None and usual[0] <= _NUMBER_MAX and usual[4] <= _TIMESTAMP_MAX:
-        term, received, of_leader, committed_index, time_floor = usual
+        term, received, of_leader, committed_index, time_floor, quiescing = usual
         return UpdateResponse(peer, term, _new(OpId, received), _new(OpId, of_leader), committed_index, None, seq,
-                              time_floor)
+                              time_floor, 0, quiescing)
     message = parse(_update_response_pb, data)
     status = message.status
     if message.responder_term > _NUMBER_MAX:

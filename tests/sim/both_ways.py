@@ -82,10 +82,10 @@ def offer(lane: Lane, event: Any, now_us: int, luck: float) -> bool:
             event.all_replicated_index, event.safe_time, event.time_floor, event.seq, event.call)
     if kind is UpdateResponse:
         last = event.last_received
-        if event.error is not None or event.quiescing or last != event.last_received_current_leader:
+        if event.error is not None or last != event.last_received_current_leader:
             return False
         return last.term == event.term and lane.answer(now_us, event.peer_id, event.seq, event.term, last.index,
-                                                       event.last_committed_index, event.time_floor)
+                                                       event.last_committed_index, event.time_floor, event.quiescing)
     if kind is Propose:
         return lane.propose(now_us, event.count, event.size_bytes, event.first_timestamp, event.last_timestamp)
     if kind is Sent:

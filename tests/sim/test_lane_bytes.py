@@ -21,7 +21,7 @@ from effort import tries
 from fake_ports import FakeMachine, FakeOwner
 
 from consensus.raft import Raft, Recovered, voters
-from consensus.raft.inputs import LogCut, ReadBarrier, Transfer
+from consensus.raft.inputs import LogCut, Quiesce, ReadBarrier, Transfer
 from consensus.replica.driver import Driver
 from consensus.replica.log_marks import LogMarks
 from consensus.replica.log_port import Events, LogPort
@@ -193,7 +193,7 @@ def befall(nodes: dict[str, Node], random: Random, harm: float) -> None:
     elif lot < 0.0025 and harm:
         node.observe(node.timestamp() + (1 << 28))      # its clock leaps further than the others believe
     elif lot < 0.01:
-        node.driver.feed(ReadBarrier() if random.random() < 0.9 else Transfer())
+        node.driver.feed(ReadBarrier() if random.random() < 0.7 else random.choice((Transfer(), Quiesce(lot < 0.005))))
     elif lot < 0.03:
         status = node.driver.raft.status()
         node.said.append((status, node.latest))

@@ -48,7 +48,7 @@ def answer_by_protobuf(data: bytes) -> tuple[Any, ...]:
     assert m.IsInitialized()
     last, ours = m.status.last_received, m.status.last_received_current_leader
     return (m.responder_term, (last.term, last.index), (ours.term, ours.index), m.status.last_committed_idx,
-            floor_of(m))
+            floor_of(m), m.server_quiescing)
 
 
 @given(NUMBERS, IDS, NUMBERS, NUMBERS, TIMES, NUMBERS, TIMES)
@@ -64,7 +64,7 @@ def test_a_request_is_what_protobuf_would_have_written(term: int, preceding: tup
 def test_an_answer_is_what_protobuf_would_have_written(uuid: bytes, term: int, last: tuple[int, int],
                                                        ours: tuple[int, int], committed: int, floor: int) -> None:
     data = make_update_answer(uuid, term, last, ours, committed, floor)
-    assert update_answer(data) == answer_by_protobuf(data) == (term, last, ours, committed, floor)
+    assert update_answer(data) == answer_by_protobuf(data) == (term, last, ours, committed, floor, False)
     assert response_pb.FromString(data).responder_uuid == uuid
 
 
@@ -91,7 +91,7 @@ def test_what_is_taken_of_a_damaged_request_protobuf_takes_too() -> None:
 
 
 def test_what_is_taken_of_a_damaged_answer_protobuf_takes_too() -> None:
-    data = make_update_answer(b"b" * 32, 3, (3, 300), (3, 299), 298, 1 << 61)
+    data = make_update_answer(b"b" * 32, 3, (3, 300), (3, 299), 298, 1 << 61, True)
     taken = [(found, bad) for bad in damaged(data) if (found := update_answer(bad)) is not None]
     assert len(taken) > 100
     for found, bad in taken:

@@ -1,4 +1,4 @@
-"""Updates between replicas without their operations, and the answers, as most of them are. See consensus_heads.pyi.
+"""Updates between replicas without their operations, and the answers, as most of them are. See consensus_fields.pyi.
 
 What is not as most are (errors, fields of other versions, a field twice, damage) gives None, and consensus/transport/wire.py
 goes on with it: protobuf reads it, and names what is wrong. So nothing here may take what that would refuse.
@@ -35,6 +35,7 @@ cdef enum:
     RESPONDER_UUID = 1
     RESPONDER_TERM = 2
     STATUS = 3
+    SERVER_QUIESCING = 4
     # ConsensusStatusPB
     LAST_RECEIVED = 1
     LAST_COMMITTED = 2
@@ -75,7 +76,7 @@ cdef inline bytes _copied(Slice text):
 
 
 def update_head(bytes data not None):
-    """See consensus_heads.pyi."""
+    """See consensus_fields.pyi."""
     cdef Cursor cursor = cursor_of(<const uint8_t*> PyBytes_AS_STRING(data), <size_t> PyBytes_GET_SIZE(data))
     cdef Field field
     cdef Slice[8] texts                                         # by field number
@@ -142,7 +143,7 @@ cdef bint _read_status(Slice message, Id* last, Id* ours, int64_t* committed) no
 
 
 def update_answer(data):
-    """See consensus_heads.pyi."""
+    """See consensus_fields.pyi."""
     cdef Py_buffer view
     cdef Cursor cursor
     cdef Field field
@@ -150,7 +151,7 @@ def update_answer(data):
     cdef int64_t term = 0, committed = 0
     cdef uint64_t time_floor = 0
     cdef int seen = 0, bit
-    cdef bint usual = True
+    cdef bint usual = True, quiescing = False
     PyObject_GetBuffer(data, &view, PyBUF_SIMPLE)
     cursor = cursor_of(<const uint8_t*> view.buf, <size_t> view.len)
     while usual and cursor_left(&cursor):
@@ -168,12 +169,15 @@ def update_answer(data):
         elif field.number == TIME_FLOOR and field.wire == WIRE_FIXED64:
             bit = 8
             time_floor = field.value
+        elif field.number == SERVER_QUIESCING and field.wire == WIRE_VARINT and field.value <= 1:
+            bit = 16
+            quiescing = field.value
         usual = bit != 0 and not seen & bit
         seen |= bit
     PyBuffer_Release(&view)
     if not usual or seen & 6 != 6:
         return None
-    return term, (last.term, last.index), (ours.term, ours.index), committed, time_floor
+    return term, (last.term, last.index), (ours.term, ours.index), committed, time_floor, quiescing
 
 
 # -- writing -----------------------------------------------------------------------------------------------------------
@@ -207,7 +211,7 @@ cdef inline Id _id_of(id) except *:
 
 def make_update_head(bytes names not None, int64_t term, preceding, int64_t committed_index,
                      int64_t all_replicated_index, uint64_t safe_timestamp, int64_t last_index, uint64_t time_floor):
-    """See consensus_heads.pyi."""
+    """See consensus_fields.pyi."""
     cdef uint8_t[NUMBERS_BYTES] text
     cdef size_t names_bytes = <size_t> PyBytes_GET_SIZE(names), size
     cdef uint8_t* out = _put_number(text, CALLER_TERM, term)
@@ -227,15 +231,15 @@ def make_update_head(bytes names not None, int64_t term, preceding, int64_t comm
 
 
 def make_update_answer(bytes uuid not None, int64_t term, last_received, of_leader, int64_t committed_index,
-                       uint64_t time_floor):
-    """See consensus_heads.pyi."""
+                       uint64_t time_floor, bint quiescing=False):
+    """See consensus_fields.pyi."""
     cdef uint8_t[STATUS_BYTES] status
     cdef size_t uuid_bytes = <size_t> PyBytes_GET_SIZE(uuid), status_bytes, size
     cdef uint8_t* out = _put_id(status, LAST_RECEIVED, _id_of(last_received))
     cdef bytes made
     out = _put_id(_put_number(out, LAST_COMMITTED, committed_index), LAST_OF_LEADER, _id_of(of_leader))
     status_bytes = <size_t> (out - status)
-    size = 1 + varint_size(uuid_bytes) + uuid_bytes + 1 + varint_size(<uint64_t> term) + 2 + status_bytes
+    size = 1 + varint_size(uuid_bytes) + uuid_bytes + 1 + varint_size(<uint64_t> term) + 2 + status_bytes + 2 * quiescing
     made = PyBytes_FromStringAndSize(NULL, <Py_ssize_t> (size + (FLOOR_BYTES if time_floor else 0)))
     out = <uint8_t*> PyBytes_AS_STRING(made)
     out[0] = RESPONDER_UUID << 3 | WIRE_BYTES
@@ -243,5 +247,7 @@ def make_update_answer(bytes uuid not None, int64_t term, last_received, of_lead
     out = _put_number(out, RESPONDER_TERM, term)
     out[0] = STATUS << 3 | WIRE_BYTES
     out[1] = <uint8_t> status_bytes
-    _put_floor(put_bytes(out + 2, status, status_bytes), time_floor)
+    out = _put_floor(put_bytes(out + 2, status, status_bytes), time_floor)
+    if quiescing:
+        _put_number(out, SERVER_QUIESCING, 1)
     return made
