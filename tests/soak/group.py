@@ -105,7 +105,8 @@ class Group:
         """One number after the other, each offered once and to this replica: whoever leads has a client."""
         told = self.told[client]
         while True:
-            await self._may_write.wait()
+            while not self._may_write.is_set():     # the next check may have begun before this task was woken
+                await self._may_write.wait()
             process = self.up.get(name)
             if process is None:
                 await asyncio.sleep(PAUSE_S)
