@@ -5,8 +5,8 @@
 
 One thread writes at a steady rate, half of it changes of rows that are there, half new rows; another flushes and
 compacts. A write's time counts from the moment at which it was due, so that one that waits makes those behind it late
-as well. Each step has its quiet time right before it, on the same tablet; ratios are formed within a round. Needs numpy
-and pyarrow.
+as well. Its own time leaves out the wait for earlier writes, so that a stall of the machine counts once. Each step has
+its quiet time right before it, on the same tablet; ratios are formed within a round. Needs numpy and pyarrow.
 """
 from __future__ import annotations
 
@@ -238,17 +238,27 @@ def line(name: str, times: list[numpy.ndarray]) -> str:
     return f"{name} " + " ".join(f"{at(together, percentile):8,.0f}" for percentile in PERCENTILES)
 
 
-def report(found: dict[str, Times], rounds: int) -> None:
-    print(f"  {'us: p50, p99, p99.9':26} {'quiet':>24} {'beside it':>30}   p99 over the quiet one")
+def own(times: numpy.ndarray, period_s: float) -> numpy.ndarray:
+    """Each write's time without what the one before it ran over its period."""
+    return times[1:] - numpy.maximum(times[:-1] - period_s, 0)
+
+
+def spread(ratios: list[float]) -> str:
+    return f"{statistics.median(ratios):5.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+
+
+def report(found: dict[str, Times], rounds: int, period_s: float) -> None:
+    print(f"  {'us: p50, p99, p99.9':26} {'quiet':>24} {'beside it':>30}   p99 over the quiet one; of own times")
     for what, times in found.items():
         pairs = [(quiet, busy) for quiet, busy in zip(times.quiet, times.beside, strict=True)
-                 if len(quiet) and len(busy)]
+                 if len(quiet) > 1 and len(busy) > 1]
         if not pairs:
             print(f"  {what:26} nothing ran, or always something: other --seconds or --rows")
             continue
         ratios = [at(busy, 99) / at(quiet, 99) for quiet, busy in pairs]
+        own_ratios = [at(own(busy, period_s), 99) / at(own(quiet, period_s), 99) for quiet, busy in pairs]
         print(f"  {what:26}{line('', times.quiet)}   {line('', times.beside)}   "
-              f"{statistics.median(ratios):5.2f} ({min(ratios):.2f} to {max(ratios):.2f})   "
+              f"{spread(ratios)}  {spread(own_ratios)}   "
               f"{sum(map(len, times.beside)):,} writes"
               + (f" in {times.seconds / rounds:.2f} s a round" if times.seconds else ""), flush=True)
 
@@ -276,7 +286,7 @@ def main() -> None:
     for (kind, durability), times in found.items():
         what = "single rows" if kind == "rows" else f"batches of {BATCH_ROWS} rows"
         print(f"{what}, {durability}, load {os.getloadavg()[0]:.1f}")
-        report(times, given.rounds)
+        report(times, given.rounds, 1 / (given.per_second or PER_SECOND[kind]))
 
 
 if __name__ == "__main__":

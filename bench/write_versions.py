@@ -4,7 +4,7 @@
 
 Each checkout has a process, and the processes take turns. A turn inserts into a new tablet without syncs or
 maintenance, waiting for each write. Prints processor time a write, of all threads, and its ratio to the first
-checkout's in the same round. Needs pyarrow.
+checkout's in the same round. "flush" inserts long rows, and times their flush by the clock instead. Needs pyarrow.
 """
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ import time
 from pathlib import Path
 
 # How rows are given, rows a write, writes a turn.
-CASES = (("session", 1, 2000), ("session", 100, 200), ("arrow", 100, 400), ("arrow", 10_000, 20))
+CASES = (("session", 1, 2000), ("session", 100, 200), ("arrow", 100, 400), ("arrow", 10_000, 20),
+         ("flush", 10_000, 10))
 
 
 def turn(folder: Path, way: str, rows: int, writes: int) -> float:
@@ -33,9 +34,9 @@ def turn(folder: Path, way: str, rows: int, writes: int) -> float:
     builder.add_column("key", kudu.int64, nullable=False, primary_key=True)
     builder.add_column("number", kudu.int64, nullable=False)
     builder.add_column("text", kudu.string)
-    batches = [[{"key": key, "number": key % 1000, "text": f"row {key}"} for key in range(first, first + rows)]
-               for first in range(0, rows * (writes + 1), rows)]
-    if way == "arrow":
+    batches = [[{"key": key, "number": key % 1000, "text": os.urandom(150).hex() if way == "flush" else f"row {key}"}
+                for key in range(first, first + rows)] for first in range(0, rows * (writes + 1), rows)]
+    if way != "session":
         batches = [pyarrow.Table.from_pylist(batch) for batch in batches]
     with Tablet.create(folder / "t", builder.build(), durability="os", maintenance="manual") as tablet:
         session = tablet.new_session()
@@ -45,12 +46,17 @@ def turn(folder: Path, way: str, rows: int, writes: int) -> float:
                 session.apply(tablet.new_insert(row))
             session.flush()
 
-        write = tablet.insert_arrow if way == "arrow" else by_session
+        write = by_session if way == "session" else tablet.insert_arrow
         write(batches.pop(0))           # the first one begins a term
         began = time.process_time()
         for batch in batches:
             write(batch)
-        return (time.process_time() - began) / writes * 1e6
+        if way != "flush":
+            return (time.process_time() - began) / writes * 1e6
+        tablet.log.sync()
+        began = time.perf_counter()
+        tablet.flush()
+        return (time.perf_counter() - began) / writes * 1e6
 
 
 def serve(place: str) -> None:

@@ -15,7 +15,7 @@ from kudu_storage._native.base.disk import RecordingDisk
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.errors import DirectoryFailed
 from kudu_storage.fs import pacing
-from kudu_storage.fs.blocks import BlockManager, open_block_manager
+from kudu_storage.fs.blocks import BlockManager, log_manager, open_block_manager
 from kudu_storage.fs.pacing import HOLE_SLICE_BYTES, SLICE_BYTES_MAX, SLICE_BYTES_MIN, Pace
 
 DATA = bytes(range(251)) * (3 * MIB // 251)
@@ -91,9 +91,11 @@ def test_a_slice_that_cannot_be_synced_fails_its_block(tmp_path: Path, disk: Rec
         assert not manager.live_blocks()
 
 
-@pytest.mark.parametrize("awaited", [False, True])
-def test_space_is_given_back_in_slices_only_while_writers_wait(tmp_path: Path, disk: RecordingDisk,
-                                                               awaited: bool) -> None:
+@pytest.mark.parametrize(("awaited", "is_much"), [(False, False), (True, False), (True, True)])
+def test_space_is_given_back_in_slices_while_writers_wait_unless_it_is_much(
+        tmp_path: Path, disk: RecordingDisk, monkeypatch: pytest.MonkeyPatch, awaited: bool, is_much: bool) -> None:
+    if is_much:
+        monkeypatch.setattr(log_manager, "_PACED_BYTES_MAX", MIB)
     with open_block_manager(data_roots(tmp_path), disk=disk) as manager:
         before, doomed, behind = put(manager), put(manager), put(manager)
         disk.awaited = awaited
@@ -101,7 +103,7 @@ def test_space_is_given_back_in_slices_only_while_writers_wait(tmp_path: Path, d
         for block_id in (before, behind):
             with manager.open_block(block_id) as block:
                 assert block.read() == DATA
-    step = HOLE_SLICE_BYTES if awaited else 3 * MIB
+    step = HOLE_SLICE_BYTES if awaited and not is_much else 3 * MIB
     assert [(offset, size) for kind, *_, offset, size, _ in disk.calls() if kind == "punch_hole"] \
         == [(offset, step) for offset in range(3 * MIB, 6 * MIB, step)]
 

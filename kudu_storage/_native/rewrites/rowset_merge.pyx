@@ -94,7 +94,8 @@ cdef class RowSetSource:
         self.places = <uint32_t*> malloc(<size_t> (base.row_count + 1) * sizeof(uint32_t))
         if self.places == NULL:
             raise MemoryError()
-        memset(self.places, 0xFF, <size_t> (base.row_count + 1) * sizeof(uint32_t))
+        with nogil:             # a page fault for each thousand rows: writers go on meanwhile
+            memset(self.places, 0xFF, <size_t> (base.row_count + 1) * sizeof(uint32_t))
         self.row = -1
 
     def __dealloc__(self):

@@ -56,6 +56,8 @@ _FINISHED: Final = "finished"
 _COMMITTED: Final = "committed"
 _ABORTED: Final = "aborted"
 _IDS_UNKNOWN: Final = 1 << 32       # no directory is so far ahead of the others
+# More than a compaction replaces, such as a whole tablet, is freed at once: flushes wait for the container's lock.
+_PACED_BYTES_MAX: Final = 256 << 20
 
 
 class LogWritableBlock:
@@ -530,7 +532,8 @@ class LogBlockManager(BlockStore):
                     else:
                         free.append(extent)
             if not self._tidy(container):
-                container.punch(_holes(container, free), paced=True)
+                freed_bytes = sum(extent.length for extent in free)
+                container.punch(_holes(container, free), paced=freed_bytes <= _PACED_BYTES_MAX)
         return ids
 
     def _tidy(self, container: Container) -> bool:
