@@ -43,5 +43,5 @@ cdef class SystemRandom:
 
     cdef public object luck
 
-    def __init__(self):
+    def __cinit__(self):
         self.luck = random.Random().random
