@@ -5,7 +5,7 @@
 """
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -17,11 +17,11 @@ if TYPE_CHECKING:
 ENTRY_POINTS: Final = "kudu_storage.commands"
 
 
-def entry_points(**wanted: str) -> EntryPoints:
+def entry_points(*, group: str, **wanted: Any) -> EntryPoints:
     """The import takes as long as click's, and a group's own commands do without it."""
     from importlib import metadata
 
-    return metadata.entry_points(**wanted)
+    return metadata.entry_points(group=group, **wanted)
 
 
 class PluggedGroup(FlagGroup):
