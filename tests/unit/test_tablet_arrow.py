@@ -187,3 +187,21 @@ def test_a_scan_of_one_tablet_flows_into_another(tmp_path: Path, tablet: Tablet)
         assert other.checksum() == tablet.checksum()
     with pytest.raises(TabletClosed):
         other.upsert_arrow(table(k=[1]))
+
+
+def test_a_stream_is_read_as_the_one_before_only_if_all_about_it_is_the_same(tablet: Tablet, tmp_path: Path) -> None:
+    narrow = pa.array([-7], pa.int8())
+    coded = pa.DictionaryArray.from_arrays(pa.array([1], pa.int8()), pa.array([5, -7], pa.int8()))
+    columns = [("c_int64", narrow), ("c_int64", narrow), ("c_int64", coded), ("c_int64", pa.array([-700])),
+               ("c_int32", pa.array([-700]))]
+    for key, (name, values) in enumerate(columns):
+        tablet.insert_arrow(pa.table({"k": [key], name: values}))
+        assert pa.table(tablet.scanner()).sort_by("k")[name][key].as_py() == values[0].as_py()
+    same = pa.table({"k": [9], "c_int32": [1]})
+    with pytest.raises(InvalidArgument, match="key columns alone"):
+        tablet.apply_arrow(same, "delete")
+    builder = kudu.schema_builder()
+    builder.add_column("k", kudu.int64, nullable=False, primary_key=True)
+    with Tablet.create(tmp_path / "other", builder.build(), durability="os") as other, \
+            pytest.raises(InvalidArgument, match="no column named"):
+        other.insert_arrow(same)

@@ -9,7 +9,7 @@ from cpython.pycapsule cimport PyCapsule_GetPointer
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memset
+from libc.string cimport memcpy, memset
 
 from kudu_storage._native.columns.arrow_abi cimport ArrowArray, ArrowArrayStream, ArrowSchema
 from kudu_storage._native.rows.arrow_cells cimport SOURCE_NONE, Plan, Rows, point_at, put_rows, value_position
@@ -31,6 +31,10 @@ _FAULTS = {FAULT_RANGE: "is out of range", FAULT_NULL: "is NULL, and the column 
            FAULT_INEXACT: "would lose digits", FAULT_FRACTION: "does not fit: it is no whole number",
            FAULT_NAN: "does not fit: only NULL can stand for what is missing",
            FAULT_INDEX: "is not in its dictionary"}
+
+# Of the last stream: the tablet's columns, its shape, its plans before they point at an array, its fields. Streams of one
+# shape tend to follow each other, and planning costs more than encoding a hundred rows. Replaced as a whole.
+cdef tuple _last_planned = (None, None, None, None)
 
 
 cdef class ArrowRows:
@@ -83,16 +87,42 @@ cdef class ArrowRows:
 
     # -- the schema ------------------------------------------------------------------------------------------------
     cdef int _read_schema(self) except -1:
+        global _last_planned
         cdef int status
-        cdef int32_t position
-        cdef int64_t i
-        cdef dict positions = {c.name: n for n, c in enumerate(self.described)}
+        cdef size_t plans_bytes = <size_t> self.column_count * sizeof(Plan)
         with nogil:
             status = self.stream.get_schema(&self.stream, &self.schema)
         if status:
             raise self._stream_error(status)
         if self.schema.format == NULL or (<bytes> self.schema.format) != b"+s":
             raise InvalidArgument("the Arrow stream has no columns")
+        shape = self._shape()
+        described, planned_shape, plans, fields = _last_planned
+        if described is self.described and shape == planned_shape:
+            memcpy(self.plans, <const char*> <bytes> plans, plans_bytes)
+            self.fields = fields
+            return 0
+        self._plan_columns()
+        if shape is not None:
+            _last_planned = self.described, shape, PyBytes_FromStringAndSize(<char*> self.plans, plans_bytes), self.fields
+        return 0
+
+    cdef list _shape(self):
+        """All that the plans depend on besides the tablet's columns. None: a column has more to it than its format."""
+        cdef list shape = [self.at.op]
+        cdef const ArrowSchema* child
+        cdef int64_t i
+        for i in range(self.schema.n_children):
+            child = self.schema.children[i]
+            if child.name == NULL or child.format == NULL or child.metadata != NULL or child.dictionary != NULL:
+                return None
+            shape.append((<bytes> child.name, <bytes> child.format, child.flags))
+        return shape
+
+    cdef int _plan_columns(self) except -1:
+        cdef int32_t position
+        cdef int64_t i
+        cdef dict positions = {c.name: n for n, c in enumerate(self.described)}
         for i in range(self.schema.n_children):
             field = field_of(self.schema.children[i])
             if field.name not in positions:
