@@ -3,6 +3,7 @@
 X1  An input that the lane takes has the effects that the core would give, in their order, and leaves the same state.
 X2  An input that does not fit changes nothing: each method looks first, and counts then.
 X3  While the lane is open the core's state is behind. `Raft` has it shown before each look, and closed before each step.
+X4  Any thread may look. So neither a step nor show() runs Python, where another thread could take its turn.
 
 Functions have the names of their brothers in the core, which have the reasons. tests/sim runs both side by side.
 """
@@ -14,8 +15,14 @@ from consensus.raft import effects as fx
 from consensus.raft.messages import Kind, Run, UpdateRequest, UpdateResponse
 from consensus.raft.safe_time import DECLARED_MAX as _DECLARED_MAX
 from consensus.raft.steady import is_steady, keeps_up
+from consensus.raft.timing import bounded
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 
+cdef extern from "Python.h":
+    int PyGC_Disable()
+    int PyGC_Enable()
+
+cdef object BLANK_REQUEST = UpdateRequest("", 0, MINIMUM_OPID, 0), new_object = getattr(object, "__new__")
 cdef int64_t NEVER = INT64_MAX
 cdef int DECLARED_MAX = _DECLARED_MAX
 assert DECLARED_MAX <= QUEUE_MAX
@@ -75,9 +82,10 @@ cdef class Lane:
         timing = state.timing
         self.state = state
         self.calls, self.answered, self.names = [], [], ()
-        self.heartbeat_us, self.election_timeout_us = timing.heartbeat_us, timing.election_timeout_us
-        self.commit_delay_us = timing.commit_delay_us
-        self.requests_in_flight_max, self.bytes_in_flight_max = timing.requests_in_flight_max, timing.bytes_in_flight_max
+        self.heartbeat_us, self.election_timeout_us = bounded(timing.heartbeat_us), bounded(timing.election_timeout_us)
+        self.commit_delay_us = bounded(timing.commit_delay_us)
+        self.requests_in_flight_max = bounded(timing.requests_in_flight_max)
+        self.bytes_in_flight_max = bounded(timing.bytes_in_flight_max)
 
     def __dealloc__(self):
         free(self.peers)
@@ -95,13 +103,22 @@ cdef class Lane:
         return self.is_open
 
     def show(self):
-        if self.shown_steps != self.steps:
+        if self.shown_steps == self.steps:
+            return
+        # X4: finalizers are Python. So the collector rests, and the requests that are replaced live until the end.
+        cdef bint collects = PyGC_Disable()
+        try:
+            replaced = list(self.state.waiting)
             _store_log(self, self.state)
             if self.leads:
                 _store_leader(self, self.state)
             else:
                 _store_follower(self, self.state)
             self.shown_steps = self.steps
+        finally:
+            if collects:
+                PyGC_Enable()
+        del replaced[:]
 
     def close(self):
         if self.is_open:
@@ -476,8 +493,12 @@ cdef int _store_follower(Lane lane, s) except -1:
     s.waiting.clear()
     for at in range(lane.waiting.count):
         row = _row(&lane.waiting, at)
+        request = new_object(UpdateRequest)         # its __init__ is Python (X4)
+        for name in UpdateRequest.__slots__:
+            setattr(request, name, getattr(BLANK_REQUEST, name))
         # The core needs no more of a request to answer it.
-        s.waiting.append((row[0], UpdateRequest(lane.leader_id, lane.term, MINIMUM_OPID, 0, seq=row[1], call=lane.calls[at])))
+        request.leader_id, request.term, request.seq, request.call = lane.leader_id, lane.term, row[1], lane.calls[at]
+        s.waiting.append((row[0], request))
     return 0
 
 

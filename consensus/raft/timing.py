@@ -42,6 +42,11 @@ class Timing:
 TABLET_TIMING: Final = Timing(commit_delay_us=2 * MS, requests_in_flight_max=2, kudu_rules=True, rest_us=10_000 * MS)
 
 
+def bounded(limit: float) -> int:
+    """A field of a Timing for native code, which adds it to a time in 64 bits. The bound is as good as endless."""
+    return int(min(limit, 1 << 61))
+
+
 def election_wait_us(timing: Timing, failures: int, luck: float) -> int:
     """From one attempt to the next: at least the timeout, and randomly up to a bound that grows with each failure.
 

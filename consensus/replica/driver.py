@@ -32,6 +32,7 @@ from consensus.raft.effects import Effect
 from consensus.raft.inputs import Input, LeaderLost, LogDurable, Propose, SendFailed, SendFailure, Sent, Start, Tick
 from consensus.raft.messages import SafeTimeRequest, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import Refusal, UpdateError, VoteDenial
+from consensus.raft.timing import bounded
 from consensus.replica.catch_up import CatchUp
 from consensus.replica.lane_driver import LaneDriver, Proposals
 from consensus.replica.log_tail import REQUEST_BYTES_MAX, LogTail, opaque
@@ -80,6 +81,7 @@ class Driver(LaneDriver):
         self._stamp = stamp
         self._inputs: deque[Input | Proposals] = deque()
         self._proposals: Proposals | None = None    # the last of the inputs, if it may still grow
+        self._unplaced: list[Call] | None = None    # of the batch between the inputs and the log
         self._blocked: Future[Any] | None = None
         self._running = True                        # not before start()
         self._again = False                         # the effect that gave a future must be performed again
@@ -88,7 +90,7 @@ class Driver(LaneDriver):
         self._now_us = 0                            # of the last step
         self._alert: fx.Alerted | None = None       # what was said last
         self._ahead: set[str] = set()               # peers whose clocks are not believed
-        self._patience_us = raft.state.timing.election_timeout_us
+        self._patience_us = bounded(raft.state.timing.election_timeout_us)
         # With Kudu's rules an answer may take long, and the transport tells of each that does not come.
         self._watches_answers = not raft.state.timing.kudu_rules
         self._perform: dict[type, Callable[[Any], Future[Any] | None]] = {
@@ -104,7 +106,7 @@ class Driver(LaneDriver):
             fx.ReadReady: lambda e: callers.read_ready(e.token, e.index),
             fx.ReadFailed: lambda e: callers.answered(e.token, Refusal.NOT_LEADER),
             fx.Done: lambda e: callers.answered(e.token, None),
-            fx.Refused: lambda e: callers.answered(e.token, e.refusal),
+            fx.Refused: self._refused,
         }
 
     # -- in ------------------------------------------------------------------------------------------------------------
@@ -113,7 +115,9 @@ class Driver(LaneDriver):
         if self.raft.state.timing.rest_us:
             assert isinstance(self._transport, Vouching), "a group rests only where its transport vouches for it"
             self._transport.vouch_for(self)
-        wire = getattr(self._transport, "lane_wire", None)      # a transport that carries values has none
+        # The lane goes around send(), reply() and `deliver`. A subclass or a wrapper may count on seeing all messages
+        # there, so only the word of the transport's own class counts.
+        wire = getattr(self._transport, "lane_wire", None) if vars(type(self._transport)).get("allows_lane") else None
         if wire is not None and isinstance(self._log, LogTail) and self.raft.state.timing.express_lane:
             self._use_lane(wire)
         self._inputs.appendleft(Start())
@@ -218,6 +222,7 @@ class Driver(LaneDriver):
 
     def _as_input(self, batch: Proposals) -> Propose:
         self.unstepped_bytes -= batch.size_bytes
+        self._unplaced = batch.calls
         timestamp = self._clock.timestamp()
         payload, last = self._stamp(batch.payloads, timestamp)
         return Propose(len(batch.payloads), batch.size_bytes, timestamp, last, payload, batch.calls)
@@ -261,12 +266,16 @@ class Driver(LaneDriver):
             self._clock.observe(effect.timestamp)
         self._machine.begin(effect.runs, effect.payload)
         if effect.token is not None:
-            own = effect.runs[0]
+            own, self._unplaced = effect.runs[0], None
             self._callers.appended(effect.batch, own.term, own.first, own.last, effect.token)
         for run in effect.runs:
             if run.config is not None:
                 self._owner.config_activated(run.config)
         return None
+
+    def _refused(self, effect: fx.Refused) -> None:
+        self._unplaced = None
+        self._callers.answered(effect.token, effect.refusal)
 
     def _abort(self, effect: fx.AbortRounds) -> None:
         self._machine.abort(effect.first, effect.last)
@@ -385,9 +394,10 @@ class Driver(LaneDriver):
 
     def unstepped(self) -> list[Call]:
         """Calls whose operations never reached the log."""
-        calls = [call for item in self._inputs if type(item) is Proposals for call in item.calls]
+        calls = list(self._unplaced or ())
+        calls += [call for item in self._inputs if type(item) is Proposals for call in item.calls]
         self._inputs.clear()
-        self._proposals = None
+        self._proposals = self._unplaced = None
         return calls
 
 

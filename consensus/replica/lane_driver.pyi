@@ -32,6 +32,7 @@ class LaneDriver(LaneEntrance):
     _stamp: Stamp
     _inputs: deque[Input | Proposals]
     _proposals: Proposals | None
+    _unplaced: list[Call] | None
     _blocked: Future[Any] | None
     _running: bool
     _timer: TimerHandle | None

@@ -40,6 +40,7 @@ cdef class Proposals:
 cdef class LaneDriver(LaneEntrance):
     cdef public object raft, failure, _loop, _clock, _random, _log, _machine, _callers, _stamp, _inputs, _blocked, _timer
     cdef public Proposals _proposals
+    cdef public list _unplaced
     cdef public dict _unanswered
     cdef public set _ahead
     cdef public int64_t unstepped_bytes, _now_us, _patience_us
@@ -87,6 +88,7 @@ cdef class LaneDriver(LaneEntrance):
         if batch is self._proposals:
             self._proposals = None
         self.unstepped_bytes -= batch.size_bytes
+        self._unplaced = batch.calls
         timestamp = self._clock.timestamp()
         payload, last = <tuple?> self._stamp(batch.payloads, timestamp)
         if self.lane.propose(self._now_us, len(batch.payloads), batch.size_bytes, timestamp, last):
@@ -207,6 +209,7 @@ cdef class LaneDriver(LaneEntrance):
             return False
         self._machine.begin(runs, payload)
         if token is not None:
+            self._unplaced = None
             self._callers.appended(batch, term, first, last, token)
         return True
 

@@ -172,6 +172,8 @@ class Endpoint:
 class KrpcTransport:
     """One replica's way to its peers, and theirs to it. Implements consensus.replica.ports.Network."""
 
+    allows_lane = True      # subclasses do not inherit this: see Driver.start
+
     def __init__(self, endpoint: Endpoint, tablet_id: str, admin: ReplicaAdmin | None = None) -> None:
         if not tablet_id or len(tablet_id.encode()) > wire.TABLET_ID_BYTES_MAX:
             raise InvalidArgument(f"not a tablet's id: {tablet_id!r}")

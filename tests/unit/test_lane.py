@@ -2,22 +2,29 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import itertools
+import math
 import sys
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import tablet_group
-from replica_group import TIMING, Group
+from replica_group import TIMING, Group, Register
+from replica_process import free_addresses
 from waiting import WAIT_S, Seldom, in_loop, until, until_answer
 from write_requests import inserts
 
 import consensus
 import kudu_storage
 from consensus.raft.inputs import Quiesce
-from consensus.raft.messages import RunElection
+from consensus.raft.messages import RunElection, UpdateRequest
+from consensus.replica.spool import SpoolFile
+from consensus.transport import Endpoint
+from consensus.transport.copying import CopyingTransport
 from kudu_storage._native.base.disk import RecordingDisk
+from kudu_storage.errors import LogPoisoned, ReplicaClosed
 
 PACKAGES = (*(str(Path(package.__file__).parent) for package in (consensus, kudu_storage)), "<string>")
 # No member stands for election because this machine is busy.
@@ -35,14 +42,20 @@ async def python_of(write) -> set[tuple[str, str]]:
     return {(code.co_filename, code.co_name) for code in ran if code.co_filename.startswith(PACKAGES)}
 
 
+async def elect_a(group: Group) -> consensus.RaftReplica:
+    """Right after the last member has started: until then a new group elects no leader."""
+    leader, seldom = group.replicas["a"], Seldom()
+    for name in group.replicas.keys() - {"a"}:
+        group.replicas[name]._member.driver.feed(Quiesce(True))
+    await until(lambda: leader.is_leader or (seldom.is_due() and leader._member.driver.feed(RunElection())))
+    return leader
+
+
 @pytest.mark.parametrize("durability", ["fsync", "os"])
 @in_loop
 async def test_a_steady_group_runs_no_python_but_apply_also_with_a_member_down(tmp_path, durability):
     async with Group(tmp_path, wire=True, timing=PATIENT, durability=durability) as group:
-        leader, seldom = group.replicas["a"], Seldom()
-        for name in "bc":
-            group.replicas[name]._member.driver.feed(Quiesce(True))
-        await until(lambda: leader.is_leader or (seldom.is_due() and leader._member.driver.feed(RunElection())))
+        leader = await elect_a(group)
         for name in "bc":
             # A write that meets a heartbeat, or opens a lane, runs some.
             await until_answer(lambda: python_of(lambda: leader.submit(b"x", WAIT_S)), lambda ran: not ran)
@@ -76,3 +89,77 @@ async def test_each_replica_of_a_tablet_takes_the_lane(tmp_path):
                            lambda _: all(core.lane and core.lane.steps > 20 for core in cores))
         rows = [(key, "x") for key in range(next(keys))]
         await until(lambda: all(node.rows() == rows for node in nodes))
+
+
+@in_loop
+async def test_no_other_thread_can_run_while_the_lane_shows_its_numbers(tmp_path):
+    """A thread that reads `replica.leader` writes them into the core. Python in there would let the loop step on."""
+    disk = RecordingDisk()
+
+    async def show():
+        follower.raft.lane.show()
+        leader._member.raft.lane.show()
+
+    async with Group(tmp_path, "ab", wire=True, timing=PATIENT, peers=free_addresses("abc")) as group:
+        follower = (await group.start("c", disk=disk))._member
+        leader = await elect_a(group)
+        await until_answer(lambda: leader.submit(b"x", WAIT_S),
+                           lambda _: follower.raft.lane and follower.raft.lane.steps)
+        await group.level()
+        logged_bytes = follower.marks.total_bytes
+        disk.hold("sync")
+        try:
+            await leader.submit(b"its answer is owed", WAIT_S)
+            await until(lambda: follower.marks.total_bytes > logged_bytes)
+            assert not await python_of(show)
+        finally:
+            disk.release()
+        assert follower.raft.state.waiting
+
+
+@pytest.mark.parametrize("endless", [math.inf, sys.maxsize, 10**30])
+@in_loop
+async def test_limits_of_a_timing_may_be_endless(tmp_path, endless):
+    timing = replace(PATIENT, commit_delay_us=endless, requests_in_flight_max=endless, bytes_in_flight_max=endless,
+                     election_timeout_us=min(endless, 10**30))
+    async with Group(tmp_path, "a", wire=True, timing=timing) as group:
+        leader = await group.leader()
+        assert await leader.propose(b"x", WAIT_S) == 1
+        assert leader._member.raft.lane.steps
+
+
+@in_loop
+async def test_a_subclass_of_the_transport_sees_each_operation_that_is_sent(tmp_path):
+    seen = set()
+
+    class Watching(CopyingTransport):
+        def send(self, to, message):
+            if type(message) is UpdateRequest:
+                seen.update(run.last for run in message.runs)
+            super().send(to, message)
+
+    peers = free_addresses("ab")
+    async with Group(tmp_path, "b", wire=True, timing=PATIENT, peers=peers) as group:
+        transport = Watching(Endpoint("a", peers["a"], peers=peers), group.replicas["b"].tablet_id, None,
+                             SpoolFile(str(tmp_path / "spool"), RecordingDisk()))
+        group.replicas["a"] = consensus.RaftReplica(tmp_path / "a", me="a", peers=peers, sm=Register(), timing=PATIENT,
+                                                    transport=transport)
+        await group.replicas["a"].start()
+        leader = await elect_a(group)
+        for _ in range(5):
+            await leader.propose(b"x", WAIT_S)
+        assert seen >= set(leader.machine.applied)
+
+
+@pytest.mark.parametrize("express_lane", [True, False])
+@in_loop
+async def test_a_proposal_that_finds_the_log_failed_is_told(tmp_path, express_lane):
+    disk = RecordingDisk()
+    async with Group(tmp_path, "a", wire=True, timing=replace(PATIENT, express_lane=express_lane), disk=disk) as group:
+        leader = await group.leader()
+        waiting = leader.submit(b"x", None)
+        disk.fail("sync", 1, errno.EIO, onwards=True)
+        with pytest.raises(LogPoisoned):      # the log knows before the loop does
+            leader._log.append(b"y").wait()
+        await until(lambda: leader.failure)
+        assert isinstance(waiting.exception(), ReplicaClosed)
