@@ -53,7 +53,7 @@ cdef struct Peer:
 cdef class Lane:
     cdef object state
     cdef readonly bint is_open, leads
-    cdef readonly int64_t openings, steps
+    cdef readonly int64_t steps
     cdef int64_t shown_steps
     # These stand still while it is open.
     cdef readonly int64_t term

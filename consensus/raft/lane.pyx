@@ -99,7 +99,6 @@ cdef class Lane:
                 self.is_open = _load_log(self, s) and (_load_leader(self, s) if self.leads else _load_follower(self, s))
             except OverflowError:       # a peer's number that only Python's integers hold
                 return False
-            self.openings += self.is_open
         return self.is_open
 
     def show(self):
