@@ -6,6 +6,7 @@ import signal
 from pathlib import Path
 
 import hypothesis
+import oracle
 
 import kudu_storage
 
@@ -13,6 +14,10 @@ pytest_plugins = ["crash_counts", "parallel"]
 
 os.environ["PYTHONPATH"] = str(Path(kudu_storage.__file__).parents[1])
 os.environ["PYTHONSAFEPATH"] = "1"
+
+# No test cuts a real server's power, and its syncs hold up those of all other tests. It would also compile each scan's
+# projection, which takes longer than the scans here.
+oracle.REAL_FLAGS += ["--never_fsync", "--mrs_use_codegen=false"]
 
 # How long an example takes says more of the machine than of the code.
 hypothesis.settings.register_profile("untimed", deadline=None)

@@ -35,7 +35,9 @@ class Engine:
     def command(self, server: LocalServer, masters: Sequence[LocalServer], given: Sequence[str]) -> list[str]:
         """The last value of a flag counts, so `given` cannot move a server out of its folder or off the loopback."""
         addresses = ",".join(master.address for master in masters)
-        command = [*self.commands[server.kind], *_OF_ALL, "--logtostderr", *given, f"--fs_wal_dir={server.folder}",
+        command = [*self.commands[server.kind], *_OF_ALL, "--logtostderr",
+                   f"--log_dir={server.folder.parent}",     # else a real server leaves its diagnostics in /tmp
+                   *given, f"--fs_wal_dir={server.folder}",
                    f"--server_dump_info_path={server.info_path}", "--server_dump_info_format=json",
                    f"--rpc_bind_addresses={HOST}:{server.bound_port}", f"--rpc_advertised_addresses={server.address}",
                    f"--webserver_interface={HOST}",

@@ -144,6 +144,7 @@ def test_a_frame_whose_value_does_not_fit_says_which_and_what_is_written(table: 
         table.insert_arrow(pyarrow.table({"id": [9], "w": [1]}))
 
 
+@pytest.mark.frames
 def test_polars_lets_servers_filter(client: kudu.Client, table: kudu.Table) -> None:
     polars = pytest.importorskip("polars")
     table.insert_arrow(polars.DataFrame({"id": range(1000), "v": [str(i % 7) for i in range(1000)]}))

@@ -10,18 +10,31 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from oracle import KuduBinaries, MiniCluster, OurMaster, OurServer, OurTabletServer, Server, parse_checksums, wait_for
+from oracle import (
+    KuduBinaries,
+    MiniCluster,
+    OurMaster,
+    OurServer,
+    OurTabletServer,
+    Server,
+    checksums,
+    wait_for,
+    wait_healthy,
+)
 from ports import reserve_address
 
 from kudu_storage import client as kudu_client
 
-QUICK = ("--raft_heartbeat_interval_ms=150", "--heartbeat_interval_ms=100")
+QUICK = ("--raft_heartbeat_interval_ms=150", "--leader_failure_max_missed_heartbeat_periods=10",
+         "--heartbeat_interval_ms=100")
+# Where no leader is killed, a server that is slow for a moment causes no election.
+STEADY = (*QUICK, "--leader_failure_max_missed_heartbeat_periods=30")
 # Each kind of master then reads the other's flushed rows, not only its log.
 FLUSHING = ("--flush_threshold_secs=1", "--flush_upper_bound_ms=1")
 
 
 def test_the_real_tool_on_a_cluster_of_ours(kudu: KuduBinaries, tmp_path: Path) -> None:
-    with MiniCluster(kudu, tmp_path, 0, ours=4, our_master=True, tserver_flags=QUICK) as cluster:
+    with MiniCluster(kudu, tmp_path, 0, ours=4, our_master=True, tserver_flags=STEADY) as cluster:
         master = cluster.master_address
 
         def run(command: str) -> str:
@@ -45,8 +58,7 @@ def test_the_real_tool_on_a_cluster_of_ours(kudu: KuduBinaries, tmp_path: Path) 
         (tablet,), before = cluster.tablet_ids("t"), replicas()
         (spare,) = (server for server in cluster.tservers if server.uuid not in before)
         successor, leaving = (server for server in cluster.tservers if before.get(str(server.uuid)) == "V")
-        run(f"tablet leader_step_down {master} {tablet} -new_leader_uuid={successor.uuid}")
-        wait_for("the master to know the new leader", lambda: replicas()[str(successor.uuid)] == "L")
+        cluster.hand_over(tablet, successor, lambda: replicas()[str(successor.uuid)] == "L")
         cluster.wait_healthy()
         run(f"tablet change_config move_replica {master} {tablet} {leaving.uuid} {spare.uuid}")
         assert set(replicas()) ^ set(before) == {leaving.uuid, spare.uuid}
@@ -96,10 +108,6 @@ def our_masters(kudu: KuduBinaries, folder: Path) -> tuple[list[Server], str]:
     return masters, ",".join(addresses)
 
 
-def healthy(kudu: KuduBinaries, masters: str) -> None:
-    wait_for("a healthy cluster", lambda: kudu.run("cluster", "ksck", masters).returncode == 0)
-
-
 def test_a_cluster_of_ours_becomes_a_real_one_and_ours_again_while_a_client_writes(kudu: KuduBinaries,
                                                                                    tmp_path: Path) -> None:
     servers, masters = our_masters(kudu, tmp_path)
@@ -127,16 +135,15 @@ def test_a_cluster_of_ours_becomes_a_real_one_and_ours_again_while_a_client_writ
             (servers[at].kill if step % 3 else servers[at].stop)()
             servers[at], count = other_kind(servers[at]), acknowledged[0]
             servers[at].start()
-            healthy(kudu, masters)
+            wait_healthy(kudu, masters)
             kudu.run("table", "add_column", masters, "t", f"c{step}", "INT8", check=True)
             wait_for("more writes", lambda count=count: writing.done() or acknowledged[0] > count)
         enough.set()
         writing.result()
         assert sorted(client.table("t").scanner().open().read_all_tuples()) == \
             [(key, *[None] * 12) for key in range(acknowledged[0])]
-        healthy(kudu, masters)
-        checked = kudu.run("cluster", "ksck", masters, "--checksum_scan", "-ksck_format=json_compact", check=True)
-        assert len(parse_checksums(checked.stdout)) == 2
+        wait_healthy(kudu, masters)
+        assert len(checksums(kudu, masters)) == 2
 
 
 def test_both_kinds_found_one_group_and_ours_opens_the_folder_of_a_real_one(kudu: KuduBinaries, tmp_path: Path) -> None:

@@ -14,7 +14,8 @@ from consensus.transport.service import SERVICE
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import Proxy, connect
 
-QUICK = ["--raft_heartbeat_interval_ms=150", "--leader_failure_max_missed_heartbeat_periods=8",
+# Tests say who leads: a server that is slow for a moment must not change that.
+QUICK = ["--raft_heartbeat_interval_ms=150", "--leader_failure_max_missed_heartbeat_periods=30",
          "--heartbeat_interval_ms=100"]
 
 
@@ -64,8 +65,7 @@ class Group:
         if (leader in self.cluster.ours) != ours:
             successor = next(server for server in others if (server in self.cluster.ours) == ours)
             self.cluster.wait_healthy()
-            self.tool("leader_step_down", f"--new_leader_uuid={successor.uuid}")
-            wait_for("the successor to lead", lambda: self.settled()[0] is successor)
+            self.cluster.hand_over(self.tablet_id, successor, lambda: self.settled()[0] is successor)
         self.cluster.wait_healthy()
         return self.settled()
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 from commands import Ended, run_ours
-from oracle import KuduBinaries, Server, wait_for
+from oracle import KuduBinaries, Server, wait_for, wait_healthy
 from ports import reserve_address
 
 
@@ -22,6 +22,7 @@ def masters(kudu: KuduBinaries, tmp_path_factory: pytest.TempPathFactory) -> Ite
             server.start(wait_ready=False)
         for server in servers:
             server.wait_ready()
+        wait_healthy(kudu, named(servers))
         yield servers
     finally:
         for server in servers:

@@ -60,7 +60,7 @@ def test_where_replicas_are(cluster: MiniCluster, form: str) -> None:
 ], ids=" ".join)
 def test_what_cannot_be_ends_as_with_the_real_tool(cluster: MiniCluster, arguments: tuple[str, ...]) -> None:
     tablet, _ = placed(cluster, "triple")
-    leading = leader(cluster, "triple") or ""
+    leading = wait_for("a leader", lambda: leader(cluster, "triple"))
     given = [argument.replace("TRIPLE", tablet).replace("LEADER", leading) for argument in arguments]
     theirs, ours = both(cluster, "tablet", *given)
     assert (ours.returncode, ours.stdout) == (theirs.returncode, theirs.stdout)

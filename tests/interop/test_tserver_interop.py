@@ -20,7 +20,7 @@ from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.superblock import read_superblock
 
-FLAGS = ("--raft_heartbeat_interval_ms=100", "--leader_failure_max_missed_heartbeat_periods=10",
+FLAGS = ("--raft_heartbeat_interval_ms=100", "--leader_failure_max_missed_heartbeat_periods=40",
          "--heartbeat_interval_ms=100", "--update_tablet_stats_interval_ms=100", "--flush_threshold_secs=0",
          "--maintenance_manager_polling_interval_ms=50")
 COLUMNS = [{"column_name": "key", "column_type": "INT64", "is_nullable": False},
@@ -58,12 +58,8 @@ class Table:
                      for replica in tablet["replicas"] if replica["ts_uuid"] == server.uuid), {})
 
     def lead(self, server: oracle.Server) -> None:
-        def leads() -> bool:
-            self.cluster.binaries.run("tablet", "leader_step_down", self.master, self.tablet,
-                                      f"-new_leader_uuid={server.uuid}")
-            return self.replica(server).get("consensus_state", {}).get("leader_uuid") == server.uuid
-
-        wait_for("a leader", leads)
+        self.cluster.hand_over(self.tablet, server, lambda: (
+            self.replica(server).get("consensus_state", {}).get("leader_uuid") == server.uuid))
 
     def flushed(self, server: oracle.Server) -> Any:
         """Its superblock, once that has a rowset."""

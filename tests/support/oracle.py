@@ -30,6 +30,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from ports import reserve_address
+from waiting import Seldom
 
 VERSION = "1.18.1"
 PROGRAMS = ("kudu", "kudu-master", "kudu-tserver")
@@ -49,6 +50,10 @@ SERVER_FLAGS = (
     "--logtostderr",
     "--enable_minidumps=false",
 )
+# What real servers get beyond those. conftest.py fills it for the tests; benchmarks measure Kudu as it comes.
+REAL_FLAGS: list[str] = []
+# For a master that only the real tool talks to. With the usual keys most of its start is the search for primes.
+SHORT_KEYS = ("--ipki_ca_key_size=1024", "--ipki_server_key_size=1024", "--tsk_num_rsa_bits=1024")
 JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")  # for short programs: less work for the compiler
 READY_SECONDS = 60.0  # a loaded two-core machine starts a server in two to five
 STOP_SECONDS = 20.0
@@ -204,7 +209,8 @@ class Server:
                 raise
 
     def _program(self) -> list[str]:
-        return [self.binaries.program(self.name)]
+        # Without --log_dir its diagnostics log is left in /tmp.
+        return [self.binaries.program(self.name), f"--log_dir={self.folder}", *REAL_FLAGS]
 
     def _environment(self) -> dict[str, str]:
         return self.binaries.environment()
@@ -387,29 +393,49 @@ class MiniCluster:
 
     def wait_healthy(self, deadline_s: float = READY_SECONDS) -> None:
         """Until `ksck` finds nothing wrong: after a start, tablets report to the master and elect leaders first."""
-        wait_for("a healthy cluster",
-                 lambda: self.binaries.run("cluster", "ksck", self.master_address).returncode == 0, deadline_s)
+        wait_healthy(self.binaries, self.master_address, deadline_s)
+
+    def hand_over(self, tablet_id: str, successor: Server, leads: Callable[[], bool]) -> None:
+        """Until `leads` says so. A leader gives a handover up if the successor does not catch up in time."""
+        seldom = Seldom(1.0)
+
+        def is_done() -> bool:
+            if seldom.is_due():
+                self.binaries.run("tablet", "leader_step_down", self.master_address, tablet_id,
+                                  f"-new_leader_uuid={successor.uuid}")
+            return leads()
+
+        wait_for("the successor to lead", is_done)
 
     def checksums(self, timeout_s: float = 600.0, *, at: int | None = None) -> dict[str, int]:
         """Tablet id -> checksum over all rows, by `ksck --checksum_scan`. Replicas that differ are an OracleError.
 
         at: hybrid time of the snapshot; None: now.
         """
-        snapshot = [] if at is None else [f"--checksum_snapshot_timestamp={at}"]
-        command = ["cluster", "ksck", self.master_address, "--checksum_scan", "-ksck_format=json_compact",
-                   f"--checksum_timeout_sec={int(timeout_s)}", *snapshot]
         if (processes := [server.process for server in self.servers]) != self._found_healthy:
             self.wait_healthy()
             self._found_healthy = processes
-        done = self.binaries.run(*command, timeout_s=timeout_s + 60)
-        for _ in range(ELECTIONS_MAX):
-            if done.returncode == 0 or '"mismatch":true' in done.stdout or "table consistency check" not in done.stdout:
-                break
-            self.wait_healthy()
-            done = self.binaries.run(*command, timeout_s=timeout_s + 60)
-        if done.returncode != 0:
-            raise OracleError(f"kudu {' '.join(command)} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
-        return parse_checksums(done.stdout)
+        return checksums(self.binaries, self.master_address, timeout_s, at)
+
+
+def wait_healthy(binaries: KuduBinaries, masters: str, deadline_s: float = READY_SECONDS) -> None:
+    wait_for("a healthy cluster", lambda: binaries.run("cluster", "ksck", masters).returncode == 0, deadline_s)
+
+
+def checksums(binaries: KuduBinaries, masters: str, timeout_s: float = 600.0, at: int | None = None) -> dict[str, int]:
+    """As MiniCluster.checksums(), of a cluster that was found healthy."""
+    snapshot = [] if at is None else [f"--checksum_snapshot_timestamp={at}"]
+    command = ["cluster", "ksck", masters, "--checksum_scan", "-ksck_format=json_compact",
+               f"--checksum_timeout_sec={int(timeout_s)}", *snapshot]
+    done = binaries.run(*command, timeout_s=timeout_s + 60)
+    for _ in range(ELECTIONS_MAX):
+        if done.returncode == 0 or '"mismatch":true' in done.stdout or "table consistency check" not in done.stdout:
+            break
+        wait_healthy(binaries, masters)
+        done = binaries.run(*command, timeout_s=timeout_s + 60)
+    if done.returncode != 0:
+        raise OracleError(f"kudu {' '.join(command)} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
+    return parse_checksums(done.stdout)
 
 
 def parse_checksums(ksck_json: str) -> dict[str, int]:
@@ -620,7 +646,7 @@ def cluster_on_replica(binaries: KuduBinaries, replica_dir: Path, folder: Path, 
 
     The master's catalogue is rebuilt by Kudu from what the tablet server holds. Tables keep their names, not their ids.
     """
-    cluster = MiniCluster(binaries, folder, tservers=1, tserver_flags=flags)
+    cluster = MiniCluster(binaries, folder, tservers=1, master_flags=SHORT_KEYS, tserver_flags=flags)
     (tserver,) = cluster.tservers
     with start_tserver_on_replica(binaries, replica_dir, tserver.folder, uuid=uuid, flags=flags) as replica:
         assert replica.server.address is not None

@@ -18,6 +18,8 @@ pa = pytest.importorskip("pyarrow")
 pd = pytest.importorskip("pandas")
 pl = pytest.importorskip("polars")
 
+pytestmark = pytest.mark.frames
+
 UTC = datetime.UTC
 COLUMNS = {"i8": "int8", "i32": "int32", "i64": "int64", "flag": "bool", "single": "float", "real": "double",
            "text": "string", "raw": "binary", "day": "date", "at": "unixtime_micros"}

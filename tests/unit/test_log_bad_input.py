@@ -146,6 +146,7 @@ def test_a_cache_of_messages_refuses_what_is_no_payload() -> None:
     assert len(cache) == 0
 
 
+@pytest.mark.frames
 def test_numpys_numbers_and_texts_are_no_payloads(tmp_path: Path) -> None:
     numpy = pytest.importorskip("numpy")
     with Log.open(tmp_path, create=True, durability="os") as log:
@@ -160,6 +161,7 @@ def test_numpys_numbers_and_texts_are_no_payloads(tmp_path: Path) -> None:
         assert list(log.payloads()) == [b"\0\1\2", b"ab", b"\0\2\4", b"fedcba"]
 
 
+@pytest.mark.frames
 def test_a_batch_may_be_a_column_of_byte_strings(tmp_path: Path) -> None:
     """Also where each has one byte; a series of pandas has keys(), and is no mapping."""
     numpy, pandas = pytest.importorskip("numpy"), pytest.importorskip("pandas")

@@ -55,6 +55,7 @@ def test_is_not_equal_where_kudu_can_say_it(tablet: Tablet) -> None:
         _ = tablet["id"] != 5
 
 
+@pytest.mark.frames
 def test_values_of_numpy_may_stand_on_the_left(tablet: Tablet) -> None:
     numpy = pytest.importorskip("numpy")
     assert (numpy.int64(3) < tablet["id"]) == (tablet["id"] > 3)

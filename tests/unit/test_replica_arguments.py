@@ -38,6 +38,7 @@ def test_what_is_no_buffer_is_no_payload(payload: Any) -> None:
         payloads_of([b"first", payload])
 
 
+@pytest.mark.frames
 def test_numbers_of_numpy_are_no_payloads() -> None:
     numpy = pytest.importorskip("numpy")
     for number in (numpy.int64(5), numpy.float64(5), numpy.uint8(5), numpy.bool_(True), numpy.str_("ab")):
