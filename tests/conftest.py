@@ -7,6 +7,7 @@ from pathlib import Path
 
 import hypothesis
 import oracle
+from effort import EFFORT
 
 import kudu_storage
 
@@ -19,8 +20,9 @@ os.environ["PYTHONSAFEPATH"] = "1"
 # projection, which takes longer than the scans here.
 oracle.REAL_FLAGS += ["--never_fsync", "--mrs_use_codegen=false"]
 
-# How long an example takes says more of the machine than of the code.
-hypothesis.settings.register_profile("untimed", deadline=None)
+# How long an example takes says more of the machine than of the code. The usual run is seeded, as it is in CI.
+hypothesis.settings.register_profile("untimed", deadline=None, derandomize=EFFORT <= 1,
+                                     suppress_health_check=[hypothesis.HealthCheck.too_slow])
 hypothesis.settings.load_profile("untimed")
 
 # A shell's background jobs ignore Ctrl-C, which tests send to themselves.

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 from block_store import BlockScript, data_roots, goes_on, judge
 from crash_disk import CrashedFolder, Fate, each_state, fates
-from effort import some, tries
+from effort import one_in, some, tries
 
 from kudu_storage._native.base.disk import RecordingDisk
 from kudu_storage.fs.blocks import open_block_manager
@@ -77,11 +77,11 @@ def files_below(folder: Path) -> dict[str, bytes]:
 
 
 def crash_everywhere(script: BlockScript, start: dict[str, bytes], counts: Counts, states_per_call: int,
-                     first_call: int = 0) -> None:
-    """Every crash point, several fates each; the same state with the same promise is opened once."""
+                     first_call: int = 0, step: int = 1) -> None:
+    """One in `step` crash points, several fates each; the same state with the same promise is opened once."""
     calls = script.disk.calls()
     seen: set[tuple[bytes, object]] = set()
-    for made in range(first_call, len(calls) + 1):
+    for made in one_in(step, range(first_call, len(calls) + 1), 0):
         promise, sizes = script.at(made), script.known_at(made)
 
         def check(path: Path, digest: bytes, fate: Fate, made: int = made, promise=promise, sizes=sizes) -> None:  # type: ignore[no-untyped-def]
@@ -122,7 +122,8 @@ def test_blocks_are_whole_or_are_not_after_a_crash_at_any_call(run: str, kind: s
     start = files_below(root / "data")
     script = BlockScript(root)
     RUNS[run](script)
-    crash_everywhere(script, start, counts, tries(1))
+    # The file store makes the same few calls for each block.
+    crash_everywhere(script, start, counts, tries(1), step=4 if kind == "file" else 1)
 
 
 def test_what_was_refused_for_want_of_space_never_comes_back_with_other_bytes(tmp_path: Path, counts: Counts) -> None:

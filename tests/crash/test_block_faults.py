@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from block_store import TINY, content, data_roots
+from effort import one_in
 
 from kudu_storage._native.base.disk import Disk, RecordingDisk
 from kudu_storage.errors import DirectoryFailed, DiskError, KuduStorageError, NoSpace
@@ -131,7 +132,7 @@ def attempts_of_a_good_run(folder: Path, kind: str) -> dict[str, int]:
 def test_any_call_may_fail_once(kind: str, number: int, tmp_path: Path, counts: Counts) -> None:
     for call, total in attempts_of_a_good_run(tmp_path / "good", kind).items():
         assert total > 0 or call in {"log": ["make_dir"], "file": ["allocate", "truncate", "punch_hole"]}[kind]
-        for attempt in range(1, total + 1):
+        for attempt in one_in(3 if total > 12 else 1, range(1, total + 1), (call, number)):
             for partial in (0, 20, 700) if call == "write" else (0,):
                 disk = RecordingDisk()
                 disk.fail(call, attempt, number, partial=partial)

@@ -17,7 +17,7 @@ import delta_twin as twin
 import pytest
 from block_store import TINY
 from crash_disk import CrashedFolder, Fate, each_state, fates
-from effort import some
+from effort import one_in, some
 from mini_tablet import DATA_UUID, MiniTablet, Rows, expected_rows, random_write, read_rowset
 
 from kudu_storage._native.base.disk import Disk, RecordingDisk
@@ -146,15 +146,16 @@ def ready_for(step: str, tablet: MiniTablet, rng: random.Random) -> None:
 def test_a_step_without_space_fails_and_leaks_nothing_and_the_next_one_works(step: str, kind: str, tmp_path: Path,
                                                                              counts: Counts) -> None:
     for call in ("write", "sync", "rename", "open", "truncate", "allocate", "sync_dir"):
-        attempt = 0
-        while True:
-            attempt += 1
+        # The file store makes the same few calls for each block.
+        for attempt in (1, 2, *one_in(4 if kind == "file" else 1, range(3, 1000), (step, call))):
             folder = tmp_path / f"{call}{attempt}"
             folder.mkdir()
             if not fails_once(step, kind, call, attempt, folder, counts):
                 shutil.rmtree(folder)
                 break
             shutil.rmtree(folder)
+        else:
+            pytest.fail(f"{step} makes more calls of {call} than were tried")
 
 
 def fails_once(step: str, kind: str, call: str, attempt: int, folder: Path, counts: Counts) -> bool:

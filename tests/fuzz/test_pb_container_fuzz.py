@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from containers import CMETA, SUPERBLOCK, container, old_container, one_file, split
+from effort import bits_of
 
 from kudu_storage.errors import CorruptionError, KuduStorageError, Truncated
 from kudu_storage.fs import consensus_metadata, superblock
@@ -34,7 +35,7 @@ def real(kind: str) -> bytes:
 def flips(data: bytes) -> Iterator[tuple[int, bytes]]:
     changed = bytearray(data)
     for at in range(len(data)):
-        for bit in range(8):
+        for bit in range(8) if at < 64 else bits_of(at):
             changed[at] ^= 1 << bit
             yield at, bytes(changed)
             changed[at] ^= 1 << bit

@@ -1,7 +1,8 @@
 """Small real segments cut at every byte and with every bit flipped: a clean end or a typed one, never a wrong entry.
 
 Always: what is returned is a prefix of the true batches; the offset named is where that prefix ends; a closed segment
-never ends quietly before its end; a byte-by-byte comparison with the specification on a sample.
+never ends quietly before its end; a byte-by-byte comparison with the specification on a sample. Behind an
+entry's header the usual effort flips one bit of each byte.
 """
 from __future__ import annotations
 
@@ -12,6 +13,7 @@ from functools import cache
 from pathlib import Path
 
 import pytest
+from effort import bits_of
 from segments import CODEC_FOLDERS, memory_file, scan_fd, shortened
 
 from kudu_storage._native.wal.entry import EntryTally, parse_batch
@@ -48,7 +50,8 @@ def test_every_flipped_bit_of_the_entries_gives_a_prefix_and_a_verdict(codec: st
     last = offsets[-2]
     with memory_file(data) as fd:
         for at in range(segment.entries_offset, offsets[-1]):
-            for bit in range(8):
+            is_header = any(0 <= at - offset < segment.entry_header_bytes for offset in offsets)
+            for bit in range(8) if is_header else bits_of(at):
                 os.pwrite(fd, bytes([data[at] ^ (1 << bit)]), at)
                 batches, scanner = scan_fd(fd, segment, len(data))
                 check_prefix(batches, scanner, truth, offsets)

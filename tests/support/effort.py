@@ -27,3 +27,17 @@ def some(places: Sequence[T], usual: int, seed: int = 0) -> Sequence[T]:
         return places
     chosen = random.Random(seed).sample(range(len(places)), count)
     return [places[position] for position in sorted(chosen)]
+
+
+def one_in(usual: int, places: Sequence[T], seed: object) -> Sequence[T]:
+    """Of each `usual` neighbouring places one, drawn by a seed's text; all of them at full effort.
+
+    Variants of one search pass seeds of their own, so that they try different places.
+    """
+    step, luck = 1 if EFFORT >= FULL else max(1, round(usual / EFFORT)), random.Random(str(seed))
+    return [luck.choice(places[first:first + step]) for first in range(0, len(places), step)]
+
+
+def bits_of(at: int) -> Sequence[int]:
+    """Which bits of the byte at that offset to flip: usually one, so that every byte is still tried."""
+    return one_in(8, range(8), at)

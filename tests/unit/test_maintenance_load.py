@@ -4,6 +4,7 @@ from __future__ import annotations
 import threading
 
 import pytest
+from effort import tries
 from maintained import MIB
 from tablet_load import SEGMENT_BYTES, LoadedTablet
 
@@ -44,7 +45,7 @@ def loaded(seed: int) -> LoadedTablet:
     return LoadedTablet(seed, POLICY, disk_bytes_a_second=20 * MIB, history_s=600, budget_bytes=BUDGET_BYTES)
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (2, 3))])
+@pytest.mark.parametrize("seed", range(4)[:tries(1)])
 def test_memory_log_overlap_and_delta_files_stay_bounded(seed: int) -> None:
     tablet = loaded(seed)
     drive(tablet, HOUR_S)

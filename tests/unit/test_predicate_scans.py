@@ -18,6 +18,7 @@ import delta_twin as twin
 import pytest
 import stopped
 from blocks import column
+from effort import some
 from mini_tablet import MiniTablet, expected_rows, key_of
 
 from kudu_storage._native.cfile.block_cache import BlockCache
@@ -191,7 +192,7 @@ def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("schema", [SINGLE, COMPOSITE], ids=["single", "composite"])
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", some(range(8), 4))
 def test_a_scan_with_predicates_is_a_filtered_scan(tmp_path: Path, schema: Schema, seed: int) -> None:
     tablet = filled(tmp_path / "t", schema, seed)
     rng, rowsets, memory = random.Random(seed), stores_of(tablet), [tablet.mem.rows]

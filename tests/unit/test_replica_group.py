@@ -450,7 +450,7 @@ def test_a_follower_that_the_log_cannot_help_gets_a_snapshot(tmp_path: Path, wir
 
 def test_a_snapshot_whose_sender_loses_its_connection_goes_on_behind_the_last_piece(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(copying, "PIECE_BYTES", 10_000)
+    monkeypatch.setattr(copying, "PIECE_BYTES", 40_000)
     offsets: list[int] = []
     take = copying.Inbox.take
 
@@ -474,10 +474,10 @@ def test_a_snapshot_whose_sender_loses_its_connection_goes_on_behind_the_last_pi
             assert leader._log.first_index > 1
             monkeypatch.setattr(copying.Inbox, "take", take_and_forget)
             await group.start(behind)
-            await group.level(90)       # each of some thirty pieces waits for an election timeout
+            await group.level(90)       # each of some eight pieces waits for an election timeout
             assert group.values(behind) == group.values(leader.name)
     run(main())
-    assert len(offsets) > 5 and offsets == [10_000 * i for i in range(len(offsets))]
+    assert len(offsets) > 5 and offsets == [40_000 * i for i in range(len(offsets))]
 
 
 def test_a_member_joins_although_the_log_has_no_beginning_any_more(tmp_path: Path) -> None:

@@ -51,7 +51,7 @@ def test_a_random_history_agrees_with_the_model_through_restarts(seed: int, tmp_
     assert (result.report.rows, result.report.checksum) == (len(model.rows), checksum)
 
 
-@settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=40, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(seed=st.integers(0, 2**32), sizes=st.lists(st.integers(1, 12), min_size=1, max_size=6))
 def test_any_operations_leave_what_the_rules_say(seed: int, sizes: list[int],
                                                  tmp_path_factory: pytest.TempPathFactory) -> None:
