@@ -52,7 +52,9 @@ async def test_tables_link_to_their_leaders_and_their_health_follows_the_servers
             assert tablet["tablet"] in await text_at(tablet["leader_url"])
         assert (await fetch(master.pages_url + "table?id=%ff"))[0] == 404
         assert value_of(await samples_at(master), "kudu_tablet_live_rows") >= 3        # the table and its tablets
-        assert ssl.create_default_context(cadata=await text_at(master.pages_url + "ipki-ca-cert")).get_ca_certs()
+        # The first request has the keys made, and waits only so long for them.
+        _, pem, _ = await until_answer(lambda: fetch(master.pages_url + "ipki-ca-cert"), lambda got: got[0] != 503)
+        assert ssl.create_default_context(cadata=pem).get_ca_certs()
 
         async def until_both_are(health, live_count):
             await until_answer(lambda: samples_at(master, "types=table,master"), lambda samples: (
