@@ -170,7 +170,8 @@ class Endpoint:
 
 
 class KrpcTransport:
-    """One replica's way to its peers, and theirs to it. Implements consensus.replica.ports.Network."""
+    """One replica's way to its peers, and theirs to it: consensus.replica.ports.Network but for snapshots, which
+    CopyingTransport adds."""
 
     allows_lane = True      # subclasses do not inherit this: see Driver.start
 

@@ -60,7 +60,8 @@ class Registers(Workload):
     async def _try_to_read(self, server: Server) -> None:
         # A read is given up early, so that a paused leader wakes up to one that began after its successor's writes.
         with contextlib.suppress(TimeoutError, *UNANSWERED):
-            await asyncio.wait_for(self._read(server), self.random.uniform(0.1, 1.0))
+            async with asyncio.timeout(self.random.uniform(0.1, 1.0)):      # wait_for() may swallow the round's end
+                await self._read(server)
 
     async def _read(self, server: Server) -> None:
         began = time.monotonic_ns()

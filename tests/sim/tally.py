@@ -76,7 +76,7 @@ class Tally:
                 f"after the last fault: a leader in {_at(self.leader_after_ms, 0.5)} ms (median), "
                 f"{_at(self.leader_after_ms, 1)} ms (worst); level in {_at(self.level_after_ms, 0.5)} ms (median), "
                 f"{_at(self.level_after_ms, 1)} ms (worst); elections: {after}\n"
-                f"{self.stuck} stuck by the removal of the one with the newest log\n"
+                f"{self.stuck} stuck by a removal: of the one with the newest log, or beside one without files\n"
                 f"{self.faults.total()} faults: {faults}")
 
 

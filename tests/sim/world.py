@@ -199,7 +199,7 @@ class World:
         arrived_us = max((event[0] for event in self._heap if event[2] == _MESSAGE), default=began_us)
         deadline_us = max(began_us, arrived_us) + self.leader_within_us
         while self._leader() is None:
-            if self.now_us > deadline_us and self._stuck_by_removal():
+            if self.now_us > deadline_us and (self._stuck_by_removal() or self._majority_is_lost()):
                 self.stuck = True
                 return
             assert self.now_us <= deadline_us, f"liveness: no leader {self.now_us - began_us} us after the last fault"
@@ -223,6 +223,13 @@ class World:
                    for r in others) > len(others) // 2:
                 return replica
         return None
+
+    def _majority_is_lost(self) -> bool:
+        """What _may_lose rules out, in the other order: files were lost first, and a change then left two voters."""
+        newest = max((n.replica.raft.state for n in self.nodes.values() if n.replica is not None),
+                     key=lambda s: s.terms.last)
+        voters = newest.configs.active.voters
+        return len(voters) == 2 and not all(self.nodes[name].disk.origin.admitted for name in voters)
 
     def _stuck_by_removal(self) -> bool:
         """The known hole (docs/raft.md): who has the newest log is no voter by the last operation in it, which nobody
