@@ -2,7 +2,7 @@
 from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcpy, memset
 
-from kudu_storage._native.base.atomics cimport load_pointer, store_pointer
+from kudu_storage._native.base.atomics cimport kudu_exchange, load_pointer, store_pointer
 
 cdef extern from "<stdlib.h>" nogil:
     int posix_memalign(void** memory, size_t alignment, size_t size)
@@ -17,10 +17,8 @@ cdef extern from *:
     #else
     #define kudu_populate(memory, size) ((void) 0)
     #endif
-    #define kudu_exchange(at, value) __atomic_exchange_n((at), (value), __ATOMIC_ACQ_REL)
     """
     void kudu_populate(void* memory, size_t size) nogil
-    void* kudu_exchange(void** at, void* value) nogil
 
 cdef enum:
     SPARE_CHUNKS = 3

@@ -4,27 +4,21 @@ A device takes the first free slot and keeps it. Those beyond the last slot shar
 than they need.
 """
 from libc.math cimport INFINITY
+from libc.stdint cimport int64_t
 
+from kudu_storage._native.base.atomics cimport kudu_load, kudu_store
 from kudu_storage._native.base.posix cimport monotonic_us
-
-cdef extern from * nogil:
-    """
-    #define kudu_peek(at) __atomic_load_n((at), __ATOMIC_RELAXED)
-    #define kudu_poke(at, value) __atomic_store_n((at), (value), __ATOMIC_RELAXED)
-    """
-    uint64_t kudu_peek(const uint64_t* at)
-    void kudu_poke(uint64_t* at, uint64_t value)
 
 cdef enum:
     SLOT_COUNT = 64
 
-cdef uint64_t _devices[SLOT_COUNT]      # 0: free
-cdef uint64_t _noted_us[SLOT_COUNT]
+cdef int64_t _devices[SLOT_COUNT]      # 0: free
+cdef int64_t _noted_us[SLOT_COUNT]
 
 
-cdef int _slot_of(uint64_t device) noexcept nogil:
+cdef int _slot_of(int64_t device) noexcept nogil:
     cdef int slot = 0
-    while slot < SLOT_COUNT - 1 and kudu_peek(&_devices[slot]) not in (0, device):
+    while slot < SLOT_COUNT - 1 and kudu_load(&_devices[slot]) not in (0, device):
         slot += 1
     return slot
 
@@ -33,11 +27,11 @@ cdef void note_awaited(uint64_t device) noexcept nogil:
     # Of two devices that race for a free slot, the loser takes the next one at its next sync.
     cdef int slot = _slot_of(device)
     if device:
-        kudu_poke(&_devices[slot], device)
-        kudu_poke(&_noted_us[slot], <uint64_t> monotonic_us())
+        kudu_store(&_devices[slot], device)
+        kudu_store(&_noted_us[slot], monotonic_us())
 
 
 def awaited_ago_s(uint64_t device):
     """Seconds since a writer last waited for a sync of this device (st_dev); infinite if none ever did."""
-    cdef uint64_t noted_us = kudu_peek(&_noted_us[_slot_of(device)])
-    return (<uint64_t> monotonic_us() - noted_us) / 1e6 if noted_us else INFINITY
+    cdef int64_t noted_us = kudu_load(&_noted_us[_slot_of(device)])
+    return (monotonic_us() - noted_us) / 1e6 if noted_us else INFINITY

@@ -13,24 +13,14 @@ The mutex is held for pointer moves only: no I/O, no GIL, no freeing of large me
 from libc.stdlib cimport calloc, free, malloc
 from libc.string cimport memset
 
+from kudu_storage._native.base.atomics cimport kudu_add
 from kudu_storage._native.base.posix cimport (
     pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_unlock,
 )
 
 from kudu_storage.errors import InternalError, InvalidArgument
 
-cdef extern from * nogil:
-    """
-    static inline int64_t kudu_block_add(int64_t* at, int64_t change) {
-        return __atomic_add_fetch(at, change, __ATOMIC_ACQ_REL);
-    }
-    static uint64_t kudu_file_ids = 1;
-    static inline uint64_t kudu_next_file_id(void) {
-        return __atomic_fetch_add(&kudu_file_ids, 1, __ATOMIC_RELAXED);
-    }
-    """
-    int64_t kudu_block_add(int64_t* at, int64_t change) noexcept
-    uint64_t kudu_next_file_id() noexcept
+cdef int64_t _last_file_id = 0
 
 cdef enum:
     PADDING = 16                # cfile_block.pxd: BLOCK_PADDING_BYTES
@@ -39,7 +29,7 @@ cdef enum:
 
 
 cdef uint64_t next_file_id() noexcept nogil:
-    return kudu_next_file_id()
+    return kudu_add(&_last_file_id, 1)
 
 
 cdef CachedBlock* cached_block_new(uint64_t file_id, uint64_t offset, size_t size) noexcept nogil:
@@ -57,11 +47,11 @@ cdef CachedBlock* cached_block_new(uint64_t file_id, uint64_t offset, size_t siz
 
 
 cdef void cached_block_retain(CachedBlock* block) noexcept nogil:
-    kudu_block_add(&block.references, 1)
+    kudu_add(&block.references, 1)
 
 
 cdef void cached_block_release(CachedBlock* block) noexcept nogil:
-    if block != NULL and kudu_block_add(&block.references, -1) == 0:
+    if block != NULL and kudu_add(&block.references, -1) == 0:
         free(block)
 
 

@@ -17,19 +17,10 @@ from libc.stdint cimport int8_t, int16_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy, memset
 
+from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
 from kudu_storage._native.base.buffer_pool cimport pool_give, pool_grow, pool_take, pool_take_zeroed
 
 from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, Unsupported
-
-cdef extern from * nogil:
-    """
-    static inline int64_t kudu_atomic_add(int64_t* at, int64_t change) {
-        return __atomic_add_fetch(at, change, __ATOMIC_ACQ_REL);
-    }
-    static inline int64_t kudu_atomic_get(int64_t* at) { return __atomic_load_n(at, __ATOMIC_ACQUIRE); }
-    """
-    int64_t kudu_atomic_add(int64_t* at, int64_t change) noexcept
-    int64_t kudu_atomic_get(int64_t* at) noexcept
 
 cdef enum:
     WIDTH_MAX = 16                  # DECIMAL128
@@ -135,12 +126,12 @@ cdef int block_append_bytes(ColumnBuffers* column, const uint8_t* bytes, size_t 
 
 
 cdef void block_retain(BlockBuffers* block) noexcept nogil:
-    kudu_atomic_add(&block.references, 1)
+    kudu_add(&block.references, 1)
 
 
 cdef void block_release(BlockBuffers* block) noexcept nogil:
     cdef int32_t i
-    if block == NULL or kudu_atomic_add(&block.references, -1) != 0:
+    if block == NULL or kudu_add(&block.references, -1) != 0:
         return
     for i in range(block.column_count):
         pool_give(block.columns[i].validity)
@@ -456,7 +447,7 @@ cdef class ColumnBlock:
 
     @property
     def references(self):
-        return kudu_atomic_get(&self.buffers.references)
+        return kudu_load(&self.buffers.references)
 
     def __len__(self):
         return self.buffers.row_count

@@ -6,12 +6,12 @@ from libc.errno cimport ENAMETOOLONG, ESTALE
 from libc.stdint cimport uint8_t
 from libc.stdio cimport snprintf
 
+from kudu_storage._native.base.atomics cimport kudu_add
 from kudu_storage._native.base.disk cimport iovec
 from kudu_storage._native.base.posix cimport (
     monotonic_us, pthread_cond_broadcast, pthread_mutex_lock, pthread_mutex_unlock,
 )
 from kudu_storage._native.base.thread_pool cimport pool_is_wanted, pool_run_aside, pool_run_at
-from kudu_storage._native.wal.batch cimport kudu_add
 from kudu_storage._native.wal.segment_files cimport (
     FIRST_ALLOCATION, PATH_BYTES, header_bytes, is_no_space, is_own_folder, make_file, of_sync, segment_name, write_all,
 )

@@ -11,15 +11,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free
 
-cdef extern from * nogil:
-    """
-    #define kudu_add(counter, amount) __atomic_add_fetch((counter), (amount), __ATOMIC_ACQ_REL)
-    #define kudu_load(counter) __atomic_load_n((counter), __ATOMIC_ACQUIRE)
-    #define kudu_store(counter, value) __atomic_store_n((counter), (value), __ATOMIC_RELEASE)
-    """
-    int64_t kudu_add(int64_t* counter, int64_t amount)
-    int64_t kudu_load(const int64_t* counter)
-    void kudu_store(int64_t* counter, int64_t value)
+from kudu_storage._native.base.atomics cimport kudu_add
 
 cdef enum:
     ENTRY_HEADER_BYTES = 16

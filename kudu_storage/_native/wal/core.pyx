@@ -22,6 +22,7 @@ from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, realloc
 from libc.string cimport memset, strdup
 
+from kudu_storage._native.base.atomics cimport kudu_add, kudu_store
 from kudu_storage._native.base.awaited cimport note_awaited
 from kudu_storage._native.base.crc32c cimport crc32c_extend
 from kudu_storage._native.base.disk cimport DiskOps, iovec
@@ -35,9 +36,7 @@ from kudu_storage._native.base.thread_pool cimport Job, fork_generation, pool_is
 from kudu_storage._native.encoding.lz4 cimport lz4_bound, lz4_compress
 from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_fixed32, put_varint
 from kudu_storage._native.wal.ahead cimport ahead_drop, ahead_make, ahead_take, ahead_want, watch_idle
-from kudu_storage._native.wal.batch cimport (
-    ENTRY_HEADER_BYTES, batch_memory, batch_release, epoch_release, kudu_add, kudu_store,
-)
+from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, batch_memory, batch_release, epoch_release
 from kudu_storage._native.wal.cache cimport cache_clear, cache_drop_unwritten, cache_put, cache_trim
 from kudu_storage._native.wal.cuts cimport voids_add, voids_release
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE

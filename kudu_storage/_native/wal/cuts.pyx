@@ -7,7 +7,7 @@ V2  since(n) names an index at or below all that stayed in cuts after the first 
 from libc.stdint cimport INT64_MAX
 from libc.stdlib cimport calloc, free
 
-from kudu_storage._native.wal.batch cimport kudu_add, kudu_load, kudu_store
+from kudu_storage._native.base.atomics cimport kudu_add, kudu_load, kudu_store
 from kudu_storage._native.base.posix cimport (
     pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_unlock,
 )

@@ -9,9 +9,10 @@ from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
 from libc.stdint cimport INT64_MAX
 from libc.string cimport memcpy
 
+from kudu_storage._native.base.atomics cimport kudu_load
 from kudu_storage._native.encoding.cursor cimport Field, cursor_left, cursor_of, read_field, read_varint
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_NO_OP, LogEntry, next_entry
-from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, batch_release, kudu_load
+from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, batch_release
 from kudu_storage._native.wal.cuts cimport Voids
 from kudu_storage._native.wal.segment cimport BatchChunk
 

@@ -21,12 +21,12 @@ from posix.unistd cimport close, pread
 
 import weakref
 
+from kudu_storage._native.base.atomics cimport kudu_load
 from kudu_storage._native.encoding.codec cimport CODEC_NONE, codec_can_expand, codec_decompress
 from kudu_storage._native.base.crc32c cimport crc32c_extend
 from kudu_storage._native.base.thread_pool cimport fork_generation
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
-from kudu_storage._native.wal.batch cimport kudu_load
 from kudu_storage._native.wal.entries cimport Entry, Found, make_entry, take_entry
 from kudu_storage._native.wal.cuts cimport Voids
 

@@ -10,10 +10,11 @@ What readers see of the segment being written is a copy under the mutex (`seen_*
 from libc.stddef cimport size_t
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
+from kudu_storage._native.base.atomics cimport kudu_add
 from kudu_storage._native.base.disk cimport DiskOps
 from kudu_storage._native.base.posix cimport pthread_cond_t, pthread_mutex_t
 from kudu_storage._native.base.thread_pool cimport Job
-from kudu_storage._native.wal.batch cimport Batch, Epoch, kudu_add
+from kudu_storage._native.wal.batch cimport Batch, Epoch
 from kudu_storage._native.wal.cache cimport BatchCache
 from kudu_storage._native.wal.cuts cimport VoidList
 
@@ -48,7 +49,7 @@ cdef struct Listener:
     int64_t index
     int fd
 
-# How long something took, in the buckets of common/durations.py. The pumper's: kudu_store, kudu_load.
+# How long something took, in the buckets of common/durations.pyx. The pumper's: kudu_store, kudu_load.
 cdef enum:
     FIRST_BOUND_US = 16
     BOUND_COUNT = 21

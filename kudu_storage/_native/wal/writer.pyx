@@ -14,12 +14,13 @@ from libc.stdint cimport INT64_MAX, int32_t, int64_t, uint8_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy, strerror
 
+from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
 from kudu_storage._native.base.disk cimport Disk
 from kudu_storage._native.base.thread_pool cimport fork_generation
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_NO_OP, LogEntry, next_entry
 from kudu_storage._native.wal.batch cimport (
-    BATCH_SLACK_BYTES, ENTRY_HEADER_BYTES, Batch, Epoch, batch_new, batch_release, epoch_release, kudu_add, kudu_load,
+    BATCH_SLACK_BYTES, ENTRY_HEADER_BYTES, Batch, Epoch, batch_new, batch_release, epoch_release,
 )
 from kudu_storage._native.wal.cache cimport cache_evict_to, cache_find, cache_init
 from kudu_storage._native.wal.entries cimport CachedBatch
