@@ -1,7 +1,10 @@
+from typing import final
+
 from consensus.raft.effects import Effect
 from consensus.raft.messages import Payload
 from consensus.raft.state import State
 
+@final
 class Lane:
     """Counts for the core of `state` while its group is steady. An input that gives False has changed nothing."""
 
@@ -14,7 +17,7 @@ class Lane:
     @property
     def steps(self) -> int:
         """Inputs that it has taken."""
-    def __init__(self, state: State) -> None: ...
+    def __new__(cls, state: State) -> Lane: ...
     def open(self) -> bool:
         """Take the core's numbers, if the group is steady and they fit."""
     def show(self) -> None:

@@ -1,6 +1,6 @@
 from asyncio import AbstractEventLoop, Future, TimerHandle
 from collections import deque
-from typing import Any, Final
+from typing import Any, Final, final
 
 from consensus.raft.core import Raft
 from consensus.raft.inputs import Input
@@ -10,6 +10,7 @@ from consensus.transport.lane_wire import LaneEntrance, LaneWire
 
 BATCH_OPS_MAX: Final[int]
 
+@final
 class Proposals:
     """What was proposed and not stepped yet: a batch that grows until its turn comes."""
 

@@ -1,6 +1,6 @@
 from asyncio import AbstractEventLoop, Future, TimerHandle
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar, final
 
 from consensus.raft.messages import LogEnd, Payload, Run
 from consensus.replica.log_marks import LogMarks
@@ -28,6 +28,7 @@ class Pending(NamedTuple):
     first: int
     token: Append | None
 
+@final
 class Proposed:
     """The raft.messages.Payload of proposals, and the timestamp that these operations get."""
 
@@ -35,7 +36,7 @@ class Proposed:
     def payloads(self) -> list[bytes]: ...
     @property
     def timestamp(self) -> int: ...
-    def __init__(self, payloads: list[bytes], timestamp: int) -> None: ...
+    def __new__(cls, payloads: list[bytes], timestamp: int) -> Proposed: ...
     def write_to(self, log: LogEnd[_Place], runs: Sequence[Run]) -> _Place: ...
 
 def opaque(payloads: list[bytes], timestamp: int) -> tuple[Proposed, int]:

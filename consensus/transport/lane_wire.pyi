@@ -1,5 +1,5 @@
 from collections.abc import Callable
-from typing import Any
+from typing import Any, final
 
 from consensus.transport.names import Names
 from consensus.transport.routes import Route
@@ -8,19 +8,21 @@ from kudu_storage.rpc.connection import ClientConnection, OnDone, Reply
 from kudu_storage.rpc.framing import Method
 from kudu_storage.rpc.services import Answer, Later, Request
 
+@final
 class IncomingCall:
     """A request that wants an answer. The transport answers it; the core hands it through unread."""
 
     route: Route | None
     @property
     def request(self) -> Request: ...
-    def __init__(self, request: Request) -> None: ...
+    def __new__(cls, request: Request) -> IncomingCall: ...
     def respond(self, data: bytes) -> None:
         """Answer, unless that was done already: by `Route.close`, or because the replica failed on the request."""
 
 class LaneEntrance:
     """Is offered the messages that have the lane's shape: a driver."""
 
+@final
 class LaneWire:
     """One replica's updates and answers, between bytes and its lane.
 
@@ -33,14 +35,15 @@ class LaneWire:
     @property
     def troubled(self) -> set[str]:
         """Peers whose next answer goes the long way, on which the replica notes that their trouble is over."""
-    def __init__(self, me: str, names: Names, method: Method, timeout_s: float,
-                 way_to: Callable[[str], tuple[ClientConnection | None, bytes]],
-                 updated: Callable[[str, int, Reply | RpcError], None]) -> None: ...
+    def __new__(cls, me: str, names: Names, method: Method, timeout_s: float,
+                way_to: Callable[[str], tuple[ClientConnection | None, bytes]],
+                updated: Callable[[str, int, Reply | RpcError], None]) -> LaneWire: ...
     def on_done(self, to: str, seq: int, has_operations: bool) -> OnDone:
         """For an update that the core sends: its answer may open the lane."""
 
+@final
 class UpdateHandler:
     """Of UpdateConsensus. `long_way` gets each request that no lane takes, with split_request() of it or None."""
 
-    def __init__(self, routes: dict[str, Route], long_way: Callable[[Request, Any], Answer | Later]) -> None: ...
+    def __new__(cls, routes: dict[str, Route], long_way: Callable[[Request, Any], Answer | Later]) -> UpdateHandler: ...
     def __call__(self, request: Request) -> Answer | Later: ...
