@@ -18,7 +18,8 @@ WORKERS_MAX = 12            # each one collects all tests
 FILES_MIN = 8
 # These begin first, so that no long file is left for the end. Files that wait alternate with files that compute.
 LONGEST = (
-    "sim/test_simulator", "cluster/test_faults", "interop/test_rowset_interop", "interop/test_client_failover",
+    "sim/test_simulator", "cluster/test_faults", "interop/test_rowset_interop", "interop/test_master_interop",
+    "interop/test_tserver_interop", "crash/test_tablet_flush_crash", "interop/test_client_failover",
     "crash/test_log_crash", "interop/test_replica_interop", "interop/test_java_client", "crash/test_block_crash",
     "interop/test_table_commands", "soak/test_soak", "crash/test_rowset_crash", "interop/test_history_interop",
     "sim/test_mutations", "unit/test_replica_group", "sim/test_stack", "unit/test_docs_samples",

@@ -10,6 +10,7 @@ from pathlib import Path
 import delta_twin as twin
 import pytest
 from delta_rows import SCHEMA
+from effort import tries
 from mini_tablet import COMPOSITE, MiniTablet, key_of, random_write, read_rowset, some_cells
 
 from kudu_storage._native.deltas.change_list import encode_change
@@ -79,7 +80,7 @@ def step(tablet: MiniTablet, rng: random.Random, keys: int) -> str:
     return what
 
 
-SEEDS = int(os.environ.get("KUDU_STORAGE_SEEDS", "40"))
+SEEDS = int(os.environ.get("KUDU_STORAGE_SEEDS", tries(10)))
 
 
 @pytest.mark.parametrize("schema", [SCHEMA, COMPOSITE], ids=["one", "composite"])
