@@ -6,6 +6,7 @@ Generated C goes to the build folder, never beside its source. Environment:
 """
 from __future__ import annotations
 
+import gc
 import multiprocessing
 import os
 import re
@@ -26,12 +27,16 @@ ROOT = Path(__file__).parent
 DEBUG = os.environ.get("KUDU_STORAGE_DEBUG") == "1"
 SANITIZE = os.environ.get("KUDU_STORAGE_SANITIZE", "")
 GENERATED = Path(os.environ.get("KUDU_STORAGE_CYTHON_DIR", "build/cython"))
+# Cython's own support code is compiled once, into this module, instead of into each.
+SHARED = "kudu_storage._native._cython"
+# Cython marks the code that runs once, at import. Optimising it takes a seventh of the compiler's time.
+COLD = ("CYTHON_SMALL_CODE", '__attribute__((cold, optimize("O0")))')
 CIMPORT = re.compile(r"^\s*from\s+((?:kudu_storage|consensus)[\w.]*)\s+cimport\s+(\w*)", re.MULTILINE)
 
 
 def extensions() -> list[Extension]:
     compile_args = ["-Og", "-g1", "-UNDEBUG"] if DEBUG else ["-O3", "-g0"]
-    compile_args += ["-fvisibility=hidden", "-Wno-unreachable-code"]
+    compile_args += ["-fvisibility=hidden", "-Wno-unreachable-code", "-Wno-attributes"]
     link_args: list[str] = []
     if SANITIZE:
         # Instrumented code takes more than twice as long to compile with -O1.
@@ -39,6 +44,9 @@ def extensions() -> list[Extension]:
         if "undefined" in SANITIZE:
             compile_args += ["-fno-sanitize-recover=undefined"]
         link_args += [f"-fsanitize={SANITIZE}"]
+    # The largest come first, so that no processor is left alone with one of them at the end.
+    sources = sorted((path for package in ("kudu_storage", "consensus") for path in (ROOT / package).rglob("*.pyx")),
+                     key=lambda source: (-source.stat().st_size, source))
     return [
         Extension(
             ".".join(source.relative_to(ROOT).with_suffix("").parts),
@@ -48,9 +56,9 @@ def extensions() -> list[Extension]:
             depends=[str(p.relative_to(ROOT)) for p in sorted((ROOT / "kudu_storage/_native").rglob("*.h"))],
             extra_compile_args=compile_args,
             extra_link_args=link_args,
-            define_macros=[("KUDU_STORAGE_DEBUG", "1" if DEBUG else "0")],
+            define_macros=[("KUDU_STORAGE_DEBUG", "1" if DEBUG else "0"), COLD],
         )
-        for package in ("kudu_storage", "consensus") for source in sorted((ROOT / package).rglob("*.pyx"))
+        for source in (ROOT.joinpath(*SHARED.split(".")).with_suffix(".c"), *sources)
     ]
 
 
@@ -151,20 +159,22 @@ def native_modules() -> list[Extension]:
 
     cythonize() would make all of it anew in each installation by pip, whose copy of Cython is as new as that.
     """
-    all_modules, wanted = extensions(), f"{cython_version} {directives()}"
+    all_modules, wanted = extensions(), f"{cython_version} {directives()} {SHARED}"
     made_by = GENERATED / "made-by"
     fits = made_by.exists() and made_by.read_text() == wanted
     left = []
     for module in all_modules:
         source = ROOT / module.sources[0]
         generated = (GENERATED / module.sources[0]).with_suffix(".c")
-        if fits and generated.exists() and generated.stat().st_mtime > last_change(source):
+        if fits and generated.exists() and (module.name == SHARED or generated.stat().st_mtime > last_change(source)):
             module.sources = [str(generated)]
         else:
             left.append(module)
+    (GENERATED / SHARED.replace(".", "/")).parent.mkdir(parents=True, exist_ok=True)
+    gc.set_threshold(200_000)       # else Cython spends a fifth of its time on walks through its syntax trees
     made = {module.name: module for module in cythonize(
-        left, build_dir=str(GENERATED), compiler_directives=directives(), nthreads=os.cpu_count() or 1, force=True)}
-    GENERATED.mkdir(parents=True, exist_ok=True)
+        left, build_dir=str(GENERATED), compiler_directives=directives(), nthreads=os.cpu_count() or 1, force=True,
+        shared_utility_qualified_name=SHARED)}
     made_by.write_text(wanted)
     return [made.get(module.name, module) for module in all_modules]
 
