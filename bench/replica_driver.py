@@ -1,24 +1,26 @@
-"""Python per replicated batch: CPU time of the event loop's thread, by replica, for batches of different sizes.
+"""Processor time of the event loop's thread for each batch and replica, with the express lane and without, in turns.
 
-    python bench/replica_driver.py [--batches 3000] [--transport memory|krpc]
+    python bench/replica_driver.py [--rounds 7] [--batches 300] [--sizes 1 64 1000] [--transport krpc|memory]
 
-Three replicas in one loop, durability "os" (what the disk does is not Python's), one batch at a time, so that nothing
-is shared between batches. The state machine's own apply() is measured apart and taken off: it is the user's.
+Three replicas in one loop, durability "os", one batch at a time, so that nothing is shared between batches. The time
+includes the kernel's, and that of an apply() that does nothing. The transport in memory has no lane.
 """
 from __future__ import annotations
 
 import argparse
 import asyncio
-import cProfile
-import pstats
+import contextlib
+import statistics
 import sys
 import tempfile
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from consensus import MemoryNetwork, RaftReplica, StateMachine
+from consensus import MemoryNetwork, NotLeader, RaftReplica, StateMachine
+from consensus.replica.replica import TIMING
 
 
 class Nothing(StateMachine):
@@ -26,62 +28,52 @@ class Nothing(StateMachine):
         return None
 
 
-async def group(folder: str, kind: str) -> list[RaftReplica]:
-    network = MemoryNetwork()
-    peers = {name: f"127.0.0.1:{17300 + i}" for i, name in enumerate("abc")}
-    replicas = [RaftReplica(Path(folder) / name, me=name, peers=peers, sm=Nothing(), durability="os",
-                            transport=network.transport(name) if kind == "memory" else None) for name in peers]
-    for replica in replicas:
-        await replica.start()
-    leader = await replicas[0].wait_for_leader()
+async def leader_of_group(stack: contextlib.AsyncExitStack, transport: str, with_lane: bool) -> RaftReplica:
+    folder, network = Path(stack.enter_context(tempfile.TemporaryDirectory())), MemoryNetwork()
+    peers = {name: f"127.0.0.1:{17300 + 3 * with_lane + i}" for i, name in enumerate("abc")}
+    replicas = {name: await stack.enter_async_context(RaftReplica(
+        folder / name, me=name, peers=peers, sm=Nothing(), durability="os",
+        timing=replace(TIMING, express_lane=with_lane),
+        transport=network.transport(name) if transport == "memory" else None)) for name in peers}
     while True:
-        try:
-            await next(r for r in replicas if r.name == leader).read_barrier()
-            break
-        except Exception:
-            leader = await replicas[0].wait_for_leader()
-    return sorted(replicas, key=lambda r: r.name != leader)
+        leader = replicas[await replicas["a"].wait_for_leader()]
+        with contextlib.suppress(NotLeader):
+            await leader.read_barrier()
+            return leader
+        await asyncio.sleep(0.01)
 
 
-async def measure(args: argparse.Namespace, size: int) -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        replicas = await group(folder, args.transport)
-        leader, batch = replicas[0], [b"x" * args.bytes] * size
-        for _ in range(100):
-            await leader.propose_many(batch)
-        profile = cProfile.Profile(time.thread_time) if args.profile else None
-        began = time.thread_time()
-        if profile:
-            profile.enable()
-        for _ in range(args.batches):
-            await leader.propose_many(batch)
-        if profile:
-            profile.disable()
-        spent = time.thread_time() - began
-        machine, op = leader.machine, None
-        began = time.thread_time()
-        for _ in range(size * 1000):
-            machine.apply(op)  # type: ignore[arg-type]
-        apply_us = (time.thread_time() - began) / 1000 * 1e6
-        us = spent / args.batches * 1e6 / len(replicas)
-        print(f"{size:>6} operations a batch: {us:7.1f} us of the loop's thread per batch and replica, "
-              f"{us - apply_us:7.1f} without apply()")
-        for replica in replicas:
-            await replica.close()
-        if profile:
-            pstats.Stats(profile).sort_stats("tottime").print_stats(120)
+async def spent_us(leader: RaftReplica, batch: list[bytes], count: int) -> float:
+    began = time.thread_time()
+    for _ in range(count):
+        await leader.propose_many(batch)
+    return (time.thread_time() - began) / count / 3 * 1e6
+
+
+def spread(values: list[float], digits: int) -> str:
+    return f"{statistics.median(values):.{digits}f} ({min(values):.{digits}f} to {max(values):.{digits}f})"
+
+
+async def measure(args: argparse.Namespace) -> None:
+    async with contextlib.AsyncExitStack() as stack:
+        leaders = [await leader_of_group(stack, args.transport, with_lane) for with_lane in (True, False)]
+        print("| operations a batch | with the lane, us | without | ratio |")
+        for size in args.sizes:
+            batch = [b"x" * args.bytes] * size
+            _warming, *rounds = [[await spent_us(leader, batch, args.batches) for leader in leaders]
+                                 for _ in range(args.rounds + 1)]
+            print(f"| {size:,} | {spread([a for a, _ in rounds], 0)} | {spread([b for _, b in rounds], 0)} | "
+                  f"{spread([a / b for a, b in rounds], 2)} |")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser()
-    parser.add_argument("--batches", type=int, default=3000)
+    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--batches", type=int, default=300)
     parser.add_argument("--bytes", type=int, default=100)
     parser.add_argument("--sizes", type=int, nargs="*", default=[1, 64, 1000])
-    parser.add_argument("--transport", choices=["memory", "krpc"], default="memory")
-    parser.add_argument("--profile", action="store_true")
-    args = parser.parse_args()
-    for size in args.sizes:
-        asyncio.run(measure(args, size))
+    parser.add_argument("--transport", choices=["memory", "krpc"], default="krpc")
+    asyncio.run(measure(parser.parse_args()))
 
 
 if __name__ == "__main__":
