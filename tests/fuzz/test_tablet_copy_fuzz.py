@@ -127,11 +127,14 @@ def test_a_source_goes_on_after_calls_of_any_bytes(tablet: Tablet) -> None:
         asyncio.run(run())
 
 
-def test_a_source_reads_nothing_for_a_peer_that_takes_nothing(tablet: Tablet, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kudu_storage.rpc.server.ServerConnection.unsent_bytes", 1 << 30)
-
+def test_a_source_reads_nothing_for_a_peer_that_takes_nothing(tablet: Tablet) -> None:
     async def run() -> None:
         async with serving(tablet) as source:
+            def owe(method: str, request: Request) -> bool:
+                request.peer = OwingPeer(request.peer)
+                return False
+
+            source.spoil = owe
             host, _, port = source.address.partition(":")
             connection = await connect(host, int(port))
             begin = message_class("kudu.tserver.BeginTabletCopySessionRequestPB")(
@@ -144,6 +147,18 @@ def test_a_source_reads_nothing_for_a_peer_that_takes_nothing(tablet: Tablet, mo
             assert caught.value.retry
             await connection.close()
     asyncio.run(run())
+
+
+class OwingPeer:
+    """A connection whose other end has taken nothing for long."""
+
+    unsent_bytes = 1 << 30
+
+    def __init__(self, peer: Any) -> None:
+        self._peer = peer
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._peer, name)
 
 
 # -- the client --------------------------------------------------------------------------------------------------------

@@ -9,7 +9,8 @@ cdef class Serving
 
 
 cdef class Incoming:
-    cdef readonly Serving peer
+    cdef Serving connection
+    cdef public object peer         # the same, unless a handler has put a wrapper in its place
     cdef public object service, method, deadline, trace
     cdef public double received
     cdef readonly Py_ssize_t size_bytes

@@ -32,7 +32,7 @@ cdef class Incoming:
         return self.answered
 
     cdef int like(self, Incoming other) except -1:
-        self.peer, self.service, self.method = other.peer, other.service, other.method
+        self.connection, self.peer, self.service, self.method = other.connection, other.peer, other.service, other.method
         self.deadline, self.received, self.size_bytes = other.deadline, other.received, other.size_bytes
         return 0
 
@@ -51,24 +51,29 @@ cdef class Request(Incoming):
             self.parsed_id = parse_request_id(self.request_id_bytes)
         return self.parsed_id
 
+    @request_id.setter
+    def request_id(self, value):
+        self.request_id_bytes = None if value is None else value.SerializeToString()
+        self.parsed_id = value
+
     cpdef object respond(self, message, sidecars=()):
         """Answer. Buffers must not change until the peer has taken them."""
-        self.peer.reply(self, message, sidecars)
+        self.connection.reply(self, message, sidecars)
 
     def fail(self, text, code=RpcCode.ERROR_APPLICATION, extensions=None):
         """Answer with an ErrorStatusPB."""
-        self.peer.refuse(self, code, text, extensions)
+        self.connection.refuse(self, code, text, extensions)
 
     cpdef object set_result(self, answer):
         """Answer, as if the handler had given this."""
         try:
-            self.peer.reply(self, answer, ())
+            self.connection.reply(self, answer, ())
         except Exception as error:
-            self.peer.refuse_for(self, error)
+            self.connection.refuse_for(self, error)
 
     def set_exception(self, error):
         """Answer, as if the handler had raised this."""
-        self.peer.refuse_for(self, error)
+        self.connection.refuse_for(self, error)
 
 
 @cython.final
@@ -89,8 +94,8 @@ cdef class Requests(Incoming):
         self.answered = True
         frames = encode_responses(self.call_ids, listed)
         if frames is not None:
-            self.peer.settle(len(listed), self.size_bytes, [frames], len(frames))
-            self.peer.log_end(self.call_ids[0], None)
+            self.connection.settle(len(listed), self.size_bytes, [frames], len(frames))
+            self.connection.log_end(self.call_ids[0], None)
             return
         for at, answer in enumerate(listed):
             if isinstance(answer, Exception):
@@ -124,7 +129,7 @@ def serve_alone(handler, Request request not None):
 
 
 def serve_only(frozenset users not None, handler, Incoming call not None):
-    if call.peer.user not in users:
+    if call.connection.user not in users:
         raise values.CallRefused(f"Not authorized: unauthorized access to method: {call.method}")
     return handler(call)
 
@@ -193,7 +198,7 @@ cdef class Serving(Side):
         return Side.take_next(self)
 
     cdef int stamp(self, Incoming call, double timeout_ms) except -1:
-        call.peer, call.received = self, self._last_active
+        call.connection, call.peer, call.received = self, self, self._last_active
         if timeout_ms:
             call.deadline = call.received + timeout_ms / 1000
         return 0
