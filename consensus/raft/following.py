@@ -58,7 +58,7 @@ def on_update_request(s: State, request: UpdateRequest) -> None:
     if request.rests:
         resting.follow(s)
     if request.runs and s.durability.index < end_index:
-        s.waiting.append((end_index, request))
+        s.waiting.append((end_index, request.term, request.seq, request.call))
     else:
         s.reply_update(request)
 
@@ -187,7 +187,8 @@ def on_log_durable(s: State, event: LogDurable) -> None:
     follow_commit(s)
     waiting = s.waiting
     while waiting and waiting[0][0] <= s.durability.index:
-        s.reply_update(waiting.popleft()[1])
+        _, _, seq, call = waiting.popleft()
+        s.reply_call(seq, call)
 
 
 def on_log_cut(s: State, event: LogCut) -> None:
@@ -197,10 +198,10 @@ def on_log_cut(s: State, event: LogCut) -> None:
         return
     if s.leadership is not None:
         s.become_follower()
-    kept = [(index, request) for index, request in s.waiting if index <= after]
-    lost = [request for index, request in s.waiting if index > after]
+    kept = [owed for owed in s.waiting if owed[0] <= after]
+    lost = [(seq, call) for index, _, seq, call in s.waiting if index > after]
     s.cut_after(after)
     s.waiting.clear()
     s.waiting.extend(kept)
-    for request in lost:
-        s.reply_update(request, UpdateError.CANNOT_PREPARE)
+    for seq, call in lost:
+        s.reply_call(seq, call, UpdateError.CANNOT_PREPARE)

@@ -16,13 +16,12 @@ from consensus.raft.messages import Kind, Run, UpdateRequest, UpdateResponse
 from consensus.raft.safe_time import DECLARED_MAX as _DECLARED_MAX
 from consensus.raft.steady import is_steady, keeps_up
 from consensus.raft.timing import bounded
-from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.common.opid import OpId
 
 cdef extern from "Python.h":
     int PyGC_Disable()
     int PyGC_Enable()
 
-cdef object BLANK_REQUEST = UpdateRequest("", 0, MINIMUM_OPID, 0), new_object = getattr(object, "__new__")
 cdef int64_t NEVER = INT64_MAX
 cdef int DECLARED_MAX = _DECLARED_MAX
 assert DECLARED_MAX <= QUEUE_MAX
@@ -104,7 +103,7 @@ cdef class Lane:
     def show(self):
         if self.shown_steps == self.steps:
             return
-        # X4: finalizers are Python. So the collector rests, and the requests that are replaced live until the end.
+        # X4: finalizers are Python. So the collector rests, and the calls that are replaced live until the end.
         cdef bint collects = PyGC_Disable()
         try:
             replaced = list(self.state.waiting)
@@ -478,9 +477,9 @@ cdef bint _load_follower(Lane lane, s) except -1:
     lane.election_at_us, lane.withhold_until_us = _time(s.election_at_us), s.withhold_until_us
     lane.leader_commit, lane.all_replicated_index, lane.quiescing = s.leader_commit, s.all_replicated_index, s.quiescing
     lane.waiting.count, lane.calls = 0, []
-    for waiting in s.waiting:
-        _push(&lane.waiting, waiting[0], waiting[1].seq)
-        lane.calls.append(waiting[1].call)
+    for index, _, seq, call in s.waiting:
+        _push(&lane.waiting, index, seq)
+        lane.calls.append(call)
     return True
 
 
@@ -492,12 +491,7 @@ cdef int _store_follower(Lane lane, s) except -1:
     s.waiting.clear()
     for at in range(lane.waiting.count):
         row = _row(&lane.waiting, at)
-        request = new_object(UpdateRequest)         # its __init__ is Python (X4)
-        for name in UpdateRequest.__slots__:
-            setattr(request, name, getattr(BLANK_REQUEST, name))
-        # The core needs no more of a request to answer it.
-        request.leader_id, request.term, request.seq, request.call = lane.leader_id, lane.term, row[1], lane.calls[at]
-        s.waiting.append((row[0], request))
+        s.waiting.append((row[0], lane.term, row[1], lane.calls[at]))
     return 0
 
 

@@ -29,7 +29,7 @@ def _check_indexes(s: State) -> None:
     pending = s.configs.pending
     assert not pending or s.commit_index < pending[0].opid_index, "R9: a pending configuration is committed"
     assert s.configs.active.opid_index <= s.terms.last_index, "R9: the active configuration is not in the log"
-    assert all(request.term == s.term for _, request in s.waiting), "R13: an answer of an older term waits"
+    assert all(term == s.term for _, term, _, _ in s.waiting), "R13: an answer of an older term waits"
 
 
 def _check_role(s: State) -> None:

@@ -122,7 +122,8 @@ class State:
         self.was_told_to_rest = False             # by the last request, whose connection still stands
         self.quiescing = False
         self.wanted_time = 0                      # a reader here waits, or waited, until this is safe
-        self.waiting: deque[tuple[int, UpdateRequest]] = deque()  # answers that wait for durability, and of what index
+        # Answers that wait for durability: of what index, and their requests' term, seq and call.
+        self.waiting: deque[tuple[int, int, int, object]] = deque()
         self.seq = 0
         self.now_us = 0
         self.luck = 0.0
@@ -216,8 +217,8 @@ class State:
         self.leader_commit = self.commit_index
         self.times.forget()
         while self.waiting:
-            _, request = self.waiting.popleft()
-            self.reply_update(request, UpdateError.INVALID_TERM)
+            _, _, seq, call = self.waiting.popleft()
+            self.reply_call(seq, call, UpdateError.INVALID_TERM)
 
     # -- the log -------------------------------------------------------------------------------------------------------
     def append(self, runs: tuple[Run, ...], payload: Payload | None = None, token: object = None,
@@ -258,13 +259,15 @@ class State:
 
     # -- answers and wishes --------------------------------------------------------------------------------------------
     def reply_update(self, request: UpdateRequest, error: UpdateError | None = None) -> None:
+        self.reply_call(request.seq, request.call, error)
+
+    def reply_call(self, seq: int, call: object, error: UpdateError | None = None) -> None:
         """Acknowledges what is durable and the leader's (R13); the rest of the log is a hint where to go on."""
         agreed = min(self.matched_index, self.durability.index)
         agreed_id = self.terms.opid_at(agreed) if agreed >= self.terms.base.index else MINIMUM_OPID
         last = self.terms.last if error is not None or self.durability.index >= self.terms.last_index else agreed_id
-        self.effects.append(Reply(request.call, UpdateResponse(
-            self.me, self.term, last, agreed_id, self.commit_index, error, request.seq, self.times.floor, 0,
-            self.quiescing)))
+        self.effects.append(Reply(call, UpdateResponse(
+            self.me, self.term, last, agreed_id, self.commit_index, error, seq, self.times.floor, 0, self.quiescing)))
 
     def schedule(self) -> None:
         """Asks for a tick only when the one on its way would come too late: snoozing costs nothing."""

@@ -20,7 +20,7 @@ from consensus.raft.timing import Timing
 
 LOOK_EVERY = 7
 # Luck and clock come anew with each step. The others have no equality of their own, and are compared by their fields.
-_APART = {"luck", "clock", "census", "configs", "durability", "election", "leadership", "terms", "times", "waiting"}
+_APART = {"luck", "clock", "census", "configs", "durability", "election", "leadership", "terms", "times"}
 _STATE = (*(name for name in State.__slots__ if name not in _APART), "configs.committed", "configs.active",
           "durability.batch", "durability.index", "durability.unsynced", "terms.last", "times.floor", "times.safe",
           "times.declared", "times.uncommitted")
@@ -59,7 +59,6 @@ class BothWays(Raft):
         assert self._twin.retention_index() == self.retention_index(), "X1: the lane would keep another part of the log"
         theirs, ours = self._twin.state, self.state
         _require_equal(theirs, ours)
-        assert _owed(theirs) == _owed(ours), f"X1: the lane owes the answers {_owed(theirs)}, not {_owed(ours)}"
         if ours.leadership is not None:
             _require_equal(theirs.leadership, ours.leadership)
             for name, progress in ours.leadership.progress.items():
@@ -93,10 +92,6 @@ def offer(lane: Lane, event: Any, now_us: int, luck: float) -> bool:
     if kind is LogDurable:
         return lane.durable(now_us, event.batch)
     return kind is Tick and lane.tick(now_us)
-
-
-def _owed(state: State) -> list[Any]:
-    return [(index, request.term, request.seq, request.call) for index, request in state.waiting]
 
 
 def _require_equal(theirs: Any, ours: Any) -> None:
