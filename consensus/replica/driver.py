@@ -205,8 +205,6 @@ class Driver(LaneDriver):
                     if type(event) is LogDurable:
                         self._callers.logged(event.batch)
                 elif type(event) is Proposals:
-                    if event is self._proposals:
-                        self._proposals = None
                     event = self._as_input(event)
                     clock = event.last_timestamp
                 else:
@@ -221,10 +219,7 @@ class Driver(LaneDriver):
             self._running = False
 
     def _as_input(self, batch: Proposals) -> Propose:
-        self.unstepped_bytes -= batch.size_bytes
-        self._unplaced = batch.calls
-        timestamp = self._clock.timestamp()
-        payload, last = self._stamp(batch.payloads, timestamp)
+        payload, timestamp, last = self._take_batch(batch)
         return Propose(len(batch.payloads), batch.size_bytes, timestamp, last, payload, batch.calls)
 
     # -- effects -------------------------------------------------------------------------------------------------------

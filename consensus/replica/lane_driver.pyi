@@ -1,14 +1,13 @@
 from asyncio import AbstractEventLoop, Future, TimerHandle
 from collections import deque
-from typing import Any, Final, final
+from typing import Any, final
 
 from consensus.raft.core import Raft
 from consensus.raft.inputs import Input
+from consensus.raft.messages import Payload
 from consensus.replica.ports import Callers, Clock, Log, Random, Stamp, StateMachine
 from consensus.replica.rounds import Call
 from consensus.transport.lane_wire import LaneEntrance, LaneWire
-
-BATCH_OPS_MAX: Final[int]
 
 @final
 class Proposals:
@@ -47,6 +46,8 @@ class LaneDriver(LaneEntrance):
         earlier batch is under way, what comes in the same turn."""
     def durable(self, batch: int) -> None:
         """The log's report."""
+    def _take_batch(self, batch: Proposals) -> tuple[Payload, int, int]:
+        """Its turn has come, in the lane or the core: its payload, and its first and last timestamp."""
     def _use_lane(self, wire: LaneWire) -> None: ...
     def _on_timer(self) -> None: ...
     def _await_answer(self, peer: str, seq: int) -> None: ...

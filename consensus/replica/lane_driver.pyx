@@ -22,8 +22,7 @@ from consensus.raft.messages import Kind, Run
 from consensus.replica.log_tail import REQUEST_BYTES_MAX
 
 # Operations of one batch: few enough that applying them does not hold up a heartbeat for long.
-BATCH_OPS_MAX = 4096
-cdef Py_ssize_t OPS_MAX = BATCH_OPS_MAX
+cdef Py_ssize_t OPS_MAX = 4096
 cdef int64_t BYTES_MAX = REQUEST_BYTES_MAX
 cdef object DATA = Kind.DATA, new_object = getattr(object, "__new__")
 
@@ -84,13 +83,17 @@ cdef class LaneDriver(LaneEntrance):
             if is_outermost:
                 run_follow_ups()
 
-    cdef int offer_proposals(self, Proposals batch) except -1:
+    cpdef tuple _take_batch(self, Proposals batch):
         if batch is self._proposals:
             self._proposals = None
         self.unstepped_bytes -= batch.size_bytes
         self._unplaced = batch.calls
         timestamp = self._clock.timestamp()
         payload, last = <tuple?> self._stamp(batch.payloads, timestamp)
+        return payload, timestamp, last
+
+    cdef int offer_proposals(self, Proposals batch) except -1:
+        payload, timestamp, last = self._take_batch(batch)
         if self.lane.propose(self._now_us, len(batch.payloads), batch.size_bytes, timestamp, last):
             return self.go_through(payload, batch.calls)
         self._inputs.appendleft(Propose(len(batch.payloads), batch.size_bytes, timestamp, last, payload, batch.calls))

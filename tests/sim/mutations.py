@@ -295,7 +295,7 @@ DRIVER = [
              "tests/unit/test_replica_group.py", "stack"),
     Mutation("D3", "a failed append of the log is no failure", _TAIL, "        tail.events.failed(failure)\n", "", "",
              "tests/unit/test_replica_log_port.py", "stack"),
-    Mutation("D4", "a proposal's timestamp is not the one that is stepped", _DRIVER, "_stamp(batch.payloads, timestamp)", "_stamp(batch.payloads, 1)[0], timestamp", "", "", "stack"),
+    Mutation("D4", "a proposal's timestamp is not the one that is stepped", "consensus/replica/lane_driver.pyx", "<tuple?> self._stamp(batch.payloads, timestamp)", "self._stamp(batch.payloads, 1)[0], timestamp", "", "", "stack"),
     Mutation("D5", "every timestamp is believed", _DRIVER, "        if self._clock.believes(timestamp):\n", "        if True:\n", "", "tests/unit/test_replica_clock.py", ""),
     Mutation("D5", "a peer's timestamp is judged by this machine's clock alone", "kudu_storage/common/hybrid_clock.pyx",
              "max(latest >> LOGICAL_BITS, self._wall_us())", "self._wall_us()", "", "tests/unit/test_hybrid_clock.py", ""),
