@@ -10,13 +10,14 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
-import statistics
 import sys
 import tempfile
 import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+
+from rounds import print_rounds
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from consensus import MemoryNetwork, NotLeader, RaftReplica, StateMachine
@@ -50,20 +51,16 @@ async def spent_us(leader: RaftReplica, batch: list[bytes], count: int) -> float
     return (time.thread_time() - began) / count / 3 * 1e6
 
 
-def spread(values: list[float], digits: int) -> str:
-    return f"{statistics.median(values):.{digits}f} ({min(values):.{digits}f} to {max(values):.{digits}f})"
-
-
 async def measure(args: argparse.Namespace) -> None:
     async with contextlib.AsyncExitStack() as stack:
         leaders = [await leader_of_group(stack, args.transport, with_lane) for with_lane in (True, False)]
-        print("| operations a batch | with the lane, us | without | ratio |")
         for size in args.sizes:
             batch = [b"x" * args.bytes] * size
             _warming, *rounds = [[await spent_us(leader, batch, args.batches) for leader in leaders]
                                  for _ in range(args.rounds + 1)]
-            print(f"| {size:,} | {spread([a for a, _ in rounds], 0)} | {spread([b for _, b in rounds], 0)} | "
-                  f"{spread([a / b for a, b in rounds], 2)} |")
+            print_rounds(f"{size:,} operations a batch", {
+                side: [{"us a batch and replica": times[at]} for times in rounds]
+                for at, side in enumerate(("lane", "no lane"))})
 
 
 def main() -> None:
