@@ -20,6 +20,24 @@ cdef extern from "<sys/stat.h>" nogil:
     int stat_of_name "stat"(const char* path, c_stat* found)
     int stat_of_file "fstat"(int fd, c_stat* found)
 
+cdef extern from * nogil:
+    """
+    #include <fcntl.h>
+    #include <sys/stat.h>
+    /* 0 also where the system cannot tell in this way. */
+    static int kudu_has_links(int fd) {
+    #ifdef STATX_NLINK
+        struct statx found;
+        return statx(fd, "", AT_EMPTY_PATH, STATX_NLINK, &found) == 0 && (found.stx_mask & STATX_NLINK) && found.stx_nlink;
+    #else
+        return 0;
+    #endif
+    }
+    """
+    # fstat() also reads the file's times. Since Linux 6.13 the next write must then give it a new time, and on ext4 without a
+    # journal the next sync writes the inode too.
+    bint kudu_has_links(int fd)
+
 cdef enum:
     MAGIC_BYTES = 12                    # and the header's length
 
@@ -65,7 +83,7 @@ cdef bint is_own_folder(const LogCore* core) noexcept nogil:
 cdef bint is_unlinked(const LogCore* core) noexcept nogil:
     cdef char name[PATH_BYTES]
     cdef c_stat found, named
-    if stat_of_file(core.fd, &found) != 0 or found.st_nlink != 0:
+    if kudu_has_links(core.fd) or stat_of_file(core.fd, &found) != 0 or found.st_nlink != 0:
         return False
     segment_name(core, core.sequence, name)     # some file systems count no links
     return stat_of_name(name, &named) != 0 or named.st_ino != found.st_ino or named.st_dev != found.st_dev
