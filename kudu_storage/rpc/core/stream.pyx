@@ -37,6 +37,8 @@ cdef enum:
     # One sendmsg is offered no more frames than make this: above it calls cost nothing beside the copying, and what has
     # been offered can no longer be dropped.
     BATCH_BYTES = 1 << 20
+    BURST_BYTES = 256 << 10         # after so much one callback reads no more: other sockets have their turn
+    PACKET_BYTES = 16 << 10         # a read of so much may have ended where the kernel cut a larger send
     # Up to it a system call keeps the GIL: it never waits, and getting the GIL back can take far longer than the copy.
     WITH_GIL_BYTES_MAX = 256 << 10
 
@@ -103,31 +105,41 @@ cdef class Stream:
                 run_follow_ups()
 
     cdef int receive(self) except -1:
-        cdef Side side = self.side
-        cdef Py_buffer room
-        cdef Py_ssize_t count
-        if side is not None:
-            count = self.read(side._reader.base + side._reader.end, side._reader.capacity - side._reader.end)
-        else:
-            PyObject_GetBuffer(self._owner.room(), &room, PyBUF_WRITABLE)
-            try:
-                count = self.read(room.buf, room.len)
-            finally:
-                PyBuffer_Release(&room)
-        if not count:
-            return 0
+        """What was sent together is taken together, also where the owner's memory or a packet ends within it. Otherwise a
+        burst of proposals would become two batches with a sync each, and their callers would stay apart from then on."""
+        cdef Py_ssize_t left_bytes = BURST_BYTES
         self.is_corked = True
         try:
-            if side is not None:
-                side.took(count)
-            else:
-                self._owner.received(count)
+            while self.receive_once(&left_bytes) and left_bytes > 0 and self._reading:
+                pass
         except Exception as error:      # a bug above: this connection cannot go on, the loop's handler tells of it
             self._report(error)
             self._lose(error)
         finally:
             self.is_corked = False
         return self.flush() if self.queue and not self._blocked else 0
+
+    cdef bint receive_once(self, Py_ssize_t* left_bytes) except -1:
+        """Whether more is likely to be there."""
+        cdef Side side = self.side
+        cdef Py_buffer room
+        cdef Py_ssize_t count, room_bytes
+        if side is not None:
+            room_bytes = side._reader.capacity - side._reader.end
+            count = self.read(side._reader.base + side._reader.end, room_bytes)
+            if count:
+                side.took(count)
+        else:
+            PyObject_GetBuffer(self._owner.room(), &room, PyBUF_WRITABLE)
+            try:
+                room_bytes = room.len
+                count = self.read(room.buf, room_bytes)
+            finally:
+                PyBuffer_Release(&room)
+            if count:
+                self._owner.received(count)
+        left_bytes[0] -= count
+        return count > 0 and (count == room_bytes or count >= PACKET_BYTES)
 
     cdef Py_ssize_t read(self, void* room, Py_ssize_t room_bytes) except -1:
         """Bytes received. 0: none have come, or the stream has ended and the owner was told."""
