@@ -21,11 +21,11 @@ from kudu_storage._native.wal.state cimport (
 
 cdef enum:
     AHEAD_SHARE = 4                     # the next segment is made when a quarter of this one is full
-    # Zeros make a sync cheaper by a part that does not grow with it. For groups like these, as of a log that is copied or
-    # catches up, they would cost more than that: everything is written twice then.
-    LARGE_GROUP_BYTES = 256 << 10
+    # Zeros make a sync cheaper by a part that does not grow with it. For groups like these they cost as much as they save:
+    # everything is written twice, and the groups wait behind them.
+    LARGE_GROUP_BYTES = 32 << 10
     ZEROS_BYTES = 64 << 10
-    ZERO_PARTS = 16                     # of them in a step: 1 MiB
+    ZERO_PARTS = 4                      # of them in a step, which a sync of the log may have to wait for
     ZEROED_BYTES_MAX = 64 << 20         # of a larger segment; its rest is only allocated
 
 cdef uint8_t ZEROS[ZEROS_BYTES]
