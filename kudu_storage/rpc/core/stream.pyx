@@ -38,7 +38,6 @@ cdef enum:
     # been offered can no longer be dropped.
     BATCH_BYTES = 1 << 20
     BURST_BYTES = 256 << 10         # after so much one callback reads no more: other sockets have their turn
-    PACKET_BYTES = 16 << 10         # a read of so much may have ended where the kernel cut a larger send
     # Up to it a system call keeps the GIL: it never waits, and getting the GIL back can take far longer than the copy.
     WITH_GIL_BYTES_MAX = 256 << 10
 
@@ -120,7 +119,7 @@ cdef class Stream:
         return self.flush() if self.queue and not self._blocked else 0
 
     cdef bint receive_once(self, Py_ssize_t* left_bytes) except -1:
-        """Whether more is likely to be there."""
+        """Whether more is likely to be there: the room was filled, or a frame is not whole."""
         cdef Side side = self.side
         cdef Py_buffer room
         cdef Py_ssize_t count, room_bytes
@@ -139,7 +138,7 @@ cdef class Stream:
             if count:
                 self._owner.received(count)
         left_bytes[0] -= count
-        return count > 0 and (count == room_bytes or count >= PACKET_BYTES)
+        return count > 0 and (count == room_bytes or (side is not None and side._reader.start < side._reader.end))
 
     cdef Py_ssize_t read(self, void* room, Py_ssize_t room_bytes) except -1:
         """Bytes received. 0: none have come, or the stream has ended and the owner was told."""
