@@ -141,6 +141,15 @@ def test_fsync_loses_nothing_acknowledged_at_any_call(run: str, codec: str, tmp_
     counts.runs.add(f"{run} {codec}")
 
 
+def test_zeros_ahead_cost_no_entry_at_any_call(tmp_path: Path, counts: Counts) -> None:
+    options: dict[str, Any] = {"segment_size": "16KiB", "compression": "none"}
+    with scripted(tmp_path / "log", **options) as script:
+        for _ in range(22):
+            script.append(800)
+    assert sum(kind == "write" and data == bytes(size) for kind, *_, size, data in script.disk.calls()) == 2
+    crash_everywhere(script, counts, tries(2), **options)
+
+
 @pytest.mark.parametrize("codec", ["none", "lz4"])
 @pytest.mark.parametrize("run", list(RUNS))
 def test_interval_loses_nothing_that_was_said_to_be_durable(run: str, codec: str, tmp_path: Path,

@@ -110,28 +110,7 @@ def test_a_segment_counts_as_made_only_when_all_of_it_is_durable(tmp_path: Path)
         mark = len(disk)
         assert log._writer.prepare()
         kinds = [kind for kind, _ in calls_since(disk, mark)]
-        assert kinds == ["unlink", "open", "write", "allocate", "write", "sync"]
-        # Zeros are written where entries will come, so that their syncs write no more than the entries.
-        header = len(disk.calls()[mark + 2][6])
-        assert disk.calls()[mark + 4][4:6] == (header, SEGMENT_BYTES - header)
-        assert (tmp_path / AHEAD).read_bytes()[header:] == bytes(SEGMENT_BYTES - header)
-
-
-def test_a_log_that_gets_much_at_a_time_does_not_write_everything_twice(tmp_path: Path) -> None:
-    def bytes_ahead(entry_bytes: int) -> int:
-        """Written to segments before they had their names."""
-        disk = RecordingDisk()
-        folder = tmp_path / str(entry_bytes)
-        with Log.open(folder, create=True, compression="none", segment_size="2MiB", disk=disk) as log:
-            while log.stats()["sequence"] < 2 or log.stats()["offset"] < 1 << 20:
-                log.append(bytes(entry_bytes)).wait()
-            eventually(lambda: is_ahead(log))
-        calls = disk.calls()
-        fds = [status for kind, _, status, *_, data in calls if kind == "open" and data.endswith(os.fsencode(AHEAD))]
-        return sum(size for kind, fd, _, _, _, size, _ in calls if kind == "write" and fd == fds[-1])
-
-    assert bytes_ahead(16 * KIB) > 1 << 20
-    assert bytes_ahead(400 * KIB) < 1 << 20
+        assert kinds == ["unlink", "open", "write", "allocate", "sync"]
 
 
 def test_segments_of_a_log_that_is_not_busy_are_not_made_ahead(tmp_path: Path) -> None:

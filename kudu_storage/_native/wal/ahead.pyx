@@ -3,32 +3,22 @@
 It is synced with its header before it counts as made, so a roll only gives it its name.
 """
 from libc.errno cimport ENAMETOOLONG, ESTALE
-from libc.stdint cimport uint8_t
 from libc.stdio cimport snprintf
 
 from kudu_storage._native.base.atomics cimport kudu_add
-from kudu_storage._native.base.disk cimport iovec
 from kudu_storage._native.base.posix cimport (
     monotonic_us, pthread_cond_broadcast, pthread_mutex_lock, pthread_mutex_unlock,
 )
 from kudu_storage._native.base.thread_pool cimport pool_is_wanted, pool_run_aside, pool_run_at
 from kudu_storage._native.wal.segment_files cimport (
-    FIRST_ALLOCATION, PATH_BYTES, header_bytes, is_no_space, is_own_folder, make_file, of_sync, segment_name, write_all,
+    FIRST_ALLOCATION, PATH_BYTES, header_bytes, is_no_space, is_own_folder, make_file, of_sync, segment_name,
 )
 from kudu_storage._native.wal.state cimport (
-    AHEAD_BUSY, AHEAD_NONE, AHEAD_READY, AHEAD_WANTED, DURABILITY_FSYNC, DURABILITY_OS, core_retain,
+    AHEAD_BUSY, AHEAD_NONE, AHEAD_READY, AHEAD_WANTED, DURABILITY_OS, core_retain,
 )
 
 cdef enum:
     AHEAD_SHARE = 4                     # the next segment is made when a quarter of this one is full
-    # Zeros make a sync cheaper by a part that does not grow with it. For groups like these they cost as much as they save:
-    # everything is written twice, and the groups wait behind them.
-    LARGE_GROUP_BYTES = 32 << 10
-    ZEROS_BYTES = 64 << 10
-    ZERO_PARTS = 4                      # of them in a step, which a sync of the log may have to wait for
-    ZEROED_BYTES_MAX = 64 << 20         # of a larger segment; its rest is only allocated
-
-cdef uint8_t ZEROS[ZEROS_BYTES]
 
 
 # -- when --------------------------------------------------------------------------------------------------------------
@@ -38,7 +28,6 @@ cdef void ahead_want(LogCore* core) noexcept nogil:
             or core.ahead.tried_sequence == core.sequence + 1 or core.closing:
         return
     core.ahead.sequence = core.ahead.tried_sequence = core.sequence + 1
-    core.ahead.zeros = core.zero_ahead and core.offset < core.segment_groups * LARGE_GROUP_BYTES
     core.ahead.state = AHEAD_WANTED
     _list(core)
 
@@ -112,7 +101,6 @@ cdef bint ahead_prepare(LogCore* core) noexcept nogil:
     if core.ahead.state == AHEAD_NONE and not core.closing and core.poison_errno == 0:
         # A roll that is under way drops it: its number is taken then.
         core.ahead.sequence = core.ahead.tried_sequence = core.seen_sequence + 1
-        core.ahead.zeros = core.zero_ahead
         core.ahead.state = AHEAD_WANTED
     ahead_make(core, False)
     ready = core.ahead.state == AHEAD_READY
@@ -160,7 +148,7 @@ cdef int _step(LogCore* core) noexcept nogil:
         if status < 0:
             return status
         core.ahead.fd = status
-        core.ahead.allocated = core.ahead.zeroed = header_bytes(core, core.ahead.sequence)
+        core.ahead.allocated = header_bytes(core, core.ahead.sequence)
         core.ahead.asked = False
         return 0
     if not core.ahead.asked:
@@ -173,35 +161,8 @@ cdef int _step(LogCore* core) noexcept nogil:
         return 0
     if core.durability == DURABILITY_OS:
         return 1
-    if core.ahead.zeros and core.durability == DURABILITY_FSYNC and core.ahead.zeroed < _zeros_end(core):
-        status = _zero_some(core)
-        return 1 if status == 0 and core.ahead.zeroed == _zeros_end(core) else status
     status = of_sync(core.ops.sync(core.disk, core.ahead.fd))
     return 1 if status == 0 else status
-
-
-cdef inline int64_t _zeros_end(const LogCore* core) noexcept nogil:
-    return min(core.ahead.allocated, <int64_t> ZEROED_BYTES_MAX)
-
-
-cdef int _zero_some(LogCore* core) noexcept nogil:
-    """A file system notes of what is allocated whether it was ever written, so a sync of what was not has more to write. After
-    zeros it has not. Synced with the header, if that was not yet."""
-    cdef iovec parts[ZERO_PARTS]
-    cdef int64_t size = min(_zeros_end(core) - core.ahead.zeroed, <int64_t> ZEROS_BYTES * ZERO_PARTS), status
-    cdef int64_t left = size
-    cdef int count = 0
-    while left:
-        parts[count].iov_base = ZEROS
-        parts[count].iov_len = <size_t> min(left, <int64_t> ZEROS_BYTES)
-        left -= <int64_t> parts[count].iov_len
-        count += 1
-    status = write_all(core, core.ahead.fd, parts, count, size, core.ahead.zeroed)
-    if status == 0:
-        core.ahead.zeroed += size
-        # Bit by bit: syncs of what is appended meanwhile should not wait for all of it.
-        status = of_sync(core.ops.sync(core.disk, core.ahead.fd))
-    return <int> status
 
 
 cdef void _remove_file(LogCore* core) noexcept nogil:

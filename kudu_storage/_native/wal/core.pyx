@@ -43,7 +43,7 @@ from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
 from kudu_storage._native.wal.index_writer cimport index_batch, index_drop, index_flush
 from kudu_storage._native.wal.segment_files cimport (
     FIRST_ALLOCATION, OUT_OF_MEMORY, PATH_BYTES, header_bytes, is_no_space, is_own_folder, is_unlinked, make_segment,
-    of_sync, segment_name, write_all,
+    of_sync, segment_name, write_all, zero_ahead,
 )
 from kudu_storage._native.wal.state cimport (
     AHEAD_NONE, BOUND_COUNT, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, FIRST_BOUND_US, Durations, core_retain,
@@ -260,9 +260,8 @@ cdef int _open_segment(LogCore* core) noexcept nogil:
     core.sequence = sequence
     core.offset = header
     core.allocated = allocated
-    core.calm_offset = 0
+    core.calm_offset = core.zeroed = 0
     core.segment_entries = 0
-    core.segment_groups = 0
     core.segment_min_index = 0
     core.segment_max_index = 0
     core.segment_last_index = 0
@@ -422,6 +421,8 @@ cdef int64_t _write_piece(LogCore* core, Group* group, int first, int end) noexc
         return 0
     status = _make_room(core, group.bytes + size)
     if status == 0:
+        status = zero_ahead(core, group.bytes + size)
+    if status == 0:
         group.is_begun = True
         status = write_all(core, core.fd, group.parts + first, min(end, group.count) - first, size, core.offset + group.bytes)
     if status == 0:
@@ -478,7 +479,6 @@ cdef int64_t _write_group(LogCore* core, Group* group) noexcept nogil:
                 core.segment_min_index = batch.first_index
             core.segment_max_index = max(core.segment_max_index, batch.first_index + batch.count - 1)
     core.offset = offset
-    core.segment_groups += 1
     if core.durability == DURABILITY_FSYNC and group.bytes < BULK_BYTES and core.segment_last_index != last_index:
         note_awaited(core.lock_device)
     return 0

@@ -31,3 +31,7 @@ cdef bint is_unlinked(const LogCore* core) noexcept nogil
 cdef int make_file(LogCore* core, const char* temporary, int64_t sequence) noexcept nogil
 # The next segment as a roll makes it: header, sync, its name, sync of the folder. Its descriptor, -errno or OUT_OF_MEMORY.
 cdef int make_segment(LogCore* core, int64_t sequence) noexcept nogil
+# The pumper calls it before it writes `size` bytes at the open segment's offset. A file system notes of allocated space whether it
+# was ever written, and each sync of a first write has that to write too. Zeros behind those bytes spare the next groups this.
+# 0 or -errno; no space for zeros is no failure.
+cdef int zero_ahead(LogCore* core, int64_t size) noexcept nogil

@@ -4,7 +4,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.stdio cimport snprintf
 from libc.stdlib cimport free, malloc
 
-from kudu_storage._native.wal.state cimport DURABILITY_OS
+from kudu_storage._native.wal.state cimport DURABILITY_FSYNC, DURABILITY_OS
 from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_fixed32, put_varint, varint_size
 
 cdef extern from "<fcntl.h>" nogil:
@@ -40,6 +40,12 @@ cdef extern from * nogil:
 
 cdef enum:
     MAGIC_BYTES = 12                    # and the header's length
+    # Zeros make a sync cheaper by a part that does not grow with it. For larger groups they cost as much as they save.
+    SMALL_GROUP_BYTES = 32 << 10
+    SMALL_GROUPS_MIN = 16               # in a row: COMMITs between large groups are no reason for zeros
+    ZEROS_BYTES = 128 << 10             # a step, which one group's sync waits for
+
+cdef uint8_t ZEROS[ZEROS_BYTES]
 
 
 cdef bint is_no_space(int64_t status) noexcept nogil:
@@ -67,6 +73,20 @@ cdef int64_t write_all(LogCore* core, int fd, iovec* parts, int count, int64_t t
             parts[0].iov_base = <uint8_t*> parts[0].iov_base + status
             parts[0].iov_len -= <size_t> status
     return 0
+
+
+cdef int zero_ahead(LogCore* core, int64_t size) noexcept nogil:
+    cdef int64_t begin = core.offset + size, end = min(begin - begin % ZEROS_BYTES + ZEROS_BYTES, core.allocated), status
+    cdef iovec part
+    if core.durability != DURABILITY_FSYNC or not core.zero_ahead:
+        return 0
+    core.small_groups = core.small_groups + 1 if size < SMALL_GROUP_BYTES else 0
+    if core.small_groups < SMALL_GROUPS_MIN or not core.zeroed < begin < end:
+        return 0
+    core.zeroed = end
+    part.iov_base, part.iov_len = ZEROS, <size_t> (end - begin)
+    status = write_all(core, core.fd, &part, 1, end - begin, begin)
+    return 0 if is_no_space(status) else <int> status
 
 
 # -- whose folder it is ------------------------------------------------------------------------------------------------

@@ -39,9 +39,7 @@ cdef struct Ahead:
     int fd                      # -1: no file
     int64_t sequence
     int64_t allocated
-    int64_t zeroed
     bint asked                  # for space
-    bint zeros                  # are written to it
 
 # An eventfd that is told once, when the operation is acknowledged, or never will be by this core.
 cdef struct Listener:
@@ -76,7 +74,7 @@ cdef struct LogCore:
     int64_t interval_us
     int64_t segment_bytes
     int64_t idle_us                 # without a group for so long a log lets go of space
-    bint zero_ahead                 # segments made ahead are written with zeros (DURABILITY_FSYNC)
+    bint zero_ahead                 # zeros are written ahead of small groups (DURABILITY_FSYNC)
     VoidList* voids
     size_t queued_bytes_max
     int64_t fork_generation
@@ -129,10 +127,11 @@ cdef struct LogCore:
     int64_t sequence                # of the open segment, or of the last one
     int64_t offset                  # where the next entry goes
     int64_t allocated
+    int64_t zeroed                  # up to here zeros were written ahead of the entries
+    int64_t small_groups            # since the last large one
     int64_t calm_offset             # where the segment was when the log was idle
     int64_t rolls
     int64_t segment_entries
-    int64_t segment_groups
     int64_t segment_min_index
     int64_t segment_max_index
     int64_t segment_last_index      # of the last REPLICATE

@@ -260,7 +260,7 @@ cdef class LogWriter:
         sequence: number of the last segment that exists.
         term, last_term, next_index: where the log goes on: terms of new entries and of the last one.
         idle_s: without a group for so long, or up to twice that, the log lets go of space beyond 64 KiB.
-        zero_ahead: write zeros to segments that are made ahead of need, for durability 0.
+        zero_ahead: write zeros ahead of small groups, for durability 0.
         lock: device and inode of the folder's lock file, if the caller holds it: the log notices when the folder is gone.
         voids: where to tell what was replaced. Default: one of its own.
         disk: the file system.

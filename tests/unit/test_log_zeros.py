@@ -1,0 +1,60 @@
+"""Zeros ahead of the entries: only for small synced groups, never over an entry, harmless when there is no space."""
+from __future__ import annotations
+
+import errno
+import random
+
+import pytest
+
+from kudu_storage import Log
+from kudu_storage._native.base.disk import RecordingDisk
+from kudu_storage.errors import LogPoisoned
+
+KIB = 1024
+SMALL_GROUPS_MIN = 16
+
+
+def zero_writes(disk):
+    return [size for kind, *_, size, data in disk.calls() if kind == "write" and data == bytes(size)]
+
+
+def payloads_in(path):
+    with Log.open(path) as log:
+        return list(log.payloads())
+
+
+@pytest.mark.parametrize(("durability", "sizes", "has_zeros"), [
+    ("fsync", [8 * KIB], True), ("fsync", [1, 31 * KIB, 4096 - 50], True), ("fsync", [KIB] * 20 + [200 * KIB], True),
+    ("fsync", [40 * KIB], False), ("fsync", [40 * KIB, 10], False), ("os", [8 * KIB], False),
+    ("interval:1s", [8 * KIB], False)])
+def test_zeros_are_for_small_synced_groups_and_hit_no_entry(durability, sizes, has_zeros, tmp_path):
+    disk, dice = RecordingDisk(), random.Random(1)
+    payloads = [dice.randbytes(size) for size in (sizes * 100)[:100]]
+    with Log.open(tmp_path, create=True, disk=disk, durability=durability, segment_size="300KiB") as log:
+        for payload in payloads:
+            log.append(payload).wait()
+        assert all(path.stat().st_size <= 301 * KIB for path in tmp_path.glob("wal-*"))
+    assert bool(zero_writes(disk)) == has_zeros
+    assert sum(zero_writes(disk)) <= sum(map(len, payloads)) + 128 * KIB
+    assert payloads_in(tmp_path) == payloads
+
+
+def about_to_write_zeros(path, error):
+    disk = RecordingDisk()
+    log = Log.open(path, create=True, disk=disk)
+    for _ in range(SMALL_GROUPS_MIN - 1):
+        log.append(b"early").wait()
+    disk.fail("write", 1, error)
+    return log
+
+
+def test_no_space_for_zeros_refuses_no_entry(tmp_path):
+    with about_to_write_zeros(tmp_path, errno.ENOSPC) as log:
+        log.append(b"late").wait()
+    assert payloads_in(tmp_path) == [b"early"] * (SMALL_GROUPS_MIN - 1) + [b"late"]
+
+
+def test_a_disk_that_fails_at_the_zeros_poisons_the_log(tmp_path):
+    with pytest.raises(LogPoisoned, match="a write failed"), about_to_write_zeros(tmp_path, errno.EIO) as log:
+        log.append(b"late").wait()
+    assert payloads_in(tmp_path) == [b"early"] * (SMALL_GROUPS_MIN - 1)
