@@ -35,7 +35,7 @@ CIMPORT = re.compile(r"^\s*from\s+((?:kudu_storage|consensus)[\w.]*)\s+cimport\s
 
 
 def extensions() -> list[Extension]:
-    compile_args = ["-Og", "-g1", "-UNDEBUG"] if DEBUG else ["-O3", "-g0"]
+    compile_args = ["-Og", "-g1", "-UNDEBUG"] if DEBUG else ["-O3", "-g0", "-fno-plt"]
     compile_args += ["-fvisibility=hidden", "-Wno-unreachable-code", "-Wno-attributes"]
     link_args: list[str] = []
     if SANITIZE:
@@ -69,6 +69,7 @@ def directives() -> dict[str, object]:
         "wraparound": False,
         "cdivision": True,
         "initializedcheck": DEBUG,
+        "auto_pickle": False,       # it takes a pointer to bytes for text, and the copy then points to freed memory
         "embedsignature": True,
         "freethreading_compatible": False,
     }

@@ -1,4 +1,3 @@
-# cython: auto_pickle=False
 """The clocks and the luck of a replica that runs in real time."""
 from libc.stdint cimport int64_t
 

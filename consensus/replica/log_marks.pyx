@@ -1,4 +1,3 @@
-# cython: auto_pickle=False
 """How far in bytes and in time one place in the log is behind another. Pure.
 
 One mark a batch, at most MARKS_MAX: then every second one of the older half is forgotten, so that what is long ago is

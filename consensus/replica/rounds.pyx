@@ -1,4 +1,4 @@
-# cython: boundscheck=True, auto_pickle=False
+# cython: boundscheck=True
 """Who waits for which operation, and until when: proposals on their way, and what they may be told. Opens nothing.
 
 P1  Each waiter is told once: a result, or why there is none.

@@ -7,6 +7,7 @@ BOUNDS_S = tuple([FIRST_BOUND_S * (1 << doubling) for doubling in range(BOUNDS_C
 
 
 @cython.final
+@cython.auto_pickle(True)
 cdef class Durations:
     """See durations.pyi."""
 

@@ -1,4 +1,3 @@
-# cython: auto_pickle=False
 """The hybrid clock: timestamps that only rise, made of this machine's clock and of what other processes say. Opens
 nothing. What a timestamp is made of: hybrid_time.py.
 

@@ -1,4 +1,3 @@
-# cython: auto_pickle=False
 """What runs for each batch that a replica checks and applies: the native bases of Admission (admission.py) and
 LogApplier (applying.py), which state the rules and do all that is rare. One thread at a time.
 """

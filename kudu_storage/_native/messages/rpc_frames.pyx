@@ -1,4 +1,4 @@
-# cython: boundscheck=True, nonecheck=True, auto_pickle=False
+# cython: boundscheck=True, nonecheck=True
 """Frames of krpc: cut out of received memory, and put together. The format and F1 to F5 are in rpc/framing.py.
 
 A header that is not as writers write it (unknown or doubled fields, damage) or that tells of an error gives None, and

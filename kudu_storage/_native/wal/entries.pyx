@@ -170,6 +170,16 @@ cdef class Entry:
     def __repr__(self):
         return f"<Entry {self.term}.{self.index} {self.size} bytes>"
 
+    def __reduce__(self):
+        return _copied_entry, (bytes(self), self.term, self.index, self.timestamp, self.op_type, self.is_user)
+
+
+def _copied_entry(bytes payload not None, term, index, timestamp, op_type, is_user):
+    cdef Found found
+    found.data, found.size = payload, len(payload)
+    found.term, found.index, found.timestamp, found.op_type, found.is_user = term, index, timestamp, op_type, is_user
+    return make_entry(payload, &found)
+
 
 cdef Entry make_entry(object owner, const Found* found):
     cdef Entry made = Entry.__new__(Entry)

@@ -33,6 +33,7 @@ cdef object _malformed():
 
 @cython.no_gc
 @cython.freelist(256)
+@cython.auto_pickle(True)
 cdef class Operation:
     """One operation, for its state machine. `payload` is None for those that are not the state machine's."""
     cdef readonly int64_t index

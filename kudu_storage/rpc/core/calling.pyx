@@ -1,4 +1,4 @@
-# cython: boundscheck=True, nonecheck=True, auto_pickle=False
+# cython: boundscheck=True, nonecheck=True
 """A client's calls from their start to their outcome. C1 to C6 are in rpc/connection.py. Runs on one loop's thread."""
 cimport cython
 from libc.math cimport isnan

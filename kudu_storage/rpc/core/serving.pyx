@@ -1,4 +1,4 @@
-# cython: boundscheck=True, nonecheck=True, auto_pickle=False
+# cython: boundscheck=True, nonecheck=True
 """A server's requests from their frames to their answers. V1 to V5 are in rpc/server.py, S1 and S2 in rpc/services.py.
 
 Runs on one loop's thread.

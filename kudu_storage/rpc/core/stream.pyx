@@ -1,4 +1,4 @@
-# cython: boundscheck=True, nonecheck=True, auto_pickle=False
+# cython: boundscheck=True, nonecheck=True
 """The bytes of a connection, between its socket and its frames. L1 to L4 are in rpc/link.py.
 
 A Stream and a Side call each other in C. Any other link or owner (TLS) is called by the protocols of rpc/link.py.
