@@ -8,6 +8,7 @@ from pathlib import Path
 import hypothesis
 import oracle
 from effort import EFFORT
+from fork_server import ForkServer
 
 import kudu_storage
 
@@ -19,6 +20,7 @@ os.environ["PYTHONSAFEPATH"] = "1"
 # No test cuts a real server's power, and its syncs hold up those of all other tests. It would also compile each scan's
 # projection, which takes longer than the scans here.
 oracle.REAL_FLAGS += ["--never_fsync", "--mrs_use_codegen=false"]
+oracle.FORK_SERVER = ForkServer()
 
 # How long an example takes says more of the machine than of the code. The usual run is seeded, as it is in CI.
 hypothesis.settings.register_profile("untimed", deadline=None, derandomize=EFFORT <= 1,

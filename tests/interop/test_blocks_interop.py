@@ -56,8 +56,7 @@ def test_the_real_tool_finds_nothing_wrong_with_what_we_formatted_and_wrote(kudu
     assert "Misaligned" not in real
     assert without_order(ours("check", *place(tmp_path)).stdout) == without_order(real)
     for block_id, size in live.items():
-        dumped = subprocess.run([kudu.program("kudu"), "fs", "dump", "block", str(block_id), *flags],
-                                env=kudu.environment(), capture_output=True, check=True).stdout
+        dumped = kudu.run_bytes("fs", "dump", "block", str(block_id), *flags, check=True).stdout
         assert dumped == content(block_id, size) == ours("dump", "block", block_id, *place(tmp_path)).stdout_bytes
     tree = kudu.run("fs", "dump", "tree", *flags, check=True).stdout
     assert sorted(tree.splitlines()) == sorted(ours("dump", "tree", *place(tmp_path)).stdout.splitlines())
@@ -190,9 +189,8 @@ def test_live_blocks_are_those_that_the_real_tool_lists(kudu: oracle.KuduBinarie
         live = manager.live_blocks()
         assert sorted(live) == sorted(map(int, listed.stdout.split())) != []
         for block_id in sorted(live)[::40]:
-            dumped = subprocess.run(
-                [kudu.program("kudu"), "fs", "dump", "block", str(block_id), *flags, f"--block_manager={kind}"],
-                env=kudu.environment(), capture_output=True, check=True).stdout
+            dumped = kudu.run_bytes("fs", "dump", "block", str(block_id), *flags, f"--block_manager={kind}",
+                                    check=True).stdout
             with manager.open_block(block_id) as block:
                 assert block.read() == dumped
 

@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import random
 import shutil
-import subprocess
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
@@ -62,9 +61,8 @@ def file_system(kudu: oracle.KuduBinaries, tmp_path: Path) -> Path:
 
 
 def real_values(kudu: oracle.KuduBinaries, root: Path, block_id: int) -> bytes:
-    done = subprocess.run([kudu.program("kudu"), "fs", "dump", "cfile", str(block_id), f"--fs_wal_dir={root}",
-                           f"--fs_data_dirs={root}", "--print_meta=false"], env=kudu.environment(), capture_output=True,
-                          timeout=120, check=False)
+    done = kudu.run_bytes("fs", "dump", "cfile", str(block_id), f"--fs_wal_dir={root}",
+                          f"--fs_data_dirs={root}", "--print_meta=false")
     assert done.returncode == 0, done.stderr.decode()
     return done.stdout
 
@@ -172,10 +170,8 @@ def test_stopped_servers_files_are_printed_as_the_real_tool_prints_them(kudu: or
         reader = open_column_file(cfiles.source_of(block.path, block.offset, block.length))
         if not reader.num_values:
             continue                    # a bloom file, which the tool cannot print
-        done = subprocess.run([kudu.program("kudu"), "fs", "dump", "cfile", str(block.block_id),
-                               f"--fs_wal_dir={root}/wal",
-                               f"--fs_data_dirs={root}/data", "--print_meta=false"], env=kudu.environment(),
-                              capture_output=True, timeout=120, check=True)
+        done = kudu.run_bytes("fs", "dump", "cfile", str(block.block_id), f"--fs_wal_dir={root}/wal",
+                              f"--fs_data_dirs={root}/data", "--print_meta=false", check=True)
         assert done.stdout == "".join(f"{text}\n" for text in value_texts(reader)).encode("utf-8", "surrogateescape")
         found += 1
     assert found

@@ -31,8 +31,7 @@ STOPPED = ROOT / "kudu-fixtures-disk" if ROOT is not None else None
 
 def real_dump(kudu: oracle.KuduBinaries, path: Path, dump_format: DumpFormat) -> tuple[int, bytes]:
     option = [] if dump_format == "default" else [f"-{dump_format}"]
-    done = subprocess.run([kudu.program("kudu"), "pbc", "dump", *option, str(path)], env=kudu.environment(),
-                          capture_output=True, timeout=60, check=False)
+    done = kudu.run_bytes("pbc", "dump", *option, str(path))
     return done.returncode, done.stdout
 
 

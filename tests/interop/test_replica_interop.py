@@ -36,8 +36,7 @@ def superblocks(flags: list[str]) -> list[Path]:
 
 
 def theirs(kudu: oracle.KuduBinaries, *arguments: str) -> subprocess.CompletedProcess[bytes]:
-    return subprocess.run([kudu.program("kudu"), *arguments, *oracle.CLOCK_FLAGS], env=kudu.environment(),
-                          capture_output=True)
+    return kudu.run_bytes(*arguments, *oracle.CLOCK_FLAGS)
 
 
 def ours(group: click.Group, *arguments: str) -> bytes:

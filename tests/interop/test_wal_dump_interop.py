@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import io
 import random
-import subprocess
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -23,8 +22,7 @@ from kudu_storage.wal.dump import dump_segment
 
 def real_dump(kudu: oracle.KuduBinaries, path: Path, mode: str, truncate: int) -> tuple[int, bytes]:
     """Exit code and standard output."""
-    done = subprocess.run([kudu.program("kudu"), "wal", "dump", f"-print_entries={mode}", f"-truncate_data={truncate}",
-                           str(path)], env=kudu.environment(), capture_output=True, timeout=120, check=False)
+    done = kudu.run_bytes("wal", "dump", f"-print_entries={mode}", f"-truncate_data={truncate}", str(path))
     return done.returncode, done.stdout
 
 

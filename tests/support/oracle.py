@@ -14,6 +14,7 @@ import atexit
 import base64
 import contextlib
 import functools
+import io
 import json
 import os
 import re
@@ -29,6 +30,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
+from fork_server import ForkServer
 from ports import reserve_address
 from waiting import Seldom
 
@@ -52,8 +54,10 @@ SERVER_FLAGS = (
 )
 # What real servers get beyond those. conftest.py fills it for the tests; benchmarks measure Kudu as it comes.
 REAL_FLAGS: list[str] = []
-# For a master that only the real tool talks to. With the usual keys most of its start is the search for primes.
-SHORT_KEYS = ("--ipki_ca_key_size=1024", "--ipki_server_key_size=1024", "--tsk_num_rsa_bits=1024")
+FORK_SERVER: ForkServer | None = None  # for the tool; likewise
+# For servers that only the real tool talks to. With the usual keys most of their start is the search for primes.
+SHORT_KEY = "--ipki_server_key_size=1024"
+SHORT_KEYS = (SHORT_KEY, "--ipki_ca_key_size=1024", "--tsk_num_rsa_bits=1024")
 JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")  # for short programs: less work for the compiler
 READY_SECONDS = 60.0  # a loaded two-core machine starts a server in two to five
 STOP_SECONDS = 20.0
@@ -92,15 +96,24 @@ class KuduBinaries:
             "SASL_PATH": str(self.home / "lib" / "sasl2"),
         }
 
-    def run(self, *arguments: str | os.PathLike[str], timeout_s: float = 120.0,
-            check: bool = False) -> subprocess.CompletedProcess[str]:
+    def run_bytes(self, *arguments: str | os.PathLike[str], timeout_s: float = 120.0,
+                  check: bool = False) -> subprocess.CompletedProcess[bytes]:
         """Run the `kudu` tool; with `check`, a failure is an OracleError that carries what the tool said."""
         command = [self.program("kudu"), *(os.fspath(argument) for argument in arguments)]
-        done = subprocess.run(command, env=self.environment(), timeout=timeout_s, check=False,
-                              stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="surrogateescape")
+        done = FORK_SERVER.run(command, self.environment(), timeout_s) if FORK_SERVER else None
+        if done is None:
+            done = subprocess.run(command, env=self.environment(), timeout=timeout_s, check=False, capture_output=True,
+                                  stdin=subprocess.DEVNULL)
         if check and done.returncode != 0:
-            raise OracleError(f"kudu {' '.join(command[1:])} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
+            said = _text(done.stdout + done.stderr)
+            raise OracleError(f"kudu {' '.join(command[1:])} ended with {done.returncode}:\n{said}")
         return done
+
+    def run(self, *arguments: str | os.PathLike[str], timeout_s: float = 120.0,
+            check: bool = False) -> subprocess.CompletedProcess[str]:
+        """run_bytes() whose output is text."""
+        done = self.run_bytes(*arguments, timeout_s=timeout_s, check=check)
+        return subprocess.CompletedProcess(done.args, done.returncode, _text(done.stdout), _text(done.stderr))
 
     def java_command(self, source: Path, options: Sequence[str] = ()) -> list[str]:
         """For tests: what runs a program with Kudu's Java client, or a skip. options: of the JVM."""
@@ -117,6 +130,10 @@ class KuduBinaries:
                               timeout=240, check=False)
         assert done.returncode == 0, done.stderr
         return done.stdout.splitlines()
+
+
+def _text(output: bytes) -> str:
+    return io.TextIOWrapper(io.BytesIO(output), "utf-8", "surrogateescape").read()
 
 
 def cache_dir() -> Path:
@@ -646,7 +663,7 @@ def cluster_on_replica(binaries: KuduBinaries, replica_dir: Path, folder: Path, 
 
     The master's catalogue is rebuilt by Kudu from what the tablet server holds. Tables keep their names, not their ids.
     """
-    cluster = MiniCluster(binaries, folder, tservers=1, master_flags=SHORT_KEYS, tserver_flags=flags)
+    cluster = MiniCluster(binaries, folder, tservers=1, master_flags=SHORT_KEYS, tserver_flags=[SHORT_KEY, *flags])
     (tserver,) = cluster.tservers
     with start_tserver_on_replica(binaries, replica_dir, tserver.folder, uuid=uuid, flags=flags) as replica:
         assert replica.server.address is not None

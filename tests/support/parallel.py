@@ -58,11 +58,22 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.freeze()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, pytest.CollectReport, object]:
+    """Each worker begins elsewhere in a folder, so that one of them compiles a file and the others find it cached."""
+    report = yield
+    worker = getattr(collector.config, "workerinput", None)
+    if worker is not None and isinstance(collector, pytest.Directory):
+        first = len(report.result) * int(worker["workerid"].removeprefix("gw")) // worker["workercount"]
+        report.result = report.result[first:] + report.result[:first]
+    return report
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if hasattr(config, "workerinput"):
         places: dict[str, float] = {f"tests/{name}.py": place for place, name in enumerate(LONGEST)}
-        files = dict.fromkeys(map(_file_of, items))
+        files = sorted(set(map(_file_of, items)))
         for folder, in_folder in itertools.groupby(files, os.path.dirname):
             # The other files of a folder are spread over the run, or all workers would wait for servers at once.
             others = [file for file in in_folder if file not in places]

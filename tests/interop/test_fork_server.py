@@ -1,0 +1,34 @@
+"""The real tool does the same when it is forked as when it is started."""
+from __future__ import annotations
+
+import os
+import subprocess
+
+import oracle
+import pytest
+
+pytestmark = pytest.mark.interop
+
+
+def test_forked_runs_say_what_started_ones_say(tmp_path, monkeypatch):
+    kudu = oracle.require_kudu()
+    for name in "ab":
+        kudu.run("fs", "format", f"--fs_wal_dir={tmp_path / name}", check=True)
+    commands = [["table", "--help"], ["pbc", "dump", "instance"], ["pbc", "dump", "", "ü \udcff"], ["--version"]]
+
+    def outcomes(name):
+        monkeypatch.chdir(tmp_path / name)
+        return [vars(kudu.run(*command)) for command in commands]
+
+    forked = [outcomes(name) for name in "ab"]
+    assert len({said[1]["stdout"].split("uuid: ")[1].split()[0] for said in forked}) == 2
+    monkeypatch.setattr(oracle, "FORK_SERVER", None)
+    assert [outcomes(name) for name in "ab"] == forked
+
+
+def test_a_run_that_hangs_is_ended_and_the_next_one_works(tmp_path):
+    kudu = oracle.require_kudu()
+    os.mkfifo(tmp_path / "pipe")
+    with pytest.raises(subprocess.TimeoutExpired):
+        kudu.run("pbc", "dump", tmp_path / "pipe", timeout_s=0.1)
+    assert oracle.VERSION in kudu.run("--version", check=True).stdout
