@@ -1,6 +1,6 @@
 """Replicated writes: three processes on the loopback, a client in the fourth; ours, etcd, pysyncobj, the limit in C.
 
-    python bench/replicas/compare.py [--rounds 5] [--seconds 3] [--systems ours etcd pysyncobj] [--json FILE]
+    python bench/replicas/compare.py [--rounds 5] [--seconds 3] [--systems ours uvloop etcd pysyncobj] [--json FILE]
 
 Rounds are interleaved; each starts fresh groups on empty folders of the same disk. Prints, of each case, the median
 with the smallest and the largest, and ratios formed within a round. "local": proposers in the leader's own process.
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import itertools
 import json
 import os
 import shutil
@@ -30,6 +31,7 @@ ROOT = Path(__file__).resolve().parents[2]
 # Name, calls under way, values a call.
 CASES = (("64 under way", 64, 1), ("64 in a call", 1, 64), ("one", 1, 1))
 WARM = (4, 64, 1.0)     # before them: a log's first segment is not like those that follow
+OURS = ("ours", "uvloop")
 Row = dict[str, float]
 
 
@@ -101,12 +103,12 @@ def report(rounds: list[dict[str, dict[str, Row]]], sync: bool) -> None:
                       f"{spread([r['p99_ms'] for r in rows], 3):26}"
                       + (f"  CPU us a value: servers {spread([r['servers_cpu_us'] for r in rows], 0)}, client "
                          f"{spread([r['client_cpu_us'] for r in rows], 0)}" if "servers_cpu_us" in rows[0] else ""))
-        for other in rounds[0]:
-            if other == "ours" or "ours" not in rounds[0] or case not in rounds[0]["ours"]:
+        for ours, other in itertools.product(OURS, rounds[0]):
+            if other in OURS or case not in rounds[0].get(ours, ()):
                 continue
             base = case.removeprefix("local, ")
-            pairs = [(found["ours"][case], found[other][base]) for found in rounds]
-            print(f"    ours / {other}: values/s "
+            pairs = [(found[ours][case], found[other][base]) for found in rounds]
+            print(f"    {ours} / {other}: values/s "
                   f"{spread([a['values_per_s'] / b['values_per_s'] for a, b in pairs])}, p50 "
                   f"{spread([a['p50_ms'] / b['p50_ms'] for a, b in pairs])}, p99 "
                   f"{spread([a['p99_ms'] / b['p99_ms'] for a, b in pairs])}")

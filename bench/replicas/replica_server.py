@@ -1,6 +1,6 @@
 """One replica of ours as a process, and a krpc service by which others reach it: an embedding server, a small one.
 
-    python replica_server.py FOLDER NAME '{"a": "127.0.0.1:...", ...}' SERVICE_PORT DURABILITY
+    python replica_server.py FOLDER NAME '{"a": "127.0.0.1:...", ...}' SERVICE_PORT DURABILITY [uvloop]
 
 Service bench.Values: `Put` takes a value, `PutMany` values behind a u32 that says how large each is; both answer
 nothing once they are applied. `Status`, `Snapshot` and `Local` speak JSON. The state machine counts.
@@ -8,6 +8,7 @@ nothing once they are applied. `Status`, `Snapshot` and `Local` speak JSON. The 
 from __future__ import annotations
 
 import asyncio
+import importlib
 import json
 import random
 import resource
@@ -74,10 +75,10 @@ class Values:
         """Proposers in this process: as many as `outstanding`, each a task that proposes again and again."""
         job = json.loads(bytes(request.message))
         end = time.perf_counter() + job["seconds"]
-        batch = [random.randbytes(job["bytes"]) for _ in range(job["batch"])]
         times: list[float] = []
 
         async def proposer() -> None:
+            batch = [random.randbytes(job["bytes"]) for _ in range(job["batch"])]   # its own, or LZ4 would find them
             now = time.perf_counter()
             while now < end:
                 if len(batch) == 1:
@@ -124,4 +125,5 @@ async def serve(folder: str, name: str, peers: dict[str, str], port: int, durabi
 
 
 if __name__ == "__main__":
-    asyncio.run(serve(sys.argv[1], sys.argv[2], json.loads(sys.argv[3]), int(sys.argv[4]), sys.argv[5]))
+    loop = importlib.import_module(sys.argv[6]) if sys.argv[6:] else asyncio
+    loop.run(serve(sys.argv[1], sys.argv[2], json.loads(sys.argv[3]), int(sys.argv[4]), sys.argv[5]))

@@ -201,6 +201,13 @@ class Ours(System):
         return OurCaller(await connect_krpc("127.0.0.1", self.ports[number], ConnectionOptions(user="bench")))
 
 
+class OursOnUvloop(Ours):
+    """Only the servers are. The client is the same for all systems."""
+
+    def __init__(self, folder: Path, sync: bool, value_bytes: int = 1024) -> None:
+        super().__init__(folder, sync, value_bytes, ("uvloop",))
+
+
 # -- etcd --------------------------------------------------------------------------------------------------------------
 def _field(number: int, data: bytes) -> bytes:
     length, size = len(data), b""
@@ -400,4 +407,4 @@ class SyncObj(System):
         return caller
 
 
-SYSTEMS: dict[str, type[System]] = {"ours": Ours, "etcd": Etcd, "pysyncobj": SyncObj}
+SYSTEMS: dict[str, type[System]] = {"ours": Ours, "uvloop": OursOnUvloop, "etcd": Etcd, "pysyncobj": SyncObj}

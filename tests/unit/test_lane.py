@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 import tablet_group
+import uvloop
 from replica_group import TIMING, Group, Register
 from replica_process import free_addresses
-from waiting import WAIT_S, Seldom, in_loop, until, until_answer
+from waiting import TEST_S, WAIT_S, Seldom, in_loop, until, until_answer
 from write_requests import inserts
 
 import consensus
@@ -24,7 +25,7 @@ from consensus.replica.spool import SpoolFile
 from consensus.transport import Endpoint
 from consensus.transport.copying import CopyingTransport
 from kudu_storage._native.base.disk import RecordingDisk
-from kudu_storage.errors import LogPoisoned, ReplicaClosed
+from kudu_storage.errors import LogPoisoned, ReplicaClosed, Timeout
 
 PACKAGES = (*(str(Path(package.__file__).parent) for package in (consensus, kudu_storage)), "<string>")
 # No member stands for election because this machine is busy.
@@ -163,3 +164,24 @@ async def test_a_proposal_that_finds_the_log_failed_is_told(tmp_path, express_la
             leader._log.append(b"y").wait()
         await until(lambda: leader.failure)
         assert isinstance(waiting.exception(), ReplicaClosed)
+
+
+@pytest.mark.parametrize("durability", ["fsync", "os"])
+def test_a_group_runs_on_uvloop_through_the_loss_of_its_leader(tmp_path, durability):
+    async def main():
+        async with Group(tmp_path, wire=True, timing=PATIENT, durability=durability) as group:
+            leader = await elect_a(group)
+            await until_answer(lambda: python_of(lambda: leader.submit(b"x", WAIT_S)), lambda ran: not ran)
+            count = await leader.propose(b"last", timeout=WAIT_S)
+            await group.level()
+            await group.stop("a")
+            successor, seldom = group.replicas["b"], Seldom()
+            driver = successor._member.driver
+            driver.feed(Quiesce(False))
+            await until(lambda: successor.is_leader or (seldom.is_due() and driver.feed(RunElection())))
+            assert await successor.propose(b"next", timeout=WAIT_S) == count + 1
+            await group.stop("c")
+            with pytest.raises(Timeout):
+                await successor.propose(b"alone", timeout=0.02)
+
+    uvloop.run(asyncio.wait_for(main(), TEST_S))

@@ -260,3 +260,25 @@ def test_a_call_is_freed_with_its_answer_and_connections_when_they_have_ended() 
     ended = run(main())
     gc.collect()
     assert [each() for each in ended] == [None, None]
+
+
+def test_a_burst_is_taken_in_one_callback_wherever_the_readers_memory_ends() -> None:
+    async def main() -> None:
+        taken, taken_at_the_end = [], []
+
+        def handler(request: Any) -> bytes:
+            if not taken:
+                follow_up(asyncio.get_running_loop(), lambda: taken_at_the_end.append(len(taken)))
+            taken.append(request.call_id)
+            return b""
+
+        client, _, server = pair({"Count": handler})
+        await client.call(ECHO, b"")
+        for _ in range(8):
+            taken.clear()
+            await asyncio.gather(*(client.call(Method(SERVICE, "Count"), bytes(1000)) for _ in range(60)))
+        assert taken_at_the_end == [60] * 8
+        await client.close()
+        await server.stop()
+
+    run(main())
