@@ -33,6 +33,7 @@ from load import Figures, Load
 from systems import OurCaller, Ours, resident_bytes
 
 MIB = 1 << 20
+BYTES_PER_S_MAX = 1000 * MIB
 
 
 def disk_rate(folder: Path, mib: int) -> float:
@@ -95,7 +96,8 @@ async def until_level(system: Ours, leader: int, name: str, load: Load | None) -
     began = time.perf_counter()
     meanwhile = load and asyncio.create_task(load.run(3600, 0))
     while (lag := await lag_bytes(watcher, name)) > MIB:
-        await asyncio.sleep(0.02)
+        # Each question holds up a write, and none is asked while the level group is measured.
+        await asyncio.sleep(max(lag / BYTES_PER_S_MAX, 0.02))
     rate = (first - lag) / MIB / (time.perf_counter() - began)
     if load is None:
         return rate, None

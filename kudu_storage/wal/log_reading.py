@@ -155,12 +155,13 @@ class LogReading:
             facts, below = owner
             # It may be closed this moment: then its footer is behind what was acknowledged.
             segment = self.open_segment(facts.sequence, ignore_footer=facts.is_open)
+            writer = self.writer        # of this file: after a cut its number may be another's
         try:
             if facts.is_open:
                 segment.end_offset = segment.file_size = state["offset"]
                 cuts = cuts_of(segment) if state["segment_replacements"] else None
             else:
-                cuts = self._replaced.of_closed(segment, segments)
+                cuts = self._replaced.of_closed(segment, segments, writer)
             return Place(segment, self._hint(segment, index, below, cuts), below, cuts, facts, state["written_index"])
         except BaseException:
             segment.close()
@@ -210,7 +211,7 @@ class LogReading:
         if last - first >= PLACES_MAX:
             return False                # a footer has no checksum: its numbers are not to be trusted with memory
         with self.open_segment(facts.sequence) as segment:
-            if segment.v1 or self._replaced.of_closed(segment, segments) is not None:
+            if segment.v1 or self._replaced.of_closed(segment, segments, self.writer) is not None:
                 return False
             try:
                 slots = self._index.slots(first, last)

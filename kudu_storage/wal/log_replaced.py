@@ -2,7 +2,7 @@
 
 In a log an operation voids all before it with its index or a higher one. Across segments the smallest index of each
 tells (footers have it). Within one segment it is written nowhere, so the segment is read once, natively, unless its
-footer proves that there is nothing to find. May not touch: segments other than by reading.
+writer or its footer tells that there is nothing to find. May not touch: segments other than by reading.
 """
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from kudu_storage._native.wal.replaced import Cuts
+from kudu_storage._native.wal.writer import LogWriter
 from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.retention import SegmentFacts
 
@@ -36,8 +37,10 @@ class ReplacedOperations:
         self._lock = threading.RLock()         # a finalizer may read within
         self._known: dict[int, Cuts | None] = {}        # by sequence; under the lock
 
-    def of_closed(self, segment: Segment, segments: Sequence[SegmentFacts]) -> Cuts | None:
+    def of_closed(self, segment: Segment, segments: Sequence[SegmentFacts], writer: LogWriter) -> Cuts | None:
         """None: nowhere. segments: all of the log."""
+        if writer.wrote_plain(segment.sequence):
+            return None
         with self._lock:
             if segment.sequence in self._known:
                 return self._known[segment.sequence]

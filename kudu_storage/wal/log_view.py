@@ -50,6 +50,9 @@ class _NoWriter:
     def cached(self, index: int) -> None:
         return None
 
+    def wrote_plain(self, sequence: int) -> bool:
+        return False
+
 
 class _Known:
     """A segment as it was when the view was taken."""

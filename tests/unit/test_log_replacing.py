@@ -11,13 +11,14 @@ from typing import Any
 
 import pytest
 from racing import DEADLINE_S, together
-from typed_entries import replicate
+from typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage._native.base.disk import RecordingDisk
 from kudu_storage._native.wal.cuts import Voids
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, NoSpace, NotYetWritten, WaitTimeout
+from kudu_storage.wal import log_replaced
 
 OLD = [b"old%d" % i for i in range(1, 21)]
 NEVER = 2**63 - 1
@@ -230,3 +231,17 @@ def test_of_very_many_cuts_none_is_missed() -> None:
     assert voids.since(1000) == (1000, NEVER)
 
 
+
+
+# -- what it costs -----------------------------------------------------------------------------------------------------
+def test_segments_that_the_log_wrote_since_its_last_replacement_are_not_searched(tmp_path, monkeypatch) -> None:
+    searched, search = [], log_replaced.cuts_of
+    monkeypatch.setattr(log_replaced, "cuts_of", lambda segment: searched.append(segment.sequence) or search(segment))
+    expected = [*OLD[:19], *[b"new"] * 30]
+    with old_log(tmp_path, cache_size=0) as log:
+        for index in range(20, 50):
+            replace_from(log, index, b"new" + bytes(2000)).wait()
+            log.append_commit(commit(2, index)).wait()      # so that the footers prove nothing
+        assert read(log) == expected and searched == [3]
+    with Log.open(tmp_path) as log:
+        assert read(log) == expected and len(searched) > 4

@@ -474,6 +474,7 @@ cdef int64_t _write_group(LogCore* core, Group* group) noexcept nogil:
         if batch.kind == ENTRY_REPLICATE:
             if batch.first_index <= core.segment_last_index:
                 core.segment_replacements += 1
+                kudu_store(&core.plain_from_sequence, core.sequence + 1)
             core.segment_last_index = batch.first_index + batch.count - 1
             if core.segment_min_index == 0 or batch.first_index < core.segment_min_index:
                 core.segment_min_index = batch.first_index

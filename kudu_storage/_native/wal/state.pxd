@@ -136,6 +136,7 @@ cdef struct LogCore:
     int64_t segment_max_index
     int64_t segment_last_index      # of the last REPLICATE
     int64_t segment_replacements    # REPLICATEs that replace an operation of the same segment
+    int64_t plain_from_sequence     # segments from it on were written here, and have none of those: kudu_store, kudu_load
     int64_t unsynced_since_us       # 0: all is synced
     uint8_t* scratch                # compressed entries of a group
     size_t scratch_bytes

@@ -298,6 +298,7 @@ cdef class LogWriter:
         self.core.queued_bytes_max = queued_bytes_max
         self.core.sequence = sequence
         self.core.seen_sequence = sequence
+        self.core.plain_from_sequence = sequence + 1
         self.core.term = term
         self.core.last_term = self.core.written_term = self.core.durable_term = last_term
         self.core.next_index = next_index
@@ -847,6 +848,10 @@ cdef class LogWriter:
         found = CachedBatch.__new__(CachedBatch)
         found.batch = batch
         return found
+
+    def wrote_plain(self, int64_t sequence):
+        """Whether this writer knows that the closed segment replaces none of its own operations."""
+        return sequence >= kudu_load(&self.core.plain_from_sequence)
 
     def evict(self, int64_t index):
         """Let the cache forget what is written, up to `index`: the caller knows that no reader will ask for it soon."""
