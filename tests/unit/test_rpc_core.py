@@ -13,16 +13,26 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from rpc_pair import ECHO, SERVICE, RawPeer, connect_raw, pair, turns, until
+from rpc_pair import ECHO, SERVICE, RawPeer, connect_raw, pair, raw_client, service, turns, until
 from virtual_time import run
 
 import kudu_storage
 from kudu_storage._native.base.follow_ups import follow_up, with_follow_ups
 from kudu_storage.errors import CallTimeout, ConnectionLost, InvalidArgument
 from kudu_storage.protos import message_class
-from kudu_storage.rpc import LATER, ClientConnection, ConnectionOptions, Method, Reply, Response, ServerOptions
+from kudu_storage.rpc import (
+    LATER,
+    ClientConnection,
+    ConnectionOptions,
+    Method,
+    Reply,
+    Response,
+    Server,
+    ServerOptions,
+    ServiceRegistry,
+)
 from kudu_storage.rpc.call_log import CallLog
-from kudu_storage.rpc.framing import encode_response, parse_request
+from kudu_storage.rpc.framing import encode_request, encode_response, parse_request, parse_response
 from kudu_storage.rpc.link import SocketLink
 from kudu_storage.rpc.services import only_for
 
@@ -279,6 +289,32 @@ def test_a_burst_is_taken_in_one_callback_wherever_the_readers_memory_ends() -> 
             await asyncio.gather(*(client.call(Method(SERVICE, "Count"), bytes(1000)) for _ in range(60)))
         assert taken_at_the_end == [60] * 8
         await client.close()
+        await server.stop()
+
+    run(main())
+
+
+@pytest.mark.parametrize("fills_the_room", [True, False], ids=["the room is filled", "a frame is begun"])
+@pytest.mark.parametrize("name", ["Echo", "FollowUp"])
+def test_a_peer_that_stops_sending_right_behind_a_request_gets_its_answer(name: str, fills_the_room: bool) -> None:
+    def answer_in_a_follow_up(request: Any) -> Any:
+        follow_up(asyncio.get_running_loop(), lambda: request.respond(request.message))
+        return LATER
+
+    def request_of(size: int) -> bytes:
+        return b"".join(encode_request(1, Method(SERVICE, name), bytes(size)))
+
+    async def main() -> None:
+        server = Server(ServiceRegistry([service({"FollowUp": answer_in_a_follow_up})]), ServerOptions(idle_s=0))
+        peer, served = await raw_client(server)
+        await turns()
+        room = len(served.room())
+        size = 2 * room - len(request_of(room)) if fills_the_room else 10
+        await peer.send(request_of(size) + (b"" if fills_the_room else b"\0"))
+        peer.sock.shutdown(socket.SHUT_WR)
+        await peer.end()
+        assert [len(parse_response(frame).message) for frame in peer.frames] == [size]
+        peer.close()
         await server.stop()
 
     run(main())

@@ -30,7 +30,7 @@ cdef class Stream:
     cdef int put(self, Outgoing out, bint now) except -1
     cdef int receive(self) except -1
     cdef bint receive_once(self, Py_ssize_t* left_bytes) except -1
-    cdef Py_ssize_t read(self, void* room, Py_ssize_t room_bytes) except -1
+    cdef Py_ssize_t read(self, void* room, Py_ssize_t room_bytes, bint is_first) except -1
     cdef int flush(self) except -1
     cdef bint gather(self) except -1
     cdef int write(self) except -1

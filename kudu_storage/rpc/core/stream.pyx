@@ -123,16 +123,17 @@ cdef class Stream:
         cdef Side side = self.side
         cdef Py_buffer room
         cdef Py_ssize_t count, room_bytes
+        cdef bint is_first = left_bytes[0] == BURST_BYTES
         if side is not None:
             room_bytes = side._reader.capacity - side._reader.end
-            count = self.read(side._reader.base + side._reader.end, room_bytes)
+            count = self.read(side._reader.base + side._reader.end, room_bytes, is_first)
             if count:
                 side.took(count)
         else:
             PyObject_GetBuffer(self._owner.room(), &room, PyBUF_WRITABLE)
             try:
                 room_bytes = room.len
-                count = self.read(room.buf, room_bytes)
+                count = self.read(room.buf, room_bytes, is_first)
             finally:
                 PyBuffer_Release(&room)
             if count:
@@ -140,8 +141,9 @@ cdef class Stream:
         left_bytes[0] -= count
         return count > 0 and (count == room_bytes or (side is not None and side._reader.start < side._reader.end))
 
-    cdef Py_ssize_t read(self, void* room, Py_ssize_t room_bytes) except -1:
-        """Bytes received. 0: none have come, or the stream has ended and the owner was told."""
+    cdef Py_ssize_t read(self, void* room, Py_ssize_t room_bytes, bint is_first) except -1:
+        """Bytes received. 0: none have come, or the stream has ended. Only a callback's first read tells the owner that the
+        peer has ended it: answers to earlier reads have yet to leave, and the socket stays readable."""
         cdef int fd = self.fileno()
         cdef ssize_t count
         if room_bytes <= WITH_GIL_BYTES_MAX:
@@ -149,7 +151,7 @@ cdef class Stream:
         else:
             with nogil:
                 count = _receive(fd, room, room_bytes)
-        if count > 0:
+        if count > 0 or (count == 0 and not is_first):
             return count
         if count != -EAGAIN and count != -EINTR:
             self._lose(OSError(-count, os.strerror(-count)) if count else None)
