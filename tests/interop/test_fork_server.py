@@ -2,10 +2,13 @@
 from __future__ import annotations
 
 import os
+import select
 import subprocess
+import sys
 
 import oracle
 import pytest
+from waiting import WAIT_S
 
 pytestmark = pytest.mark.interop
 
@@ -32,3 +35,18 @@ def test_a_run_that_hangs_is_ended_and_the_next_one_works(tmp_path):
     with pytest.raises(subprocess.TimeoutExpired):
         kudu.run("pbc", "dump", tmp_path / "pipe", timeout_s=0.1)
     assert oracle.VERSION in kudu.run("--version", check=True).stdout
+
+
+def test_a_run_ends_with_the_process_that_asked_for_it(tmp_path):
+    """Its process group is its own, so a signal to that of the tests does not reach it."""
+    if oracle.FORK_SERVER._library is None:
+        pytest.skip("the fork server cannot be built")
+    os.mkfifo(tmp_path / "pipe")
+    script = "import fork_server, os; fork_server.ForkServer().run(['cat', 'pipe'], {'PATH': os.environ['PATH']}, None)"
+    environment = {**os.environ, "PYTHONPATH": os.path.dirname(oracle.__file__), "TMPDIR": str(tmp_path)}
+    with subprocess.Popen([sys.executable, "-c", script], cwd=tmp_path, env=environment) as asker, \
+            open(tmp_path / "pipe", "wb") as pipe:
+        asker.kill()
+        without_reader = select.poll()
+        without_reader.register(pipe, select.POLLERR)
+        assert without_reader.poll(WAIT_S * 1000)

@@ -6,6 +6,8 @@
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <poll.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/wait.h>
@@ -28,14 +30,24 @@ static int run(size_t size) {
     return real_main(count, arguments, environ);
 }
 
+/* Until the run has closed its end of the pipe. If the socket ends first, its owner was killed and cannot end the run. */
+static void watch(int alive[2]) {
+    struct pollfd ends[] = {{.fd = STDIN_FILENO}, {.fd = alive[0]}};
+    close(alive[1]);
+    if (poll(ends, 2, -1) > 0 && ends[0].revents)
+        killpg(getpid(), SIGKILL);
+    close(alive[0]);
+}
+
 static int serve(int count, char **words, char **environment) {
     ssize_t size;
-    int status;
+    int status, alive[2];
     unsetenv("LD_PRELOAD");     /* programs that a run starts are ordinary ones */
-    while ((size = read(STDIN_FILENO, request, sizeof request)) > 0) {
+    while ((size = read(STDIN_FILENO, request, sizeof request)) > 0 && pipe2(alive, O_CLOEXEC) == 0) {
         pid_t pid = fork();
         if (pid == 0)
             return run((size_t)size);
+        watch(alive);
         if (pid < 0 || waitpid(pid, &status, 0) < 0 || write(STDIN_FILENO, &status, sizeof status) < 0)
             break;
     }
