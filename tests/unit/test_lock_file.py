@@ -132,3 +132,9 @@ def test_a_closed_lock_file_is_closed(tmp_path: Path) -> None:
         os.fstat(fd)
     with pytest.raises(FileNotFoundError):
         LockFile(str(tmp_path / "no" / "lock"), os.O_RDWR | os.O_CREAT)
+
+
+@pytest.mark.parametrize(("path", "error"), [(None, TypeError), ("\ud800", UnicodeEncodeError)], ids=["none", "text"])
+def test_a_refused_path_leaves_nothing_to_close(path, error) -> None:
+    with pytest.raises(error):
+        LockFile(path, os.O_RDONLY)

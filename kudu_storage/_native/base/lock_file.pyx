@@ -32,7 +32,7 @@ cdef extern from "<unistd.h>" nogil:
 cdef struct Held:
     int fd                  # -1: closed
     Held* next
-    Held** link             # what points to this
+    Held** link             # what points to this; NULL: it was never opened
 
 cdef pthread_mutex_t _mutex     # the last one taken; held by who forks
 cdef Held* _first = NULL        # under the mutex
@@ -80,7 +80,7 @@ cdef int _open(Held* held, const char* path, int flags, int mode) noexcept nogil
 cdef void _close(Held* held) noexcept nogil:
     cdef c_flock whole
     pthread_mutex_lock(&_mutex)
-    if held.fd >= 0:
+    if held.link != NULL and held.fd >= 0:
         held.link[0] = held.next
         if held.next != NULL:
             held.next.link = held.link
