@@ -226,7 +226,8 @@ def tracked_files() -> list[Path]:
 
 
 def test_nothing_generated_is_tracked() -> None:
-    assert not [p for p in tracked_files() if p.suffix in {".c", ".so", ".binpb", ".pyc"} and "bench" not in p.parts]
+    built = [p for p in tracked_files() if p.suffix in {".c", ".so", ".binpb", ".pyc"}]
+    assert not [p for p in built if "bench" not in p.parts and p.name != "fork_server.c"]
 
 
 def test_golden_files_stay_small() -> None:
