@@ -31,7 +31,7 @@ STOPPED = ROOT / "kudu-fixtures-disk" if ROOT is not None else None
 
 def real_dump(kudu: oracle.KuduBinaries, path: Path, dump_format: DumpFormat) -> tuple[int, bytes]:
     option = [] if dump_format == "default" else [f"-{dump_format}"]
-    done = kudu.run_bytes("pbc", "dump", *option, str(path))
+    done = kudu.run_bytes("pbc", "dump", *option, str(path), timeout_s=60)
     return done.returncode, done.stdout
 
 
