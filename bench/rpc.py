@@ -20,7 +20,7 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from kudu_storage.rpc import ConnectionOptions, Method, Server, ServerOptions, Service, ServiceRegistry, connect
-from kudu_storage.rpc.framing import encode_request, encode_response
+from kudu_storage.rpc.core.framing import encode_request, encode_response
 
 ECHO = Method("bench.EchoService", "Echo")
 TIMEOUT_S = 10.0

@@ -132,7 +132,7 @@ def lay_out(folder: Path, names: list[str], base_port: int, held: ExitStack, *, 
               else "another --rpc-base-port; 0 takes any free ports")
     ports = {name: _reserve(name, port, held, advice) for name, port in (wanted | kept).items()}
     if ports != kept:
-        from kudu_storage.fs.pb_container import replace_file
+        from kudu_storage.fs.files.pb_container import replace_file
 
         folder.mkdir(parents=True, exist_ok=True)
         replace_file(str(folder / PORTS_FILE), json.dumps({"ports": ports}, indent=2).encode())

@@ -7,7 +7,7 @@ from consensus.server.command import ServerCommand
 from kudu_storage.common import own_process
 
 
-@click.command("run", cls=ServerCommand, flags_module="consensus.master.flags", options_metavar="")
+@click.command("run", cls=ServerCommand, flags_module="consensus.master.rules.flags", options_metavar="")
 @click.argument("arguments", nargs=-1, metavar="--fs_wal_dir=DIR [FLAG...]")
 def run(arguments: tuple[str, ...]) -> None:
     """Run a master in the foreground, until SIGTERM or Ctrl-C.

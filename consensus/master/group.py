@@ -15,7 +15,7 @@ import logging
 from collections.abc import AsyncIterator, Iterable
 from typing import Any, Final, NamedTuple
 
-from consensus.master.flags import FLAGS, PORT
+from consensus.master.rules.flags import FLAGS, PORT
 from consensus.master.rules.refusals import MasterError, MasterRefusal, not_leading
 from consensus.raft.configuration import INITIAL_OPID_INDEX, VOTERS_MAX, Change, ChangeType, Config, MemberType
 from consensus.raft.inputs import ChangeConfig

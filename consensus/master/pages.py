@@ -17,7 +17,7 @@ from consensus.master.leading.catalog import Catalog, Table, Tablet
 from consensus.master.rules.entries import BEING_MADE, is_soft_deleted
 from consensus.master.rules.replication import Health
 from consensus.master.seat import Seat
-from consensus.master.tservers import TServer
+from consensus.master.state.tservers import TServer
 from consensus.pages.app import make_app
 from consensus.pages.metrics import Entity
 from consensus.pages.process import ProcessPages

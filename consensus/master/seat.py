@@ -23,8 +23,8 @@ from consensus.master.leading.signal import Signal
 from consensus.master.leading.upkeep import keep_up
 from consensus.master.rules.refusals import MasterError, MasterRefusal, not_leading
 from consensus.master.security import ClusterKeys
-from consensus.master.sys_catalog import Entry, SysCatalog, new_superblock
-from consensus.master.tservers import TServers
+from consensus.master.state.sys_catalog import Entry, SysCatalog, new_superblock
+from consensus.master.state.tservers import TServers
 from consensus.server.access import Callers
 from consensus.server.base import ServerBase
 from consensus.server.replica_flags import tablet_options

@@ -15,14 +15,14 @@ import ssl
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from consensus.master.flags import AUTHZ_TOKENS
 from consensus.master.leading.signal import Signal
-from consensus.master.sys_catalog import Change, Entry, SysCatalog, entry_class
+from consensus.master.rules.flags import AUTHZ_TOKENS
+from consensus.master.state.sys_catalog import Change, Entry, SysCatalog, entry_class
 from consensus.security.keyring import INSTALL, NO_KEYS_WANTED, Keyring
 from consensus.security.secrets import password_from
 from consensus.server.flags import Flags
 from kudu_storage.errors import AuthenticationRefused, BadFormat, Unsupported
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Peer, Request
 
 if TYPE_CHECKING:

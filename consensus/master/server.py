@@ -11,8 +11,8 @@ import asyncio
 import logging
 from typing import Any
 
-from consensus.master.flags import FLAGS, PORT, check_flags
 from consensus.master.leading.leader import Leader
+from consensus.master.rules.flags import FLAGS, PORT, check_flags
 from consensus.master.seat import Seat
 from consensus.master.service import MasterService
 from consensus.server.base import VERSION, ServerBase

@@ -11,11 +11,11 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
-from consensus.master.flags import features_of
 from consensus.master.group import SERVICE, host_port
 from consensus.master.leading import changes, lookups
 from consensus.master.leading.leader import Leader
 from consensus.master.leading.upkeep import take_report
+from consensus.master.rules.flags import features_of
 from consensus.master.rules.refusals import MasterError, MasterRefusal
 from consensus.master.seat import Seat
 from consensus.server.access import Callers

@@ -22,7 +22,7 @@ from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadChecksum, DiskError, ForeignFile, LimitExceeded, NewerVersion, Truncated
 from kudu_storage.fs import Disk
-from kudu_storage.fs.pb_container import replace_file
+from kudu_storage.fs.files.pb_container import replace_file
 
 _MAGIC: Final = b"kuduraft"
 _HEAD: Final = struct.Struct("<8sIqqIQ")

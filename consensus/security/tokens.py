@@ -24,7 +24,7 @@ from google.protobuf.message import DecodeError
 from consensus.security import keys
 from kudu_storage.errors import AuthenticationRefused
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 
 _VERIFIED_KEPT: Final = 4096    # a client shows the same token with each write
 _token: Any = message_class("kudu.security.TokenPB")

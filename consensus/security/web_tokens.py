@@ -17,7 +17,7 @@ import jwt
 from consensus.security.options import SecurityOptions
 from consensus.security.secrets import FILE_BYTES_MAX, read_file
 from kudu_storage.errors import AuthenticationRefused, InvalidArgument
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 
 _FETCH_S: Final = 10.0
 _log = logging.getLogger(__name__)

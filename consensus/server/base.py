@@ -33,7 +33,7 @@ from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import ConnectionLost, InvalidArgument
 from kudu_storage.fs import Disk
-from kudu_storage.fs.pb_container import replace_file
+from kudu_storage.fs.files.pb_container import replace_file
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.protos import message_class
 from kudu_storage.rpc.link import is_loopback

@@ -17,7 +17,7 @@ from kudu_storage.errors import DirectoryLocked, DiskError, InvalidArgument, Not
 from kudu_storage.fs import Disk
 from kudu_storage.fs.extension import add_data_directories
 from kudu_storage.fs.file_system import all_roots, format_file_system, server_instance
-from kudu_storage.fs.layout import CONSENSUS_META, INSTANCE, TABLET_META, WALS
+from kudu_storage.fs.files.layout import CONSENSUS_META, INSTANCE, TABLET_META, WALS
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.tenancy import Tenant, open_tenant
 

@@ -12,7 +12,7 @@ from kudu_storage.errors import InvalidArgument, NotLeader, ProposalsFull, Repli
 from kudu_storage.protos import message_class
 from kudu_storage.replicated import timestamp_of
 from kudu_storage.replicated.admission import Unfit
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Request
 
 _UNKNOWN, _MISMATCHED = TabletError.UNKNOWN_ERROR, TabletError.MISMATCHED_SCHEMA

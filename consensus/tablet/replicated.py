@@ -45,7 +45,7 @@ ENVELOPE_BYTES: Final = 2 << 20
 
 
 class ReplicatedTablet:
-    """One replica of a tablet. Implements tserver.ports.Readable and tablet_copy.ports.Source.
+    """One replica of a tablet. Implements tserver.scans.ports.Readable and tablet_copy.ports.Source.
 
     Args:
         copier: gets the StartTabletCopy calls for this tablet.
@@ -168,7 +168,7 @@ class ReplicatedTablet:
         return self._machine.clean.time
 
     async def until_clean(self, timestamp: int, timeout_s: float) -> None:
-        """See tserver.ports.Readable."""
+        """See tserver.scans.ports.Readable."""
         loop, clean = self._shared.loop, self._machine.clean
         deadline = loop.time() + timeout_s
         while timestamp > clean.time:

@@ -29,7 +29,7 @@ from kudu_storage.copies.copied_files import CopiedFiles
 from kudu_storage.errors import CopyRefused, CopySessionLost, InvalidArgument
 from kudu_storage.fs import Disk
 from kudu_storage.fs.block_references import live_references
-from kudu_storage.fs.pb_container import parse_container
+from kudu_storage.fs.files.pb_container import parse_container
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import TYPE
 from kudu_storage.protos import message_class

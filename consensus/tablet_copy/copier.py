@@ -18,7 +18,7 @@ from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest
 from kudu_storage.copies.copied_files import CopiedFiles
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError, ReplicaNewer, ReplicaPresent
-from kudu_storage.fs.layout import is_tablet_id
+from kudu_storage.fs.files.layout import is_tablet_id
 from kudu_storage.fs.roots import ServerRoots
 
 _log = logging.getLogger(__name__)

@@ -38,7 +38,7 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.common.tablet_files import WRITE_RESULTS, FileId
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Service, parse_message
 

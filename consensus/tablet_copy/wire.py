@@ -18,7 +18,7 @@ from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block
 from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import BadFrame, CopyRefused, CopySessionLost, KuduStorageError, RemoteError
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused
 
 SERVICE: Final = "kudu.tserver.TabletCopyService"

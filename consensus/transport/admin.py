@@ -24,7 +24,7 @@ from consensus.transport.names import Names
 from consensus.transport.ports import CopyRequest, ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Route
 from kudu_storage.errors import BadFrame, InvalidArgument, KuduStorageError, Unsupported
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused
 
 _ABRUPT, _GRACEFUL = 1, 2

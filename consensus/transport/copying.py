@@ -26,8 +26,8 @@ from consensus.transport.ports import ReplicaAdmin
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFrame, FrameTooLarge, RpcError
-from kudu_storage.rpc.codes import RpcCode
-from kudu_storage.rpc.framing import Method
+from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.rpc.core.framing import Method
 from kudu_storage.rpc.services import CallRefused, Request, Service
 
 SNAPSHOT_BYTES_MAX: Final = 4096 * MIB

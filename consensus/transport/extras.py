@@ -13,7 +13,7 @@ from consensus.raft.origin import OLD_FILES, Founders, Origin
 from consensus.transport.names import Names
 from kudu_storage.errors import BadFrame
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.framing import Buffer
+from kudu_storage.rpc.core.framing import Buffer
 
 _extras_pb: Any = message_class("kudu_storage.RaftExtrasPB")
 BIRTH_FIELD: Final = 2003

@@ -29,9 +29,9 @@ from consensus.transport.service import ConsensusService
 from consensus.transport.wire import caller_of, parse
 from kudu_storage.errors import BadFrame, RpcError
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.codes import RpcCode
 from kudu_storage.rpc.connection import OnDone, Reply
-from kudu_storage.rpc.framing import Method
+from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.rpc.core.framing import Method
 from kudu_storage.rpc.services import CallRefused, Request, Service
 
 SERVICE: Final = "kudu_storage.HeartbeatService"

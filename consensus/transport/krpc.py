@@ -51,7 +51,7 @@ from consensus.transport.routes import Deliver, OnConnection, Route
 from consensus.transport.service import SERVICE, ConsensusService
 from kudu_storage.errors import BadFrame, InvalidArgument, RemoteError, RpcBackpressure, RpcError
 from kudu_storage.rpc.connection import ClientConnection, OnDone, Reply
-from kudu_storage.rpc.framing import COPY_BYTES_MAX, Method, Payload
+from kudu_storage.rpc.core.framing import COPY_BYTES_MAX, Method, Payload
 from kudu_storage.rpc.options import ConnectionOptions, ServerOptions
 from kudu_storage.rpc.server import Server
 from kudu_storage.rpc.services import ServiceRegistry

@@ -5,7 +5,7 @@ from consensus.transport.names import Names
 from consensus.transport.routes import Route
 from kudu_storage.errors import RpcError
 from kudu_storage.rpc.connection import ClientConnection, OnDone, Reply
-from kudu_storage.rpc.framing import Method
+from kudu_storage.rpc.core.framing import Method
 from kudu_storage.rpc.services import Answer, Later, Request
 
 @final

@@ -12,7 +12,7 @@ from kudu_storage._native.messages.consensus_fields import make_update_answer, m
 from kudu_storage._native.messages.consensus_ops import split_request
 from kudu_storage.errors import BadFrame, RpcError
 from kudu_storage.rpc.connection import Reply, State
-from kudu_storage.rpc.framing import COPY_BYTES_MAX
+from kudu_storage.rpc.core.framing import COPY_BYTES_MAX
 from kudu_storage.rpc.services import LATER
 
 cdef object OPEN = State.OPEN

@@ -15,7 +15,7 @@ from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.errors import ConnectionLost, RpcBackpressure
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.connection import ClientConnection, OnDone, State
-from kudu_storage.rpc.framing import Method, Payload, size_bytes
+from kudu_storage.rpc.core.framing import Method, Payload, size_bytes
 from kudu_storage.rpc.options import ConnectionOptions
 
 EARLY_BYTES_MAX: Final = 256 * KIB

@@ -16,7 +16,7 @@ from consensus.transport.codes import TabletRefusal
 from consensus.transport.lane_wire import IncomingCall, LaneWire
 from consensus.transport.names import Names
 from consensus.transport.ports import ReplicaAdmin, TabletCopier
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import Peer
 
 # A peer's connection is up, or its process is gone. From the loop; must not block.

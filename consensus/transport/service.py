@@ -20,7 +20,7 @@ from consensus.transport.routes import Route
 from consensus.transport.wire import Addressed, decode_update, decode_vote_request, parse
 from kudu_storage.errors import BadFrame, InvalidArgument, KuduStorageError, Unsupported
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import LATER, Answer, CallRefused, Handler, Later, Request, Service
 

@@ -56,7 +56,7 @@ from kudu_storage._native.messages.consensus_ops import fixed64_field, split_req
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import BadFrame
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.framing import Buffer
+from kudu_storage.rpc.core.framing import Buffer
 
 TIME_FLOOR_FIELD: Final = 2001
 TABLET_ID_BYTES_MAX: Final = 256

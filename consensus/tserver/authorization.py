@@ -18,7 +18,7 @@ from kudu_storage.common.limits import KIB
 from kudu_storage.errors import AuthenticationRefused
 from kudu_storage.protos import message_class
 from kudu_storage.replicated import Proposal
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Handler, Request, parse_message
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from kudu_storage.cli.table import FORMATS
 if TYPE_CHECKING:
     from kudu_storage.fs.blocks import BlockManager
     from kudu_storage.fs.consensus_metadata import Peer
-    from kudu_storage.fs.layout import TabletFiles
+    from kudu_storage.fs.files.layout import TabletFiles
     from kudu_storage.fs.superblock import Superblock
 
 _MISSING = "copy the file from another replica, or name its folder with --fs_metadata_dir"
@@ -351,7 +351,7 @@ def rewrite_raft_config(tablet: str, peers: tuple[str, ...], fs_wal_dir: str, fs
 
 def _voter(text: str) -> Peer:
     from kudu_storage.fs.consensus_metadata import Peer
-    from kudu_storage.fs.layout import is_tablet_id
+    from kudu_storage.fs.files.layout import is_tablet_id
 
     uuid, _, address = text.partition(":")
     host, _, port = address.rpartition(":")

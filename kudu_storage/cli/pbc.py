@@ -1,4 +1,4 @@
-"""`kudu-storage pbc ...`: look into protobuf containers. Parses options, calls kudu_storage.fs.pb_dump, prints."""
+"""`kudu-storage pbc ...`: look into protobuf containers. Parses options, calls fs/files/pb_dump.py, prints."""
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, cast
@@ -8,7 +8,7 @@ import click
 from kudu_storage.cli.flags import FlagGroup
 
 if TYPE_CHECKING:
-    from kudu_storage.fs.pb_dump import DumpFormat
+    from kudu_storage.fs.files.pb_dump import DumpFormat
 
 
 @click.group(cls=FlagGroup)
@@ -25,7 +25,7 @@ def pbc() -> None:
 def dump(path: str, oneline: bool, json: bool, json_pretty: bool, debug: bool) -> None:
     """Print the messages of a container FILE in the text layout of Kudu's own tool."""
     from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.fs.pb_dump import dump_container
+    from kudu_storage.fs.files.pb_dump import dump_container
 
     wanted = [name for name, given in (("oneline", oneline), ("json", json), ("json_pretty", json_pretty),
                                        ("debug", debug)) if given]

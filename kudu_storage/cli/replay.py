@@ -16,7 +16,7 @@ from kudu_storage.cli.progress import ProgressLine
 from kudu_storage.cli.roots import with_history_age
 from kudu_storage.cli.row_files import FORMATS, RowFile, row_file, with_csv_options
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound
-from kudu_storage.fs.layout import TabletFiles
+from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.replay.log_replay import Replay, replay_files
 from kudu_storage.replay.places import data_roots_in, tablets_in

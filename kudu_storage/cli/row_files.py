@@ -40,7 +40,7 @@ class RowFile:
 
     def write(self, blocks: Iterable[ColumnBlock], schema: Schema) -> None:
         """All rows. A file has its name when it is whole."""
-        from kudu_storage.fs.output_file import open_output
+        from kudu_storage.fs.files.output_file import open_output
         from kudu_storage.tablet.output import write_rows
 
         if self.path is None:
@@ -96,7 +96,7 @@ def _formats() -> str:
 
 def _require_place(path: Path) -> None:
     from kudu_storage.errors import KuduStorageError
-    from kudu_storage.fs.output_file import require_writable
+    from kudu_storage.fs.files.output_file import require_writable
 
     try:
         require_writable(path)

@@ -32,8 +32,8 @@ from kudu_storage.errors import (
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
-from kudu_storage.fs.layout import segment_name
-from kudu_storage.fs.pb_container import container_bytes, serialize
+from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.fs.files.pb_container import container_bytes, serialize
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import TYPE, read_superblock
 from kudu_storage.tablet.metadata import TabletMetadata

@@ -25,7 +25,7 @@ from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, Not
 from kudu_storage.fs.consensus_metadata import OPID_INDEX_NONE, write_consensus_metadata
 from kudu_storage.fs.consensus_metadata import TYPE as CMETA_TYPE
 from kudu_storage.fs.file_system import all_roots, format_file_system, server_instance, superblock_paths
-from kudu_storage.fs.layout import CONSENSUS_META, TABLET_META, WALS, is_tablet_id
+from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, is_tablet_id
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import NOTHING_DURABLE, READY, read_superblock, write_superblock
 from kudu_storage.fs.superblock import TYPE as SUPERBLOCK_TYPE

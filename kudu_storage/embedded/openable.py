@@ -8,8 +8,8 @@ from kudu_storage.embedded.tablet_log import check_one_voter
 from kudu_storage.errors import BadFormat, InvalidArgument, NotFound, Unsupported
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
-from kudu_storage.fs.layout import TabletFiles
-from kudu_storage.fs.pb_container import as_text
+from kudu_storage.fs.files.layout import TabletFiles
+from kudu_storage.fs.files.pb_container import as_text
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock, read_superblock
 

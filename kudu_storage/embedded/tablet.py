@@ -39,7 +39,7 @@ from kudu_storage.embedded.view import TabletView
 from kudu_storage.embedded.which_tablet import check_same, choose, find, wanted_schema
 from kudu_storage.errors import InvalidArgument, RowErrors, WrongType
 from kudu_storage.fs.file_system import server_instance
-from kudu_storage.fs.layout import TabletFiles
+from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.fs.tenancy import Tenant, open_tenant

@@ -36,7 +36,7 @@ from kudu_storage.errors import (
     ViewOutdated,
 )
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
-from kudu_storage.fs.layout import TabletFiles
+from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.replay.metadata import load_metadata

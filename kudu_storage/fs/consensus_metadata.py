@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import BadFormat, InvalidArgument
-from kudu_storage.fs.pb_container import as_text, read_single, write_single
+from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
 from kudu_storage.protos import enum_name, message_class
 
 TYPE: Final = "kudu.consensus.ConsensusMetadataPB"

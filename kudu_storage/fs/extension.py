@@ -23,9 +23,9 @@ from kudu_storage.fs.blocks.directories import (
     read_directory_instance,
 )
 from kudu_storage.fs.file_system import server_instance
+from kudu_storage.fs.files.layout import INSTANCE, TEMPORARY_INFIX
+from kudu_storage.fs.files.pb_container import write_single
 from kudu_storage.fs.instance import write_instance
-from kudu_storage.fs.layout import INSTANCE, TEMPORARY_INFIX
-from kudu_storage.fs.pb_container import write_single
 from kudu_storage.fs.roots import ServerRoots
 
 

@@ -22,8 +22,8 @@ from kudu_storage.errors import BadFormat, DiskError, InvalidArgument, KuduStora
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.blocks.directories import DATA, FILE, INSTANCE_FILE, LOG, create_directories, open_directories
 from kudu_storage.fs.blocks.report import FsReport, OrphanedBlock
+from kudu_storage.fs.files.layout import CONSENSUS_META, INSTANCE, TABLET_META, WALS, superblocks_in
 from kudu_storage.fs.instance import Instance, read_instance, write_instance
-from kudu_storage.fs.layout import CONSENSUS_META, INSTANCE, TABLET_META, WALS, superblocks_in
 from kudu_storage.fs.named_blocks import doubts, read_named_blocks
 from kudu_storage.fs.roots import ServerRoots
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import Unsupported
-from kudu_storage.fs.pb_container import as_text, read_single, write_single
+from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
 from kudu_storage.protos import message_class
 
 TYPE: Final = "kudu.InstanceMetadataPB"

@@ -10,8 +10,8 @@ from typing import Any
 
 from kudu_storage.errors import CorruptionError, KuduStorageError
 from kudu_storage.fs.block_references import live_references, named_block_ids
-from kudu_storage.fs.layout import TABLET_META, superblocks_in
-from kudu_storage.fs.pb_container import read_single
+from kudu_storage.fs.files.layout import TABLET_META, superblocks_in
+from kudu_storage.fs.files.pb_container import read_single
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import COPYING, STATES, TYPE
 from kudu_storage.protos import enum_name, message_class

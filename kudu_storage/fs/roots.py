@@ -14,8 +14,8 @@ from pathlib import Path
 
 from kudu_storage.common.arguments import items, path
 from kudu_storage.errors import CorruptionError, InvalidArgument
+from kudu_storage.fs.files.layout import INSTANCE, TABLET_META, TabletFiles, find_tablet, find_tablets
 from kudu_storage.fs.instance import read_instance
-from kudu_storage.fs.layout import INSTANCE, TABLET_META, TabletFiles, find_tablet, find_tablets
 
 
 @dataclass(frozen=True, slots=True)

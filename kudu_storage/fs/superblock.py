@@ -9,7 +9,7 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.partition import Partition, PartitionSchema
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, CorruptionError, Unsupported
-from kudu_storage.fs.pb_container import as_text, read_single, write_single
+from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
 from kudu_storage.protos import enum_name, message_class
 
 TYPE: Final = "kudu.tablet.TabletSuperBlockPB"

@@ -26,7 +26,7 @@ from kudu_storage.errors import (
     NotFound,
 )
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
-from kudu_storage.fs.layout import TabletFiles
+from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.replay.log.reading import Progress
 from kudu_storage.replay.log_replay import replay_files

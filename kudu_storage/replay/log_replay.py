@@ -15,7 +15,7 @@ from pathlib import Path
 
 from kudu_storage.errors import InvalidArgument, NotFound
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
-from kudu_storage.fs.layout import TabletFiles, find_tablets
+from kudu_storage.fs.files.layout import TabletFiles, find_tablets
 from kudu_storage.replay.completeness import judge_completeness
 from kudu_storage.replay.log.found import find_log
 from kudu_storage.replay.log.reading import Progress
@@ -76,7 +76,7 @@ def replay(directory: str | Path, tablet_id: str | None = None, *, at: int | Non
 def replay_files(files: TabletFiles, *, at: int | None = None, include_pending: bool = False,
                  progress: Progress | None = None, blocks: BlockManager | None = None,
                  history_seconds: int | None = None, with_checksum: bool = True) -> Replay:
-    """Rebuild the tablet whose files were found by kudu_storage.fs.layout. Arguments as for replay().
+    """Rebuild the tablet whose files were found by kudu_storage.fs.files.layout. Arguments as for replay().
 
     `blocks`: the server's block store, if flushed rows are to be read too. It must stay open as long as the tablet.
     `with_checksum`: read all rows once, for the report's number of them and their checksum; else both are 0.

@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata
+from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.instance import read_instance
-from kudu_storage.fs.layout import TabletFiles
 from kudu_storage.fs.superblock import READY, Superblock, read_superblock
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.wal.report import Problem

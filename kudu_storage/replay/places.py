@@ -9,8 +9,8 @@ from typing import Final
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import KuduStorageError, NotFound
 from kudu_storage.fs.blocks.directories import DATA, INSTANCE_FILE, open_directories
-from kudu_storage.fs.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles, find_tablets
-from kudu_storage.fs.pb_container import as_text
+from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles, find_tablets
+from kudu_storage.fs.files.pb_container import as_text
 from kudu_storage.fs.superblock import read_superblock
 
 _KINDS: Final = (WALS, CONSENSUS_META, TABLET_META)

@@ -37,7 +37,7 @@ from kudu_storage.errors import (
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, write_consensus_metadata
 from kudu_storage.fs.file_system import format_file_system, server_instance
-from kudu_storage.fs.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles, find_tablet
+from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles, find_tablet
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import READY, Superblock, write_superblock
 from kudu_storage.protos import message_class

@@ -11,7 +11,7 @@ from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import CorruptionError, InternalError
 from kudu_storage.fs.blocks import BlockManager
-from kudu_storage.fs.layout import TabletFiles
+from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.replay.completeness import judge_completeness
 from kudu_storage.replay.log.found import find_log

@@ -21,8 +21,8 @@ from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, KuduStorageError, NotFound
 from kudu_storage.fs.block_references import COLUMN, REDO, UNDO, rowset_blocks
 from kudu_storage.fs.blocks import BlockManager
-from kudu_storage.fs.layout import TabletFiles
-from kudu_storage.fs.pb_container import as_text
+from kudu_storage.fs.files.layout import TabletFiles
+from kudu_storage.fs.files.pb_container import as_text
 from kudu_storage.fs.superblock import Superblock, read_superblock
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE, age_of_history, damage, named_stores
 from kudu_storage.tablet.compaction import RowSetFiles

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.fs.blocks import BlockManager
-from kudu_storage.fs.layout import TabletFiles
+from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.replay.completeness import lacks_an_alter
 from kudu_storage.replay.read_replica import ReadReplica

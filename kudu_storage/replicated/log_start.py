@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import NotFound
-from kudu_storage.fs.pb_container import read_single, write_single
+from kudu_storage.fs.files.pb_container import read_single, write_single
 from kudu_storage.protos import message_class
 from kudu_storage.wal.reader import list_segments
 

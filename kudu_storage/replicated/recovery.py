@@ -23,7 +23,7 @@ from kudu_storage.embedded.recovery import apply_pending, rows_of
 from kudu_storage.errors import DiskError, MissingSegment
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata
-from kudu_storage.fs.layout import RECOVERY_SUFFIX, TabletFiles
+from kudu_storage.fs.files.layout import RECOVERY_SUFFIX, TabletFiles
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.protos import message_class
 from kudu_storage.replay.recovered_rows import no_rows, recover_rows

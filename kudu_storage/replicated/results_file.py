@@ -10,7 +10,7 @@ from typing import Any, Final
 from kudu_storage._native.applying.write_results import WriteResults
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import LimitExceeded, NotFound
-from kudu_storage.fs.pb_container import container_bytes, read_single, replace_file
+from kudu_storage.fs.files.pb_container import container_bytes, read_single, replace_file
 from kudu_storage.protos import message_class
 
 FILE: Final = ".kudu-storage.write-results"

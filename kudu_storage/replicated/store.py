@@ -17,7 +17,7 @@ from kudu_storage.copies.held_files import FileHolder, HeldFiles
 from kudu_storage.embedded.openable import check_group, check_superblock
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
-from kudu_storage.fs.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles
+from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.fs.tenancy import open_tenant

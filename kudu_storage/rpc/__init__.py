@@ -9,9 +9,9 @@
 Opens sockets, never files.
 """
 from kudu_storage.rpc.channel import Channel
-from kudu_storage.rpc.codes import RpcCode
 from kudu_storage.rpc.connection import Call, ClientConnection, Reply, connect
-from kudu_storage.rpc.framing import Method
+from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.rpc.core.framing import Method
 from kudu_storage.rpc.negotiation import Agreed, Credentials, EncryptionPolicy
 from kudu_storage.rpc.options import ConnectionOptions, ServerOptions
 from kudu_storage.rpc.proxy import Answer, CallOptions, Proxy

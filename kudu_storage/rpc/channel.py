@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 
 from kudu_storage.errors import ConnectionClosed
 from kudu_storage.rpc.connection import Call, ClientConnection, OnDone, Reply
-from kudu_storage.rpc.framing import Method, Payload
+from kudu_storage.rpc.core.framing import Method, Payload
 from kudu_storage.rpc.options import ConnectionOptions
 
 BACK_OFF_S_MIN = 0.05

@@ -34,12 +34,12 @@ from kudu_storage.errors import (
     RpcError,
 )
 from kudu_storage.rpc.aside import run_aside
-from kudu_storage.rpc.codes import is_fatal, remote_error
 from kudu_storage.rpc.core.calling import Call, Calling
+from kudu_storage.rpc.core.codes import is_fatal, remote_error
+from kudu_storage.rpc.core.framing import CALL_ID_MAX, Frame, Method, Payload, parse_response
 from kudu_storage.rpc.core.stream import Outgoing
 from kudu_storage.rpc.core.values import ClientState as State
 from kudu_storage.rpc.core.values import Reply
-from kudu_storage.rpc.framing import CALL_ID_MAX, Frame, Method, Payload, parse_response
 from kudu_storage.rpc.link import Link, SocketLink, os_text
 from kudu_storage.rpc.negotiation import Agreed, ClientNegotiation, EncryptionPolicy, Terms, Work
 from kudu_storage.rpc.negotiation import State as NegotiationState

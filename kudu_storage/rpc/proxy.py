@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError
 from kudu_storage.errors import BadFrame, InvalidArgument
 from kudu_storage.protos import message_class, pool
 from kudu_storage.rpc.connection import Reply
-from kudu_storage.rpc.framing import Method, Payload
+from kudu_storage.rpc.core.framing import Method, Payload
 
 
 @dataclass(frozen=True, slots=True)

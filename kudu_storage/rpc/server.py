@@ -26,11 +26,11 @@ from typing import Final
 
 from kudu_storage.errors import ConnectionLost, InternalError, KuduStorageError, NegotiationFailed, RpcError
 from kudu_storage.rpc.aside import run_aside
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.rpc.core.framing import Buffer, encode_error, parse_request
 from kudu_storage.rpc.core.serving import Serving
 from kudu_storage.rpc.core.stream import Outgoing
 from kudu_storage.rpc.core.values import ServerState as State
-from kudu_storage.rpc.framing import Buffer, encode_error, parse_request
 from kudu_storage.rpc.link import Link, SocketLink, address_text, os_text
 from kudu_storage.rpc.negotiation import CONNECTION_HEADER, Identity, ServerNegotiation, Work, is_trusted
 from kudu_storage.rpc.negotiation import State as NegotiationState

@@ -26,10 +26,10 @@ from typing import Any, Protocol, TypeAlias
 from google.protobuf.message import DecodeError
 
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.rpc.core.framing import Buffer, Payload
 from kudu_storage.rpc.core.serving import Request, Requests, serve_alone, serve_only
 from kudu_storage.rpc.core.values import LATER, CallRefused, Later, Response
-from kudu_storage.rpc.framing import Buffer, Payload
 from kudu_storage.rpc.negotiation import Identity
 
 __all__ = ["LATER", "Answer", "CallRefused", "Handler", "Later", "Peer", "Request", "Requests", "Response", "Service",

@@ -26,7 +26,7 @@ from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InternalError, InvalidArgument, KuduStorageError
 from kudu_storage.fs.block_references import live_references, named_block_ids, rowset_blocks
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
-from kudu_storage.fs.pb_container import as_text, container_bytes, read_single, replace_file, serialize
+from kudu_storage.fs.files.pb_container import as_text, container_bytes, read_single, replace_file, serialize
 from kudu_storage.fs.superblock import NOTHING_DURABLE, TYPE
 from kudu_storage.protos import message_class
 

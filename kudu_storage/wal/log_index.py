@@ -27,7 +27,7 @@ from typing import Final, NamedTuple
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.wal.index import SLOT_BYTES, SlotCollector
 from kudu_storage.errors import BadFormat, DiskError, InvalidArgument, NotFound
-from kudu_storage.fs.pb_container import sync_directory
+from kudu_storage.fs.files.pb_container import sync_directory
 from kudu_storage.wal.reader import Segment
 
 SLOTS_PER_CHUNK: Final = 1_000_000

@@ -17,8 +17,8 @@ from effort import bits_of
 
 from kudu_storage.errors import CorruptionError, KuduStorageError, Truncated
 from kudu_storage.fs import consensus_metadata, superblock
-from kudu_storage.fs.pb_container import parse_container, read_single
-from kudu_storage.fs.pb_dump import DumpFormat, dump_container
+from kudu_storage.fs.files.pb_container import parse_container, read_single
+from kudu_storage.fs.files.pb_dump import DumpFormat, dump_container
 from kudu_storage.protos import message_class
 
 TYPES = {CMETA: consensus_metadata.TYPE, SUPERBLOCK: superblock.TYPE}

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 from kudu_storage.errors import BadFrame, KuduStorageError
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.codes import remote_error
-from kudu_storage.rpc.framing import (
+from kudu_storage.rpc.core.codes import remote_error
+from kudu_storage.rpc.core.framing import (
     NEGOTIATE_CALL_ID,
     Frame,
     FrameReader,

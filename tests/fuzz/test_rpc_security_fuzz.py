@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from kudu_storage.errors import BadFrame, InvalidArgument, RpcError
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import Credentials, EncryptionPolicy
-from kudu_storage.rpc.framing import NEGOTIATE_CALL_ID, Frame, FrameReader, encode_error, encode_response
+from kudu_storage.rpc.core.framing import NEGOTIATE_CALL_ID, Frame, FrameReader, encode_error, encode_response
 from kudu_storage.rpc.negotiation import ClientNegotiation, State, Terms
 from kudu_storage.rpc.negotiation.certificates import certificates_of, end_point_binding
 

@@ -13,7 +13,13 @@ from secured import DAY, SERVICE, authority, introduced, opened, running_realm, 
 from consensus.security.certificates import identity_in
 from kudu_storage.errors import AuthenticationRefused, BadFormat, RpcError
 from kudu_storage.rpc import ConnectionOptions
-from kudu_storage.rpc.framing import CONNECTION_CONTEXT_CALL_ID, NEGOTIATE_CALL_ID, Frame, FrameReader, encode_control
+from kudu_storage.rpc.core.framing import (
+    CONNECTION_CONTEXT_CALL_ID,
+    NEGOTIATE_CALL_ID,
+    Frame,
+    FrameReader,
+    encode_control,
+)
 from kudu_storage.rpc.negotiation import CONNECTION_HEADER, ClientNegotiation, ServerNegotiation, State, Terms, Work
 from kudu_storage.rpc.negotiation.steps import negotiate_pb
 

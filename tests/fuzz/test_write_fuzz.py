@@ -12,7 +12,7 @@ from kudu_storage.common.row_codec import RowOp
 from kudu_storage.errors import RequestRefused
 from kudu_storage.protos import message_class
 from kudu_storage.replicated.admission import ROWS_MAX
-from kudu_storage.rpc.framing import Method
+from kudu_storage.rpc.core.framing import Method
 
 
 @in_loop

@@ -14,8 +14,8 @@ from fixtures import fixtures_root
 from kudu_storage.cli.pbc import pbc
 from kudu_storage.errors import BadChecksum, ForeignFile, KuduStorageError, NewerVersion, Truncated
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
-from kudu_storage.fs.pb_container import container_bytes, read_container
-from kudu_storage.fs.pb_dump import DumpFormat, dump_container
+from kudu_storage.fs.files.pb_container import container_bytes, read_container
+from kudu_storage.fs.files.pb_dump import DumpFormat, dump_container
 from kudu_storage.fs.superblock import read_superblock
 
 DUMPS = sorted(path for path in METADATA.glob("*/*-meta.*"))

@@ -21,7 +21,7 @@ from kudu_storage.cfile.block_source import open_column_file
 from kudu_storage.cfile.dump import value_texts
 from kudu_storage.common import types
 from kudu_storage.common.schema import Schema
-from kudu_storage.fs.pb_container import write_container
+from kudu_storage.fs.files.pb_container import write_container
 from kudu_storage.protos import message_class
 
 ALIGNMENT = 4096

@@ -18,9 +18,9 @@ from kudu_storage.cli.local_replica import local_replica
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.consensus_metadata import TYPE as CMETA_TYPE
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
+from kudu_storage.fs.files.pb_container import container_bytes, write_container, write_single
+from kudu_storage.fs.files.pb_dump import DumpFormat, dump_container
 from kudu_storage.fs.instance import Instance, write_instance
-from kudu_storage.fs.pb_container import container_bytes, write_container, write_single
-from kudu_storage.fs.pb_dump import DumpFormat, dump_container
 from kudu_storage.fs.superblock import read_superblock, write_superblock
 from kudu_storage.protos import message_class
 

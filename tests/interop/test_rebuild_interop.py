@@ -7,7 +7,7 @@ import oracle
 import stopped
 
 from kudu_storage.fs.blocks import open_block_manager
-from kudu_storage.fs.layout import find_tablets
+from kudu_storage.fs.files.layout import find_tablets
 from kudu_storage.replay.log_replay import replay_files
 from kudu_storage.replay.rebuild import rebuild_checked
 

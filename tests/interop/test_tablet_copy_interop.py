@@ -27,7 +27,7 @@ from kudu_storage.errors import CopyRefused
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.consensus_metadata import Peer, rewrite_config
 from kudu_storage.fs.file_system import format_file_system, server_instance
-from kudu_storage.fs.layout import CONSENSUS_META
+from kudu_storage.fs.files.layout import CONSENSUS_META
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.replay.log_replay import replay_files
 

@@ -33,7 +33,7 @@ from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.cfile.block_source import BlockSource
-from kudu_storage.fs.pb_container import read_container
+from kudu_storage.fs.files.pb_container import read_container
 from kudu_storage.protos import message_class
 
 crc32c = crcmod.predefined.mkPredefinedCrcFun("crc-32c")

@@ -8,7 +8,7 @@ from typing import Any
 
 from kudu_storage.rpc import ConnectionOptions, Method, Server, ServerOptions, Service, ServiceRegistry
 from kudu_storage.rpc.connection import ClientConnection
-from kudu_storage.rpc.framing import Frame, FrameReader
+from kudu_storage.rpc.core.framing import Frame, FrameReader
 from kudu_storage.rpc.link import SocketLink
 from kudu_storage.rpc.negotiation import CONNECTION_HEADER, ClientNegotiation, ServerNegotiation, State
 from kudu_storage.rpc.server import ServerConnection

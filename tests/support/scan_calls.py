@@ -35,7 +35,7 @@ SERVICE = "kudu.tserver.TabletServerService"
 
 
 class EmbeddedReadable:
-    """An embedded tablet as consensus.tserver.ports.Readable. While `in_step` is clear it lags as a follower can."""
+    """An embedded tablet as tserver.scans.ports.Readable. While `in_step` is clear it lags as a follower can."""
 
     def __init__(self, tablet: Tablet) -> None:
         self.tablet_id, self.rows = tablet.tablet_id, tablet._rows

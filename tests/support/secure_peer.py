@@ -12,7 +12,7 @@ from rpc_pair import until
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import ConnectionOptions
 from kudu_storage.rpc.connection import ClientConnection
-from kudu_storage.rpc.framing import (
+from kudu_storage.rpc.core.framing import (
     NEGOTIATE_CALL_ID,
     Frame,
     FrameReader,

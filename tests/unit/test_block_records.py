@@ -20,7 +20,7 @@ from kudu_storage.fs.blocks.records import (
     gaps,
     torn_tail,
 )
-from kudu_storage.fs.pb_container import container_bytes, parse_container
+from kudu_storage.fs.files.pb_container import container_bytes, parse_container
 from kudu_storage.protos import message_class
 
 

@@ -23,7 +23,7 @@ from kudu_storage.fs.blocks import BlockManager, BlockOptions, open_block_manage
 from kudu_storage.fs.blocks.directories import INSTANCE_FILE
 from kudu_storage.fs.blocks.log_manager import LogBlockManager
 from kudu_storage.fs.blocks.records import TYPE, Extent, create_record, delete_record
-from kudu_storage.fs.pb_container import container_bytes, read_container, record_bytes, write_single
+from kudu_storage.fs.files.pb_container import container_bytes, read_container, record_bytes, write_single
 from kudu_storage.protos import message_class
 
 

@@ -13,7 +13,7 @@ from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import BloomWriter, CFileWriter
 from kudu_storage._native.scans.bloom_reader import BloomReader
 from kudu_storage.cfile.block_source import open_column_file
-from kudu_storage.fs.pb_container import read_single
+from kudu_storage.fs.files.pb_container import read_single
 from kudu_storage.protos import message_class
 
 SERVERS = ["file-bm-clean", "leader-pending-kill9", "many-rowsets-kill9"]

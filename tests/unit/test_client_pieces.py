@@ -40,7 +40,7 @@ from kudu_storage.errors import (
     ServerTooBusy,
 )
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.table.predicates import Column, Predicate
 from kudu_storage.wal.grep import key_cells
 

@@ -6,8 +6,7 @@ from pathlib import Path
 import pytest
 
 from kudu_storage.errors import InvalidArgument, NotFound, Unsupported
-from kudu_storage.fs.instance import Instance, write_instance
-from kudu_storage.fs.layout import (
+from kudu_storage.fs.files.layout import (
     find_tablet,
     find_tablets,
     index_chunk_name,
@@ -16,7 +15,8 @@ from kudu_storage.fs.layout import (
     segment_name,
     segment_sequence,
 )
-from kudu_storage.fs.pb_container import write_single
+from kudu_storage.fs.files.pb_container import write_single
+from kudu_storage.fs.instance import Instance, write_instance
 from kudu_storage.fs.roots import server_roots, single_root
 from kudu_storage.protos import message_class
 

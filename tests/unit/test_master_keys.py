@@ -15,7 +15,7 @@ from waiting import until, until_answer
 
 from consensus.master import Master, security
 from consensus.master.group import SERVICE
-from consensus.master.sys_catalog import Entry
+from consensus.master.state.sys_catalog import Entry
 from consensus.security.certificates import server_key, signing_request
 from consensus.transport.addresses import split_address
 from kudu_storage.errors import BadFormat, RemoteError

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound, Truncated
-from kudu_storage.fs import output_file
-from kudu_storage.fs.output_file import is_stream, open_output, require_writable
+from kudu_storage.fs.files import output_file
+from kudu_storage.fs.files.output_file import is_stream, open_output, require_writable
 
 
 def names(folder: Path) -> list[str]:

@@ -14,9 +14,9 @@ from block_store import data_roots
 from kudu_storage._native.base.disk import RecordingDisk
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.errors import DirectoryFailed
-from kudu_storage.fs import pacing
 from kudu_storage.fs.blocks import BlockManager, log_manager, open_block_manager
-from kudu_storage.fs.pacing import HOLE_SLICE_BYTES, SLICE_BYTES_MAX, SLICE_BYTES_MIN, Pace
+from kudu_storage.fs.files import pacing
+from kudu_storage.fs.files.pacing import HOLE_SLICE_BYTES, SLICE_BYTES_MAX, SLICE_BYTES_MIN, Pace
 
 DATA = bytes(range(251)) * (3 * MIB // 251)
 

@@ -25,7 +25,7 @@ from kudu_storage.errors import (
     NotFound,
     Truncated,
 )
-from kudu_storage.fs.pb_container import (
+from kudu_storage.fs.files.pb_container import (
     container_bytes,
     parse_container,
     read_container,
@@ -33,7 +33,7 @@ from kudu_storage.fs.pb_container import (
     write_container,
     write_single,
 )
-from kudu_storage.fs.pb_dump import dump_container
+from kudu_storage.fs.files.pb_dump import dump_container
 from kudu_storage.protos import file_descriptor_set, message_class
 
 BLOCK = "kudu.BlockRecordPB"

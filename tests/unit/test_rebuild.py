@@ -15,7 +15,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.file_system import check_file_system, server_instance
-from kudu_storage.fs.layout import TabletFiles, find_tablet, find_tablets
+from kudu_storage.fs.files.layout import TabletFiles, find_tablet, find_tablets
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.replay.log_replay import Replay, replay_files

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import stopped
 
-from kudu_storage.fs.pb_container import read_single
+from kudu_storage.fs.files.pb_container import read_single
 from kudu_storage.fs.superblock import TYPE, write_superblock
 from kudu_storage.protos import message_class
 from kudu_storage.replay.log_replay import Replay, replay

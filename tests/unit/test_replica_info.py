@@ -15,7 +15,7 @@ from kudu_storage.cli.local_replica import local_replica
 from kudu_storage.common.hybrid_time import from_micros, to_micros
 from kudu_storage.errors import NotFound
 from kudu_storage.fs.blocks import open_block_manager
-from kudu_storage.fs.layout import find_tablet
+from kudu_storage.fs.files.layout import find_tablet
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.replay.replica_info import ReplicaInfo, replica_info
 

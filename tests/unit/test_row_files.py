@@ -21,7 +21,7 @@ from kudu_storage import Tablet
 from kudu_storage.cli.main import root
 from kudu_storage.cli.row_files import row_file
 from kudu_storage.errors import DiskError, MissingExtra
-from kudu_storage.fs import output_file
+from kudu_storage.fs.files import output_file
 
 MOMENT = datetime(2024, 1, 2, 3, 4, 5, 6, UTC)
 

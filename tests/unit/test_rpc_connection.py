@@ -38,7 +38,7 @@ from kudu_storage.rpc import (
 )
 from kudu_storage.rpc.connection import ClientConnection, State
 from kudu_storage.rpc.core.calling import TICKS_PER_S, Deadlines
-from kudu_storage.rpc.framing import encode_error, encode_response, parse_request
+from kudu_storage.rpc.core.framing import encode_error, encode_response, parse_request
 from kudu_storage.rpc.link import SocketLink
 
 TICK_S = 1 / TICKS_PER_S

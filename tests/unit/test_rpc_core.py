@@ -32,7 +32,7 @@ from kudu_storage.rpc import (
     ServiceRegistry,
 )
 from kudu_storage.rpc.call_log import CallLog
-from kudu_storage.rpc.framing import encode_request, encode_response, parse_request, parse_response
+from kudu_storage.rpc.core.framing import encode_request, encode_response, parse_request, parse_response
 from kudu_storage.rpc.link import SocketLink
 from kudu_storage.rpc.services import only_for
 

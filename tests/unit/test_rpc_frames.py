@@ -13,7 +13,7 @@ from kudu_storage.common.limits import RPC_SIDECARS_MAX
 from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import BadFrame, InvalidArgument
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.framing import (
+from kudu_storage.rpc.core.framing import (
     COPY_BYTES_MAX,
     Frame,
     FrameReader,

@@ -15,8 +15,8 @@ from kudu_storage.errors import (
     TlsRequired,
 )
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.codes import RpcCode
-from kudu_storage.rpc.framing import (
+from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.rpc.core.framing import (
     NEGOTIATE_CALL_ID,
     Frame,
     FrameReader,

@@ -43,7 +43,7 @@ from kudu_storage.rpc import (
     ServiceRegistry,
     with_messages,
 )
-from kudu_storage.rpc.framing import (
+from kudu_storage.rpc.core.framing import (
     NEGOTIATE_CALL_ID,
     encode_control,
     encode_request,

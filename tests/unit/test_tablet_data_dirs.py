@@ -33,7 +33,7 @@ from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.extension import add_data_directories
 from kudu_storage.fs.file_system import check_file_system
-from kudu_storage.fs.layout import TABLET_META, superblocks_in
+from kudu_storage.fs.files.layout import TABLET_META, superblocks_in
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import read_superblock, write_superblock
 from kudu_storage.fs.tenancy import open_tenant

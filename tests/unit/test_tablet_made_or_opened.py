@@ -11,7 +11,7 @@ import pytest
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage.errors import InvalidArgument, NotFound, WrongType
-from kudu_storage.fs.layout import TABLET_META
+from kudu_storage.fs.files.layout import TABLET_META
 
 OPTIONS: dict[str, Any] = {"durability": "os", "maintenance": "manual"}
 

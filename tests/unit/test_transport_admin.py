@@ -23,7 +23,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.errors import RemoteError, Unsupported, WaitTimeout
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import Proxy, connect
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 
 C = "c" * 32
 Ask = Callable[..., Awaitable[Any]]

@@ -28,8 +28,8 @@ from kudu_storage.errors import RemoteError
 from kudu_storage.fs import Disk
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import connect
-from kudu_storage.rpc.codes import RpcCode
-from kudu_storage.rpc.framing import Method
+from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.rpc.core.framing import Method
 
 # A rest is longer than any test: what is noticed here, the servers' heartbeats have noticed.
 TIMING = replace(TABLET_TIMING, heartbeat_us=40 * MS, election_timeout_us=300 * MS, rest_us=600_000 * MS,

@@ -17,7 +17,7 @@ from consensus.master.rules.refusals import MasterRefusal, quoted, table_not_fou
 from consensus.master.rules.replication import Replica
 from consensus.master.rules.reports import Known
 from consensus.master.rules.tables import for_clients
-from consensus.master.sys_catalog import Change, Entry
+from consensus.master.state.sys_catalog import Change, Entry
 from consensus.server.generic import printable
 from kudu_storage.common.partition import Partition
 

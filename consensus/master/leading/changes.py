@@ -10,13 +10,13 @@ import time
 from collections.abc import Iterable
 from typing import Any
 
-from consensus.master.flags import limits_of
 from consensus.master.leading.catalog import Table, Tablet
 from consensus.master.leading.leader import Leader, new_id
 from consensus.master.rules import tables
 from consensus.master.rules.entries import MAINTENANCE_MODE, TableState, TabletState, ended, in_state, is_soft_deleted
+from consensus.master.rules.flags import limits_of
 from consensus.master.rules.refusals import MasterError, MasterRefusal, table_not_found
-from consensus.master.sys_catalog import Change, Entry, entry_class
+from consensus.master.state.sys_catalog import Change, Entry, entry_class
 from consensus.server.generic import printable
 from consensus.transport.codes import AppStatus
 from kudu_storage.common.schema_rules import NAME_BYTES_MAX

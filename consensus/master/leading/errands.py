@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from consensus.master.leading.signal import Signal
-from consensus.master.tservers import TServer, TServers
+from consensus.master.state.tservers import TServer, TServers
 from consensus.server.base import ServerBase
 from consensus.transport.codes import TabletError
 from kudu_storage.errors import ConnectionLost, KuduStorageError

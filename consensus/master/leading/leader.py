@@ -19,8 +19,8 @@ from consensus.master.rules.entries import TableState, TabletState, in_state
 from consensus.master.rules.placement import shares_of
 from consensus.master.rules.refusals import not_leading
 from consensus.master.rules.reports import Known
-from consensus.master.sys_catalog import CLUSTER_ID, Change, Entry, SysCatalog, entry_class
-from consensus.master.tservers import TServers
+from consensus.master.state.sys_catalog import CLUSTER_ID, Change, Entry, SysCatalog, entry_class
+from consensus.master.state.tservers import TServers
 from consensus.raft.configuration import INITIAL_OPID_INDEX
 from consensus.server.base import ServerBase
 from kudu_storage.common.partition import Partition

@@ -17,7 +17,7 @@ from consensus.master.leading.errands import Errands
 from consensus.master.rules import replication
 from consensus.master.rules.entries import TabletState
 from consensus.master.rules.placement import Candidate, Placer, shares_of
-from consensus.master.tservers import TServers
+from consensus.master.state.tservers import TServers
 from consensus.server.base import ServerBase
 from consensus.server.generic import printable
 from consensus.transport.codes import TabletError

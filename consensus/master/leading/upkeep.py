@@ -22,8 +22,8 @@ from consensus.master.rules import replication, reports, tables
 from consensus.master.rules.entries import TableState, TabletState, is_soft_deleted
 from consensus.master.rules.refusals import MasterRefusal
 from consensus.master.rules.reports import Known
-from consensus.master.sys_catalog import Change, Entry
-from consensus.master.tservers import TServer
+from consensus.master.state.sys_catalog import Change, Entry
+from consensus.master.state.tservers import TServer
 
 _AT_A_TIME: Final = 500     # replicas or entries; the loop has a turn between two such parts
 _log = logging.getLogger(__name__)

@@ -1,6 +1,7 @@
 """A master's decisions. Pure: messages and values in, messages and values out.
 
     refusals     a master's no, in Kudu's codes
+    flags        a master's flags, and the limits that follow from them
     entries      the messages of the catalog, and their states
     schemas      names and columns
     bounds       rows that bound ranges

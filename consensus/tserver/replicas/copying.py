@@ -21,7 +21,7 @@ from kudu_storage.common.tablet_files import WRITE_RESULTS
 from kudu_storage.copies.copied_files import CopiedFiles
 from kudu_storage.copies.rules import TOMBSTONED
 from kudu_storage.errors import KuduStorageError, RpcError
-from kudu_storage.fs.layout import WALS
+from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.superblock import READY
 from kudu_storage.replicated.results_file import write_results
 

@@ -19,7 +19,7 @@ from kudu_storage.errors import BadFormat, CorruptionError, InvalidArgument, Kud
 from kudu_storage.fs import Disk
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
-from kudu_storage.fs.layout import (
+from kudu_storage.fs.files.layout import (
     CONSENSUS_META,
     RECOVERY_SUFFIX,
     TABLET_META,
@@ -28,7 +28,7 @@ from kudu_storage.fs.layout import (
     is_tablet_id,
     segment_sequence,
 )
-from kudu_storage.fs.pb_container import read_single
+from kudu_storage.fs.files.pb_container import read_single
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import COPYING, READY, TYPE, write_superblock
 from kudu_storage.protos import message_class

@@ -7,7 +7,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
-from consensus.tserver.ports import Readable
+from consensus.tserver.scans.ports import Readable
 from consensus.tserver.scans.projections import asked_columns
 from consensus.tserver.scans.refusals import bad_spec, invalid
 from consensus.tserver.scans.selections import VALUE_BYTES, selection_of

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
-from consensus.tserver.ports import Readable
 from consensus.tserver.scans.options import ScanOptions
+from consensus.tserver.scans.ports import Readable
 from consensus.tserver.scans.refusals import READ_ERRORS, busy, is_shortage
 from consensus.tserver.scans.workers import Workers
 from kudu_storage.common.limits import MIB

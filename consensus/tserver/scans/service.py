@@ -15,9 +15,9 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
-from consensus.tserver.ports import Readable
 from consensus.tserver.scans.new_scan import NewScan
 from consensus.tserver.scans.options import ScanOptions
+from consensus.tserver.scans.ports import Readable
 from consensus.tserver.scans.refusals import READ_ERRORS, busy, invalid, refusing
 from consensus.tserver.scans.scanners import Scanner, Scanners, expired
 from consensus.tserver.scans.selections import key_of

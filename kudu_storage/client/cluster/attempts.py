@@ -14,7 +14,7 @@ from kudu_storage.client.cluster.servers import Servers
 from kudu_storage.client.cluster.tablets import Locations, Tablet, TabletServer
 from kudu_storage.errors import CallTimeout, ClusterError, RpcError
 from kudu_storage.rpc.connection import Reply
-from kudu_storage.rpc.framing import Method, Payload
+from kudu_storage.rpc.core.framing import Method, Payload
 
 # How long a server may be silent before its caller asks the master who leads. An election takes 1.5 s and more.
 PATIENCE_S: Final = 1.0

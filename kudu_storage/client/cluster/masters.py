@@ -31,7 +31,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.protos import message_class
 from kudu_storage.rpc.channel import Channel
-from kudu_storage.rpc.codes import code_name
+from kudu_storage.rpc.core.codes import code_name
 from kudu_storage.rpc.proxy import CallOptions, Proxy
 
 # kudu.master.MasterFeatures

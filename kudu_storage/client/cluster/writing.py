@@ -28,7 +28,7 @@ from kudu_storage.client.cluster.verdicts import Next, after_call, after_tablet_
 from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.framing import Buffer, Method
+from kudu_storage.rpc.core.framing import Buffer, Method
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster

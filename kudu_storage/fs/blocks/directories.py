@@ -36,8 +36,8 @@ from kudu_storage.errors import (
     NotFound,
     Unsupported,
 )
-from kudu_storage.fs.layout import TEMPORARY_INFIX
-from kudu_storage.fs.pb_container import read_single, write_single
+from kudu_storage.fs.files.layout import TEMPORARY_INFIX
+from kudu_storage.fs.files.pb_container import read_single, write_single
 from kudu_storage.protos import message_class
 
 DATA: Final = "data"

@@ -32,8 +32,8 @@ from kudu_storage.fs.blocks.directories import DataDirectories, DataDirectory
 from kudu_storage.fs.blocks.manager import BlockTransaction, ReadableBlock, WritableBlock
 from kudu_storage.fs.blocks.report import FsReport
 from kudu_storage.fs.blocks.store import BlockStore
-from kudu_storage.fs.layout import TEMPORARY_INFIX
-from kudu_storage.fs.pacing import PacedFile
+from kudu_storage.fs.files.layout import TEMPORARY_INFIX
+from kudu_storage.fs.files.pacing import PacedFile
 
 if TYPE_CHECKING:
     from typing_extensions import Buffer

@@ -33,7 +33,7 @@ from kudu_storage.fs.blocks.report import (
     MalformedRecord,
     PartialRecord,
 )
-from kudu_storage.fs.pb_container import PbContainer, parse_container
+from kudu_storage.fs.files.pb_container import PbContainer, parse_container
 
 _T = TypeVar("_T")
 # Shorter metadata files hold nothing (Kudu's kPBContainerMinimumValidLength).

@@ -18,7 +18,7 @@ from typing import Any, Final
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
 from kudu_storage.errors import BadChecksum, BadFormat, CorruptionError, Truncated
-from kudu_storage.fs.pb_container import PbContainer, record_bytes
+from kudu_storage.fs.files.pb_container import PbContainer, record_bytes
 from kudu_storage.protos import message_class
 
 TYPE: Final = "kudu.BlockRecordPB"

@@ -5,9 +5,9 @@ from typing import Final, final
 
 from kudu_storage.errors import RpcError
 from kudu_storage.rpc.connection import OnDone
+from kudu_storage.rpc.core.framing import Method, Payload
 from kudu_storage.rpc.core.stream import Outgoing, Side
 from kudu_storage.rpc.core.values import ClientState, Reply
-from kudu_storage.rpc.framing import Method, Payload
 from kudu_storage.rpc.options import ConnectionOptions
 
 TICKS_PER_S: Final[int]

@@ -4,9 +4,9 @@ from typing import Any, final
 
 from kudu_storage.common.durations import Durations
 from kudu_storage.rpc.call_log import CallRecord
+from kudu_storage.rpc.core.framing import Buffer, Payload, RequestFrame
 from kudu_storage.rpc.core.stream import Side
 from kudu_storage.rpc.core.values import Later, ServerState
-from kudu_storage.rpc.framing import Buffer, Payload, RequestFrame
 from kudu_storage.rpc.options import ServerOptions
 from kudu_storage.rpc.services import Answer, Peer, ServiceRegistry, TogetherHandler, Trace
 

@@ -14,7 +14,7 @@ from kudu_storage.rpc.core.stream cimport Outgoing, Side, as_limit
 
 from kudu_storage.errors import InternalError
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core import values
 
 cdef object OPEN = values.ServerState.OPEN, DRAINING = values.ServerState.DRAINING, CLOSED = values.ServerState.CLOSED

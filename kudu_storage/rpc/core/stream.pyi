@@ -2,7 +2,7 @@ from asyncio import AbstractEventLoop
 from collections.abc import Sequence
 from socket import socket
 
-from kudu_storage.rpc.framing import Buffer, FrameReader
+from kudu_storage.rpc.core.framing import Buffer, FrameReader
 from kudu_storage.rpc.link import Link, LinkOwner
 
 class Outgoing:

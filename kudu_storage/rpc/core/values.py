@@ -6,8 +6,8 @@ from enum import Enum
 from typing import Any, Final, NamedTuple
 
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.rpc.codes import RpcCode
-from kudu_storage.rpc.framing import Buffer, Payload
+from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.rpc.core.framing import Buffer, Payload
 
 
 class Later:

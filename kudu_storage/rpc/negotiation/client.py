@@ -18,8 +18,8 @@ from kudu_storage.errors import (
     TlsRequired,
     TokenRefused,
 )
-from kudu_storage.rpc.codes import RpcCode, code_name
-from kudu_storage.rpc.framing import (
+from kudu_storage.rpc.core.codes import RpcCode, code_name
+from kudu_storage.rpc.core.framing import (
     CONNECTION_CONTEXT_CALL_ID,
     NEGOTIATE_CALL_ID,
     Buffer,

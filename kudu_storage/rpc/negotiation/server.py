@@ -13,8 +13,8 @@ from typing import Any, Final, TypeAlias
 
 from kudu_storage.errors import AuthenticationRefused, BadFrame, NegotiationFailed, TlsRequired
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.codes import RpcCode
-from kudu_storage.rpc.framing import (
+from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.rpc.core.framing import (
     CONNECTION_CONTEXT_CALL_ID,
     NEGOTIATE_CALL_ID,
     Buffer,

@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError
 
 from kudu_storage.errors import BadFrame, NegotiationFailed
 from kudu_storage.protos import enum_name, message_class
-from kudu_storage.rpc.framing import Buffer
+from kudu_storage.rpc.core.framing import Buffer
 from kudu_storage.rpc.negotiation.tls import TlsSession
 
 MAGIC: Final = b"hrpc"

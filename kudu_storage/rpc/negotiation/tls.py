@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Final
 
 from kudu_storage.common.limits import KIB
-from kudu_storage.rpc.framing import Buffer
+from kudu_storage.rpc.core.framing import Buffer
 
 # What one TLS record holds. Smaller buffers are joined up to it: a record costs more than copying one.
 _RECORD_BYTES: Final = 16 * KIB

@@ -22,7 +22,7 @@ from typing import Any
 import oracle
 
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.framing import FrameReader, parse_request, parse_response
+from kudu_storage.rpc.core.framing import FrameReader, parse_request, parse_response
 
 PLAIN = ["--rpc_encryption=disabled", "--rpc_authentication=disabled"]
 SERVICE = "kudu.consensus.ConsensusService"

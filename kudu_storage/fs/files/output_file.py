@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from typing import BinaryIO, Final
 
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, NotFound
-from kudu_storage.fs.pb_container import sync_directory
+from kudu_storage.fs.files.pb_container import sync_directory
 
 _NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 # Logs, metadata and column files begin so: rows written over one would destroy what they are read from.

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Literal, Protocol, get_args
 
 from kudu_storage.errors import CorruptionError, InvalidArgument
-from kudu_storage.fs.pb_container import PbContainer, read_container
+from kudu_storage.fs.files.pb_container import PbContainer, read_container
 from kudu_storage.protos.text import debug_string, json_string, short_debug_string
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 from kudu_storage.errors import NoSuchMethod, RemoteError, RequestRefused, ServerTooBusy, ServerUnavailable
-from kudu_storage.rpc.framing import Buffer, parse_error
+from kudu_storage.rpc.core.framing import Buffer, parse_error
 
 
 class RpcCode(IntEnum):
