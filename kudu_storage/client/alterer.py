@@ -13,8 +13,8 @@ from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.partitioning import RangePartition
 from kudu_storage.client.schema import ColumnSpec, KuduType
 from kudu_storage.common.partial_row import PartialRow, Record
+from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.schema import AUTO_INCREMENTING_NAME
-from kudu_storage.common.schema_builder import cell_of
 from kudu_storage.common.schema_rules import COMPRESSIONS, ENCODINGS
 from kudu_storage.errors import KuduInvalidArgument, KuduNotSupported
 

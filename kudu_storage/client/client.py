@@ -18,7 +18,10 @@ from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.cluster.addresses import Address, parse_addresses
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import TabletServer as _Server
+from kudu_storage.client.locations import Replica, TokenTablet
+from kudu_storage.client.locations import TabletServerInfo as TabletServer
 from kudu_storage.client.operations import (
     Delete,
     DeleteIgnore,
@@ -37,8 +40,7 @@ from kudu_storage.client.session import KuduError, Session
 from kudu_storage.client.shared_loop import SharedLoop
 from kudu_storage.client.table import Column, Table
 from kudu_storage.client.time_delta import TimeDelta
-from kudu_storage.client.tokens import Replica, ScanToken, ScanTokenBuilder, TokenTablet, scanner_of
-from kudu_storage.client.tokens import TabletServerInfo as TabletServer
+from kudu_storage.client.tokens import ScanToken, ScanTokenBuilder, scanner_of
 from kudu_storage.client.util import from_hybridtime
 from kudu_storage.common.partial_row import PartialRow
 from kudu_storage.common.schema import Schema
@@ -173,6 +175,10 @@ class Client:
     def open_table(self, name: str, table_id: str | None = None) -> Table:
         """By its id, where that is given: it stays when a table is renamed."""
         return Table(self, self._admin(lambda deadline: self.cluster.open_table(name, deadline, table_id=table_id)))
+
+    def table_from(self, info: TableInfo) -> Table:
+        """The table as a scan token describes it, without a question to the masters."""
+        return Table(self, info)
 
     def table_exists(self, table_name: str) -> bool:
         """Also one that was soft-deleted."""

@@ -12,7 +12,8 @@ from typing import Any, Final
 from kudu_storage._native.columns.arrow_fields import arrow_fields
 from kudu_storage.common.arrow_types import BINARIES, TEXTS, ArrowField, decimal_of, is_time
 from kudu_storage.common.frames import is_nameless_index, with_named_index
-from kudu_storage.common.schema_builder import KuduType, SchemaBuilder, schema_builder
+from kudu_storage.common.schema_builder import SchemaBuilder, schema_builder
+from kudu_storage.common.user_types import KuduType
 from kudu_storage.errors import InvalidArgument
 
 # Unsigned integers get the smallest type that holds all of them.

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 from kudu_storage.common.cell_text import type_name
 from kudu_storage.common.plain_values import plain_value
+from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.row_values import cell_value
 from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.schema_builder import cell_of
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.table import predicates
 from kudu_storage.table.predicates import Predicate

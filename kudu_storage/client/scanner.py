@@ -24,6 +24,7 @@ from kudu_storage.client.cluster.scanning import (
 )
 from kudu_storage.client.cluster.table_scan import AT_ONCE, TableScan
 from kudu_storage.client.cluster.tablets import Tablet
+from kudu_storage.client.locations import TabletServerInfo
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.keys import encode_key
@@ -35,7 +36,6 @@ from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, po
 
 if TYPE_CHECKING:
     from kudu_storage.client.table import Table
-    from kudu_storage.client.tokens import TabletServerInfo
 
 _Table = TypeVar("_Table", bound=OpenTable)
 # By kudu-python's numbers.
@@ -313,8 +313,6 @@ class Scanner(ScanSettings["Table"]):
 
     def get_current_server(self) -> TabletServerInfo:
         """That gave the last rows, or has the scanner that was opened first."""
-        from kudu_storage.client.tokens import TabletServerInfo
-
         if self._scan is None or self._scan.server is None:
             raise statuses.cluster_error(statuses.ILLEGAL_STATE, "Scanner is not open")
         return TabletServerInfo(self._scan.server)

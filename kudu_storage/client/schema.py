@@ -16,7 +16,9 @@ from typing import Any, Final
 from kudu_storage.common import schema_builder as built
 from kudu_storage.common.column_view import ColumnTypeAttributes, ColumnView
 from kudu_storage.common.schema import AUTO_INCREMENTING_NAME, ColumnSchema, Schema
-from kudu_storage.common.schema_builder import (
+from kudu_storage.common.schema_rules import COMPRESSIONS, ENCODINGS
+from kudu_storage.common.types import BY_NAME
+from kudu_storage.common.user_types import (
     TYPE_NUMBERS,
     TYPES,
     KuduType,
@@ -32,10 +34,9 @@ from kudu_storage.common.schema_builder import (
     int64,
     string,
     unixtime_micros,
+    user_type,
     varchar,
 )
-from kudu_storage.common.schema_rules import COMPRESSIONS, ENCODINGS
-from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduInvalidArgument, KuduNotSupported, KuduStorageError
 
 string_, double_ = string, double
@@ -192,7 +193,7 @@ class SchemaBuilder(built.SchemaBuilder):
     def copy_column(self, colschema: ColumnView) -> ColumnSpec:
         """Another schema's column: its name, type and whether it may be NULL."""
         stored = colschema.stored if isinstance(colschema, ColumnView) else colschema
-        spec = self.add_column(stored.name, built.user_type(stored.type), stored.nullable)
+        spec = self.add_column(stored.name, user_type(stored.type), stored.nullable)
         if stored.type.is_decimal:
             spec.precision(stored.precision).scale(stored.scale)
         return spec.length(stored.length) if stored.length else spec

@@ -15,10 +15,10 @@ from kudu_storage.client.cluster.scanning import AT_SNAPSHOT, LEADER_ONLY, ScanS
 from kudu_storage.client.cluster.tables import TableInfo, partitions_message, table_info_of_token
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
 from kudu_storage.client.cluster.wire_predicates import put_predicate
+from kudu_storage.client.locations import TokenTablet
 from kudu_storage.client.scanner import Scanner, ScanSettings
 from kudu_storage.common.partial_row import PartialRow, Record
 from kudu_storage.common.partition import Partition
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import KuduNotSupported
 from kudu_storage.protos import message_class
 
@@ -29,60 +29,6 @@ if TYPE_CHECKING:
     from kudu_storage.client.table import Table
 
 _LEADER, _FOLLOWER = 1, 0           # kudu.consensus.RaftPeerPB.Role
-
-
-class TabletServerInfo:
-    """kudu-python's TabletServer."""
-
-    __slots__ = ("_server",)
-
-    def __init__(self, server: TabletServer) -> None:
-        self._server = server
-
-    def uuid(self) -> str:
-        return self._server.uuid
-
-    def hostname(self) -> str:
-        return self._server.address.host
-
-    def port(self) -> int:
-        return self._server.address.port
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, TabletServerInfo) and self._server[:2] == other._server[:2]
-
-    def __hash__(self) -> int:
-        return hash(self._server[:2])
-
-    def __repr__(self) -> str:
-        return f"<TabletServer {self.uuid()} at {self._server.address}>"
-
-
-class Replica:
-    """One replica of a token's tablet."""
-
-    def __init__(self, server: TabletServer, is_leader: bool) -> None:
-        self._server, self._is_leader = server, is_leader
-
-    def is_leader(self) -> bool:
-        return self._is_leader
-
-    def ts(self) -> TabletServerInfo:
-        return TabletServerInfo(self._server)
-
-
-class TokenTablet:
-    """The tablet that a token reads: kudu-python's Tablet."""
-
-    def __init__(self, tablet: Tablet) -> None:
-        self._tablet = tablet
-
-    def id(self) -> str:
-        return self._tablet.id
-
-    def replicas(self) -> list[Replica]:
-        leader = self._tablet.leader
-        return [Replica(server, leader is not None and server.uuid == leader.uuid) for server in self._tablet.replicas]
 
 
 class ScanToken:
@@ -193,14 +139,12 @@ def _put_tablet(tablet: Tablet, message: Any) -> None:
 
 def scanner_of(client: Client, serialized_token: bytes) -> Scanner:
     """The scan that a token describes, whatever client made it."""
-    from kudu_storage.client.table import Table
-
     message: Any = message_class("kudu.client.ScanTokenPB").FromString(serialized_token)
     if message.feature_flags:
         raise KuduNotSupported("scan token requires features not supported by this client version",
                                status="Not implemented", code=statuses.NOT_SUPPORTED)
     if message.HasField("table_metadata"):
-        table = Table(client, table_info_of_token(message.table_metadata))
+        table = client.table_from(table_info_of_token(message.table_metadata))
     else:
         table = client.open_table(message.table_name, message.table_id or None)
     if message.HasField("authz_token"):
@@ -245,6 +189,3 @@ def _tablet_of(message: Any) -> Tablet:
                             server.location) for server in message.tablet_servers]
     leader = next((servers[replica.ts_idx] for replica in message.replicas if replica.role == _LEADER), None)
     return Tablet(message.tablet_id, 0, Partition.from_pb(message.partition), tuple(servers), leader)
-
-
-__all__ = ["Replica", "ScanToken", "ScanTokenBuilder", "Schema", "TabletServerInfo", "TokenTablet"]

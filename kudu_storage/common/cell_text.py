@@ -15,10 +15,12 @@ import re
 import struct
 from collections.abc import Callable, Mapping
 from decimal import Decimal
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat
+
+if TYPE_CHECKING:
+    from kudu_storage.common.schema import ColumnSchema, Schema
 
 PythonValue = int | bool | float | str | bytes | Decimal | None
 

@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from kudu_storage.common.cell_text import debug_text, type_name
+from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.row_values import UNSET, cell_value
-from kudu_storage.common.schema_builder import cell_of
 
 if TYPE_CHECKING:
     from kudu_storage.common.schema import Schema

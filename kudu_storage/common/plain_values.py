@@ -6,10 +6,12 @@ from __future__ import annotations
 
 import datetime
 from decimal import Context, Decimal
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage.common.schema import ColumnSchema
 from kudu_storage.errors import InvalidArgument
+
+if TYPE_CHECKING:
+    from kudu_storage.common.schema import ColumnSchema
 
 # By the type of a column: values of exactly this type need no look at them here.
 PYTHON_TYPES: Final[dict[str, type]] = {

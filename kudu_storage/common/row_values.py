@@ -8,11 +8,13 @@ from __future__ import annotations
 import datetime
 from collections.abc import Callable
 from decimal import Context, Decimal, Inexact
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage.common.plain_values import plain_value
-from kudu_storage.common.schema import ColumnSchema
 from kudu_storage.errors import KuduInvalidArgument
+
+if TYPE_CHECKING:
+    from kudu_storage.common.schema import ColumnSchema
 
 
 class _Unset:

@@ -18,15 +18,9 @@ from dataclasses import replace
 from typing import Any
 
 from kudu_storage.common.limits import COLUMN_ID_MAX
+from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.schema_builder import (
-    ColumnSpec,
-    KuduType,
-    cell_of,
-    check_encoding,
-    column_spec,
-    named_setting,
-)
+from kudu_storage.common.schema_builder import ColumnSpec, check_encoding, column_spec, named_setting
 from kudu_storage.common.schema_rules import (
     COLUMN_COUNT_DEFAULT_MAX,
     COMPRESSIONS,
@@ -38,6 +32,7 @@ from kudu_storage.common.schema_rules import (
     check_default,
     check_table_name,
 )
+from kudu_storage.common.user_types import KuduType
 from kudu_storage.errors import InvalidArgument
 
 _Step = Callable[[list[ColumnSchema], Callable[[], int]], list[ColumnSchema]]

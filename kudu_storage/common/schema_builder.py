@@ -11,12 +11,11 @@ InvalidArgument that names the column.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
-from decimal import Decimal
-from typing import Any, Final
+from dataclasses import replace
+from typing import Any
 
 from kudu_storage.common import types
-from kudu_storage.common.plain_values import fitting_value
+from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.common.schema_rules import (
     COLUMN_COUNT_DEFAULT_MAX,
@@ -32,54 +31,8 @@ from kudu_storage.common.schema_rules import (
     check_varchar_length,
 )
 from kudu_storage.common.types import ColumnType
+from kudu_storage.common.user_types import TYPES, KuduType
 from kudu_storage.errors import InvalidArgument, KuduStorageError, Unsupported
-
-
-@dataclass(frozen=True, slots=True)
-class KuduType:
-    """A type as users name it. `decimal` becomes one of three stored types by its precision."""
-
-    name: str
-    stored: ColumnType | None       # None: decided by the column's precision
-
-    @property
-    def type(self) -> int:
-        """kudu-python's number of it."""
-        return TYPE_NUMBERS[self.name]
-
-    def __str__(self) -> str:
-        return self.name
-
-
-def _stored(name: str, kind: str) -> KuduType:
-    return KuduType(name, types.BY_NAME[kind])
-
-
-int8 = _stored("int8", "INT8")
-int16 = _stored("int16", "INT16")
-int32 = _stored("int32", "INT32")
-int64 = _stored("int64", "INT64")
-string = _stored("string", "STRING")
-bool_ = _stored("bool", "BOOL")
-float_ = _stored("float", "FLOAT")
-double = _stored("double", "DOUBLE")
-binary = _stored("binary", "BINARY")
-unixtime_micros = _stored("unixtime_micros", "UNIXTIME_MICROS")
-varchar = _stored("varchar", "VARCHAR")
-date = _stored("date", "DATE")
-decimal = KuduType("decimal", None)
-TYPES: Final = {t.name: t for t in (int8, int16, int32, int64, string, bool_, float_, double, binary, unixtime_micros,
-                                    varchar, date, decimal)}
-# By kudu-python's names, in the order of its numbers.
-TYPE_NUMBERS: Final = {name: number for number, name in enumerate((
-    "int8", "int16", "int32", "int64", "string", "bool", "float", "double", "binary", "unixtime_micros", "decimal",
-    "varchar", "date"))}
-
-
-def user_type(stored: ColumnType) -> KuduType:
-    """The name that users give a stored type. Decimals have one for three."""
-    return decimal if stored.is_decimal else TYPES[stored.name.lower()]
-
 
 ENCODING_AUTO, ENCODING_PLAIN, ENCODING_PREFIX = "auto", "plain", "prefix"
 ENCODING_BIT_SHUFFLE, ENCODING_RLE, ENCODING_DICT = "bitshuffle", "rle", "dict"
@@ -232,8 +185,6 @@ class ColumnSpec:
         return self._length
 
     def _with_default(self, column: ColumnSchema) -> ColumnSchema:
-        from dataclasses import replace
-
         cell = cell_of(column, self._default)
         return replace(column, read_default=cell, write_default=cell)
 
@@ -318,8 +269,6 @@ def schema_builder() -> SchemaBuilder:
 
 def with_column_ids(schema: Schema, first_id: int = 10) -> Schema:
     """The schema as a tablet stores it: each column with an id. Ids that are there already stay."""
-    from dataclasses import replace
-
     if len(schema) == 0 or schema.columns[0].id is not None:
         return schema
     return Schema(tuple(replace(column, id=first_id + i) for i, column in enumerate(schema)))
@@ -327,75 +276,7 @@ def with_column_ids(schema: Schema, first_id: int = 10) -> Schema:
 
 def without_column_ids(schema: Schema) -> Schema:
     """The schema as a client sends it."""
-    from dataclasses import replace
-
     return Schema(tuple(replace(column, id=None) for column in schema))
-
-
-def cell_of(column: ColumnSchema, value: Any) -> bytes:
-    """A Python value as the column's raw cell, for defaults and predicates. Raises InvalidArgument."""
-    value = fitting_value(column, value)
-    kind = column.type.name
-    if kind == "BINARY":
-        if isinstance(value, bytes | bytearray | memoryview):
-            return bytes(value)
-    elif column.type.is_binary:
-        if isinstance(value, str):
-            if column.length and len(value) > column.length:
-                raise InvalidArgument(f"column {column.name!r}: {value!r} is longer than {column.length} characters")
-            return value.encode("utf-8", "surrogateescape")
-    elif kind in ("FLOAT", "DOUBLE"):
-        if isinstance(value, int | float) and not isinstance(value, bool):
-            return _real_cell(column, value)
-    elif kind == "BOOL":
-        if isinstance(value, bool):
-            return bytes([value])
-    else:
-        return _integer_cell(column, _number(column, value))
-    raise InvalidArgument(f"column {column.name!r} ({kind}) cannot hold {value!r}")
-
-
-def _real_cell(column: ColumnSchema, value: float) -> bytes:
-    import struct
-
-    try:
-        return struct.pack("<f" if column.type.width_bytes == 4 else "<d", value)
-    except OverflowError:
-        raise InvalidArgument(f"column {column.name!r} ({column.type.name}): {value!r} is out of range") from None
-
-
-def _number(column: ColumnSchema, value: Any) -> int:
-    import datetime
-
-    if column.type.is_decimal and isinstance(value, int | Decimal) and not isinstance(value, bool):
-        return _unscaled(column, Decimal(value))
-    if column.type.name == "UNIXTIME_MICROS" and isinstance(value, datetime.datetime) and value.utcoffset() is not None:
-        return (value - datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)) // datetime.timedelta(microseconds=1)
-    if column.type.name == "DATE" and isinstance(value, datetime.date) and not isinstance(value, datetime.datetime):
-        return value.toordinal() - datetime.date(1970, 1, 1).toordinal()
-    if isinstance(value, int) and not isinstance(value, bool):
-        return value
-    raise InvalidArgument(f"column {column.name!r} ({column.type.name}) cannot hold {value!r}")
-
-
-def _unscaled(column: ColumnSchema, value: Decimal) -> int:
-    from decimal import Context, DecimalException, Inexact, InvalidOperation
-
-    exact = Context(prec=200, traps=[Inexact, InvalidOperation])
-    try:
-        number = int(value.scaleb(column.scale, context=exact).to_integral_exact(context=exact))
-    except DecimalException:
-        raise InvalidArgument(f"column {column.name!r}: {value} does not fit scale {column.scale}") from None
-    if column.precision and abs(number) >= 10 ** column.precision:
-        raise InvalidArgument(f"column {column.name!r}: {value} has more than {column.precision} digits")
-    return number
-
-
-def _integer_cell(column: ColumnSchema, number: int) -> bytes:
-    try:
-        return number.to_bytes(column.type.width_bytes, "little", signed=True)
-    except OverflowError:
-        raise InvalidArgument(f"column {column.name!r} ({column.type.name}): {number} is out of range") from None
 
 
 def named_setting(what: str, column: str, value: str, known: dict[str, int]) -> str:

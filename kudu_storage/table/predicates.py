@@ -12,8 +12,8 @@ from typing import Any, Literal, NoReturn, TypeAlias
 
 from kudu_storage.common.arguments import items
 from kudu_storage.common.keys import decode_key, encode_key_cell
+from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.schema_builder import cell_of
 from kudu_storage.errors import BadFormat, InvalidArgument, WrongType
 
 _NO_TRUTH = "(a >= 1) & (a < 5), a.between(1, 5), or one add_predicate() for each"

@@ -90,16 +90,6 @@ def imported_at_run_time(node: ast.AST) -> Iterator[str]:
         yield from imported_at_run_time(child)
 
 
-# A module and what it imports within a function only, because that imports it in turn: why neither can do without.
-CIRCLES = {
-    ("kudu_storage.common.schema", "kudu_storage.common.cell_text"): "a schema shows its columns as text",
-    ("kudu_storage.common.schema", "kudu_storage.common.column_view"): "kudu-python's schemas give views of columns",
-    ("kudu_storage.common.schema", "kudu_storage.common.partial_row"): "kudu-python's schemas make rows",
-    ("kudu_storage.client.tokens", "kudu_storage.client.table"): "tables make tokens, and tokens open their table",
-    ("kudu_storage.client.scanner", "kudu_storage.client.tokens"): "a scan names its server as tokens do",
-}
-
-
 def test_no_module_imports_what_imports_it() -> None:
     """Not even within a function, which only hides the circle. What both need belongs into a module below both."""
     known = {module_of(path): path for path in SOURCES if path.suffix in {".py", ".pyx"}}
@@ -107,8 +97,6 @@ def test_no_module_imports_what_imports_it() -> None:
     for name, path in known.items():
         imported = imported_at_run_time(ast.parse(path.read_text())) if path.suffix == ".py" else ()
         graph[name] = {target if target in known else target.rpartition(".")[0] for target in imported} - {name}
-    for importer, imported in CIRCLES:
-        graph[importer].remove(imported)        # a KeyError: the line in CIRCLES is outdated
     try:
         TopologicalSorter(graph).prepare()
     except CycleError as error:

@@ -23,9 +23,10 @@ from kudu_storage.client.cluster.request_ids import RequestIds
 from kudu_storage.client.cluster.verdicts import Next, after_call, after_master_error, after_tablet_error
 from kudu_storage.client.cluster.wire_predicates import order_of, put_predicate
 from kudu_storage.common.partition import HashDimension, Partition, PartitionSchema
+from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.row_values import cell_value
 from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.schema_builder import cell_of, schema_builder
+from kudu_storage.common.schema_builder import schema_builder
 from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import (
     AuthenticationRefused,

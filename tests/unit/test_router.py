@@ -10,9 +10,10 @@ import pytest
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import Router
 from kudu_storage.common.partition import HashDimension, PartitionSchema
+from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.row_codec import RowOp, decode_row_operations
 from kudu_storage.common.schema import Schema
-from kudu_storage.common.schema_builder import cell_of, schema_builder
+from kudu_storage.common.schema_builder import schema_builder
 from kudu_storage.errors import InvalidArgument
 
 INSERT = 1

@@ -5,7 +5,7 @@ import re
 from typing import Final
 
 from kudu_storage.client.schema import ColumnSpec
-from kudu_storage.common.schema_builder import TYPES
+from kudu_storage.common.user_types import TYPES
 from kudu_storage.errors import InvalidArgument
 
 _WRITTEN: Final = re.compile(r"(\w+)\s*(?:\(\s*(\d+)\s*(?:,\s*(\d+)\s*)?\))?")

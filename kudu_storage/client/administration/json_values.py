@@ -11,8 +11,8 @@ from decimal import Decimal, InvalidOperation
 from typing import Any
 
 from kudu_storage.client.cluster import statuses
+from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.schema import ColumnSchema
-from kudu_storage.common.schema_builder import cell_of
 from kudu_storage.errors import InvalidArgument
 
 _WORDS = {bool: "a truth value", int: "a whole number", Decimal: "a number", str: "text", list: "an array",

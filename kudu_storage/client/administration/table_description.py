@@ -19,7 +19,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.partitioning import HashLevel, KeyRange, Partitions, Row
 from kudu_storage.client.schema import SchemaBuilder, for_a_cluster
 from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.schema_builder import TYPES
+from kudu_storage.common.user_types import TYPES
 from kudu_storage.errors import InvalidArgument
 
 _Value = TypeVar("_Value")

@@ -1,0 +1,58 @@
+"""Tablets, their replicas and servers as kudu-python shows them."""
+from __future__ import annotations
+
+from kudu_storage.client.cluster.tablets import Tablet, TabletServer
+
+
+class TabletServerInfo:
+    """kudu-python's TabletServer."""
+
+    __slots__ = ("_server",)
+
+    def __init__(self, server: TabletServer) -> None:
+        self._server = server
+
+    def uuid(self) -> str:
+        return self._server.uuid
+
+    def hostname(self) -> str:
+        return self._server.address.host
+
+    def port(self) -> int:
+        return self._server.address.port
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, TabletServerInfo) and self._server[:2] == other._server[:2]
+
+    def __hash__(self) -> int:
+        return hash(self._server[:2])
+
+    def __repr__(self) -> str:
+        return f"<TabletServer {self.uuid()} at {self._server.address}>"
+
+
+class Replica:
+    """One replica of a token's tablet."""
+
+    def __init__(self, server: TabletServer, is_leader: bool) -> None:
+        self._server, self._is_leader = server, is_leader
+
+    def is_leader(self) -> bool:
+        return self._is_leader
+
+    def ts(self) -> TabletServerInfo:
+        return TabletServerInfo(self._server)
+
+
+class TokenTablet:
+    """The tablet that a token reads: kudu-python's Tablet."""
+
+    def __init__(self, tablet: Tablet) -> None:
+        self._tablet = tablet
+
+    def id(self) -> str:
+        return self._tablet.id
+
+    def replicas(self) -> list[Replica]:
+        leader = self._tablet.leader
+        return [Replica(server, leader is not None and server.uuid == leader.uuid) for server in self._tablet.replicas]
