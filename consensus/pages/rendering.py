@@ -17,7 +17,7 @@ import jinja2
 from consensus.pages.site import Row, Sections, paced
 from consensus.server.flags import REDACTED
 from consensus.server.generic import printable
-from kudu_storage.wal.holders import duration_text
+from kudu_storage.common.report_text import duration_text
 
 ROWS_MAX: Final = 2000      # of a section in HTML; a browser takes seconds for more
 _UNIT: Final = re.compile(r"_(bytes|seconds|at)\Z")

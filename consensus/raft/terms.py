@@ -66,12 +66,6 @@ class Terms:
             raise LookupError(f"no operation {index} between {self.base} and {self.last}")
         return OpId(term, index)
 
-    def first_of_term(self, term: int) -> int:
-        """Index of the first operation of `term`, or one past the last operation when there is none."""
-        if self._terms[-1] != term:
-            return self.last_index + 1
-        return max(self._firsts[-1], self.base.index + 1)
-
     def first_mismatch(self, term: int, first: int, end: int) -> int:
         """The first index in [first, end) whose operation here has another term; `end` when there is none.
 

@@ -5,9 +5,6 @@ from dataclasses import dataclass, field
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.cfile.reader import CFileReader
-from kudu_storage.common import limits
-
-_shared_cache: BlockCache | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,14 +17,6 @@ class BlockSource:
     path: str | None = None
     owner: object = field(default=None, repr=False)
     cache_id: int | None = None     # unique in the process; None: each reader has blocks of its own in the cache
-
-
-def shared_block_cache() -> BlockCache:
-    """The process's block cache, made when first asked for."""
-    global _shared_cache
-    if _shared_cache is None:
-        _shared_cache = BlockCache(limits.BLOCK_CACHE_BYTES)
-    return _shared_cache
 
 
 def open_column_file(source: BlockSource, *, cache: BlockCache | None = None) -> CFileReader:

@@ -5,7 +5,6 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 LOGICAL_BITS: Final = 12
-LOGICAL_MASK: Final = (1 << LOGICAL_BITS) - 1
 # Kudu's Timestamp::kMax. A snapshot at this time holds every operation.
 TIMESTAMP_MAX: Final = 2**64 - 1
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)

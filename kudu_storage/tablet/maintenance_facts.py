@@ -5,7 +5,7 @@ end, as LogSink.bytes_from() tells them.
 """
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
@@ -119,12 +119,6 @@ class MemoryFacts:
     @property
     def is_short(self) -> bool:
         return self.used_share >= self.pressure_share
-
-
-def anchors_of(held: Mapping[str, tuple[int, float]], log_bytes: Mapping[int, int]) -> tuple[AnchorFacts, ...]:
-    """Anchors of what is held, (index, since) by owner. log_bytes: by index."""
-    return tuple(AnchorFacts(owner, index, log_bytes[index], since)
-                 for owner, (index, since) in sorted(held.items(), key=lambda item: (item[1][0], item[0])))
 
 
 def bytes_from(segments: Iterable[tuple[int | None, int]], index: int) -> int:

@@ -24,7 +24,7 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InternalError, InvalidArgument, KuduStorageError
-from kudu_storage.fs.block_references import live_references, named_block_ids, rowset_blocks
+from kudu_storage.fs.block_references import live_references, named_block_ids
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
 from kudu_storage.fs.files.pb_container import as_text, container_bytes, read_single, replace_file, serialize
 from kudu_storage.fs.superblock import NOTHING_DURABLE, TYPE
@@ -368,8 +368,3 @@ def column_ids_of(message: Any) -> tuple[int, ...]:
     """Of the columns that a TabletSuperBlockPB has, and of those that rowsets have files of."""
     return (*(column.id for column in message.schema.columns),
             *(column.column_id for rowset in message.rowsets for column in rowset.columns))
-
-
-def blocks_of(rowsets: Iterable[Any]) -> tuple[int, ...]:
-    """All blocks of some RowSetDataPBs."""
-    return tuple(reference.block_id for rowset in rowsets for reference in rowset_blocks(rowset))

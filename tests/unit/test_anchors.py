@@ -13,15 +13,7 @@ from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invaria
 
 from kudu_storage.errors import Collected, InternalError, InvalidArgument
 from kudu_storage.wal.anchors import Anchor, AnchorInfo, AnchorRegistry
-from kudu_storage.wal.holders import (
-    anchor_lines,
-    anchors_json,
-    duration_text,
-    explanation_json,
-    plan_lines,
-    result_lines,
-)
-from kudu_storage.wal.retention import GcPlan, GcResult, SegmentFacts, plan_gc
+from kudu_storage.wal.retention import SegmentFacts, plan_gc
 
 
 class Clock:
@@ -401,67 +393,17 @@ TestRegistryMachine = RegistryMachine.TestCase
 TestRegistryMachine.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
 
 
-# -- shown to people and programs --------------------------------------------------------------------------------------
-HOLDERS = [AnchorInfo(120, "reader \x1b[31m", "reader", 1_700_000_000.0),
-           AnchorInfo(7, "4f00 rowset 12", "rowset", 1_699_990_000.0)]
-
-
-def test_the_table_lists_the_lowest_holder_first_with_how_long_it_holds() -> None:
-    assert anchor_lines(HOLDERS, now=1_700_000_002.0) == [
-        "INDEX  KIND    OWNER            SINCE                      HELD",
-        "    7  rowset  4f00 rowset 12   2023-11-14T19:26:40.000Z  2h46m",
-        "  120  reader  reader \\x1b[31m  2023-11-14T22:13:20.000Z     2s"]
-    assert anchor_lines([], now=0.0) == ["nobody holds the log"]
-
-
-def test_holders_as_json_carry_the_same() -> None:
-    first, second = json.loads(json.dumps(anchors_json(HOLDERS, now=1_700_000_002.0)))
-    assert first == {"index": 7, "owner": "4f00 rowset 12", "kind": "rowset", "since": 1_699_990_000.0,
-                     "held_seconds": 10_002.0}
-    assert second["held_seconds"] == 2.0
-
-
-@pytest.mark.parametrize(("seconds", "text"), [(0, "0s"), (-5, "0s"), (0.25, "0.25s"), (59, "59s"), (302, "5m2s"),
-                                               (3600, "1h0m"), (273_600, "3d4h")])
-def test_durations_have_two_units(seconds: float, text: str) -> None:
-    assert duration_text(seconds) == text
-
-
-def plan() -> GcPlan:
+def test_a_plan_says_in_words_what_an_anchor_keeps() -> None:
     segments = [SegmentFacts(n, 10 * n, 10 * n + 9, 100, n, is_open=n == 4) for n in range(1, 5)]
-    return plan_gc(segments, anchors=[AnchorInfo(25, "rowset 9", "rowset", 1_700_000_000.0)], durable_index=49,
+    plan = plan_gc(segments, anchors=[AnchorInfo(25, "rowset 9", "rowset", 1_700_000_000.0)], durable_index=49,
                    now_micros=100)
-
-
-def test_a_plan_reads_as_what_goes_and_why_the_rest_stays() -> None:
-    assert plan_lines(plan()) == [
-        "would remove 1 segment, 100 bytes: wal-000000001",
-        "blocked by anchor: rowset 9, needs operations from 25 on, since 2023-11-14T22:13:20.000Z, of kind rowset",
-        "wal-000000002 stays",
-        "    anchor: rowset 9, needs operations from 25 on, since 2023-11-14T22:13:20.000Z, of kind rowset",
-        "wal-000000003 stays",
-        "    anchor: rowset 9, needs operations from 25 on, since 2023-11-14T22:13:20.000Z, of kind rowset",
-        "    order: wal-000000002, which is older, stays",
-        "wal-000000004 stays",
-        "    open: the writer, it is being written",
-        "    durable: recovery, needs operations from 49 on, where the log ends",
-        "    anchor: rowset 9, needs operations from 25 on, since 2023-11-14T22:13:20.000Z, of kind rowset",
-        "    minimum: the policy, the newest segment stays",
-        "    order: wal-000000002, which is older, stays"]
-
-
-def test_a_result_reads_as_what_went() -> None:
-    made = plan()
-    lines = result_lines(GcResult(len(made.remove), made.bytes, made.blocked_by, made.keep))
-    assert lines[0] == "removed 1 segment, 100 bytes"
-    assert lines[1:] == plan_lines(made)[1:]
-    assert result_lines(GcResult(0, 0, None))[1] == "nothing holds back what the log does not need"
-
-
-def test_an_explanation_as_json_survives_json() -> None:
-    made = plan()
-    value = explanation_json(made, HOLDERS, now=1_700_000_002.0)
-    assert json.loads(json.dumps(value)) == value
-    assert value["remove"] == [1] and [k["sequence"] for k in value["keep"]] == [2, 3, 4]
-    assert value["keep"][0]["reasons"][0]["holder"] == "rowset 9"
-    assert len(value["anchors"]) == 2
+    anchor = "anchor: rowset 9, needs operations from 25 on, since 2023-11-14T22:13:20.000Z, of kind rowset"
+    order = "order: wal-000000002, which is older, stays"
+    assert (plan.remove, plan.bytes, plan.blocked_by) == ((1,), 100, anchor)
+    assert {kept.sequence: [reason.text for reason in kept.reasons] for kept in plan.keep} == {
+        2: [anchor],
+        3: [anchor, order],
+        4: ["open: the writer, it is being written",
+            "durable: recovery, needs operations from 49 on, where the log ends",
+            anchor, "minimum: the policy, the newest segment stays", order]}
+    assert json.loads(json.dumps(plan.to_json()))["keep"][0]["reasons"][0]["holder"] == "rowset 9"

@@ -9,7 +9,7 @@ from blocks import one_column
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.cfile.reader import CFileReader
-from kudu_storage.cfile.block_source import BlockSource, open_column_file, shared_block_cache
+from kudu_storage.cfile.block_source import BlockSource, open_column_file
 from kudu_storage.errors import BadChecksum, InvalidArgument
 
 ROWS = 20_000
@@ -112,10 +112,6 @@ def test_threads_share_a_reader_and_a_small_cache() -> None:
         thread.join()
     assert not wrong
     cache.check()
-
-
-def test_the_process_has_one() -> None:
-    assert shared_block_cache() is shared_block_cache()
 
 
 def test_a_senseless_capacity_is_refused() -> None:

@@ -9,8 +9,6 @@ from kudu_storage.errors import InvalidArgument, NotFound, Unsupported
 from kudu_storage.fs.files.layout import (
     find_tablet,
     find_tablets,
-    index_chunk_name,
-    index_chunk_number,
     is_tablet_id,
     segment_name,
     segment_sequence,
@@ -42,12 +40,11 @@ def ids(folder: Path) -> list[str]:
     return [files.tablet_id for files in find_tablets(folder)]
 
 
-def test_names_of_segments_and_index_chunks_go_both_ways() -> None:
-    assert (segment_name(1), index_chunk_name(12)) == ("wal-000000001", "index.000000012")
+def test_names_of_segments_go_both_ways() -> None:
+    assert segment_name(1) == "wal-000000001"
     assert (segment_sequence("wal-000000001"), segment_sequence("wal-1234567890")) == (1, 1234567890)
-    assert index_chunk_number("index.000000012") == 12
     for name in (".kudutmp.newsegmentAbc123", "wal-", "wal-1.bak", "xwal-1", "wal-000000001\n", "index.1x"):
-        assert segment_sequence(name) is None and index_chunk_number(name) is None
+        assert segment_sequence(name) is None
 
 
 def test_tablet_ids_are_32_lowercase_hexadecimal_digits() -> None:

@@ -93,9 +93,8 @@ def break_directory(tablet: Tablet, place: Place, number: int) -> None:
     error = DiskError("broken", path=str(place.data_dirs[number]))
     error.errno = errno.EIO
     blocks = tablet.maintenance._blocks
-    uuid = next(d.uuid for d in blocks.directories.all          # type: ignore[attr-defined]
-                if d.path.parent == place.data_dirs[number])
-    assert isinstance(blocks.fail_directory(uuid, error), DirectoryFailed)
+    directory = next(d for d in blocks.directories.all if d.path.parent == place.data_dirs[number])
+    assert isinstance(directory.judge(error), DirectoryFailed)
 
 
 def tablet_in(place: Place, number: int, names: Iterator[str]) -> Tablet:

@@ -59,7 +59,3 @@ class Deadline:
         self.last_trouble = trouble
         if self.is_over:
             raise self.expired(what)
-
-    def started_anew(self) -> None:
-        """An attempt did some good: the next pause is short again."""
-        self._pauses = 0

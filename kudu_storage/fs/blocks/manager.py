@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
-from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, Truncated
+from kudu_storage.errors import InvalidArgument, KuduStorageError, Truncated
 from kudu_storage.fs.blocks.block_ids import block_name
 
 if TYPE_CHECKING:
@@ -185,9 +185,6 @@ class BlockManager(Protocol):
     def check_outside(self) -> None:
         """Raises CalledWithin in a thread that is in the middle of a call of this store: in a finalizer, before it
         begins what it could not end."""
-
-    def fail_directory(self, uuid: str, error: DiskError) -> KuduStorageError:
-        """Take a directory out of use because of an error seen elsewhere. Returns what to raise for it."""
 
     def mend(self) -> None:
         """Write damaged records anew, with the blocks that are known: what else they told of is lost for good.

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from types import TracebackType
 from typing import Any, Self
 
-from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
+from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.blocks.directories import DataDirectories, DataDirectory
 from kudu_storage.fs.blocks.unfinished import UnfinishedBlocks
 
@@ -82,9 +82,6 @@ class BlockStore(ABC):
     def check_outside(self) -> None:
         for notes in self._notes.values():
             notes.check_outside()
-
-    def fail_directory(self, uuid: str, error: DiskError) -> KuduStorageError:
-        return self.directories.by_uuid(uuid).judge(error)
 
     @abstractmethod
     def mend(self) -> None:

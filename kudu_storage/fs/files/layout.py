@@ -32,7 +32,6 @@ TEMPORARY_INFIX: Final = ".kudutmp"
 _NAMES_SHOWN: Final = 20        # a server may hold thousands of tablets
 _TABLET_ID: Final = re.compile(r"[0-9a-f]{32}\Z")
 _SEGMENT: Final = re.compile(r"wal-([0-9]+)\Z")
-_INDEX_CHUNK: Final = re.compile(r"index\.([0-9]+)\Z")
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,17 +64,6 @@ def segment_name(sequence: int) -> str:
 def segment_sequence(name: str) -> int | None:
     """The sequence number in a segment's file name, or None for any other name."""
     match = _SEGMENT.match(name)
-    return int(match[1]) if match else None
-
-
-def index_chunk_name(chunk: int) -> str:
-    """The file name of a log index chunk."""
-    return f"index.{chunk:09d}"
-
-
-def index_chunk_number(name: str) -> int | None:
-    """The number in an index chunk's file name, or None for any other name."""
-    match = _INDEX_CHUNK.match(name)
     return int(match[1]) if match else None
 
 
