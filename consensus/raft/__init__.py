@@ -1,4 +1,4 @@
-"""The Raft core: `Raft.step(input) -> effects`. Imports nothing but OpId; opens nothing; knows no clock, luck or
+"""The Raft core: `Raft.step(input) -> effects`. Imports nothing but OpId; opens nothing; knows no clock, randomness or
 thread."""
 from consensus.raft.configuration import (
     INITIAL_OPID_INDEX,

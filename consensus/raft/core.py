@@ -1,6 +1,6 @@
 """The Raft core of one replica: `step(input) -> effects`.
 
-It opens nothing, reads no clock, draws no random number and starts no thread: time, luck and timestamps come in, what
+It opens nothing, reads no clock, draws no random number and starts no thread: time, draws and timestamps come in, what
 to do goes out. Only `step` and the open lane change it. `step` chooses the handler by the type of the input, and the
 handlers do the rest.
 
@@ -112,16 +112,16 @@ class Raft:
         self.lane.open()
         return self.lane
 
-    def step(self, event: Input, now_us: int, luck: float, clock: int) -> list[Effect]:
+    def step(self, event: Input, now_us: int, draw: float, clock: int) -> list[Effect]:
         """What to do about `event`, in order.
 
-        `now_us` is a monotonic clock, `luck` a fresh random number in [0, 1), `clock` the hybrid clock's reading.
+        `now_us` is a monotonic clock, `draw` a fresh random number in [0, 1), `clock` the hybrid clock's reading.
         """
         if self.lane is not None:
             self.lane.close()
         s = self._state
         s.now_us = now_us
-        s.luck = luck
+        s.draw = draw
         s.clock = clock
         _HANDLERS[type(event)](s, event)
         if s.told != (s.role, s.term, s.leader_id):

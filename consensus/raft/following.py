@@ -134,7 +134,7 @@ def _hear_leader(s: State, leader_id: str) -> None:
     timing = s.timing
     s.withhold_until_us = s.now_us + timing.election_timeout_us
     if s.election_at_us is not None:
-        s.election_at_us = s.withhold_until_us + int(s.luck * timing.heartbeat_us / 2)
+        s.election_at_us = s.withhold_until_us + int(s.draw * timing.heartbeat_us / 2)
 
 
 def on_vouched(s: State, event: Vouched) -> None:

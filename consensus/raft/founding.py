@@ -108,7 +108,7 @@ def admit(s: State, founders: Founders = ()) -> None:
         s.effects.append(Done(census.token))
     if s.role is Role.FOLLOWER and s.election is None:
         # There was no leader yet, or one is about to be heard.
-        s.election_at_us = s.now_us + int(s.luck * s.timing.heartbeat_us)
+        s.election_at_us = s.now_us + int(s.draw * s.timing.heartbeat_us)
 
 
 def on_first_start(s: State, event: FirstStart) -> bool:

@@ -83,7 +83,7 @@ cdef class Lane:
     cpdef bint answer(self, int64_t now_us, str peer_id, int64_t seq, int64_t term, int64_t agreed_index,
                       int64_t committed_index, int64_t time_floor, bint quiescing) except -1
     cpdef bint tick(self, int64_t now_us) noexcept
-    cpdef bint update(self, int64_t now_us, double luck, str leader_id, int64_t term, int64_t preceding_index,
+    cpdef bint update(self, int64_t now_us, double draw, str leader_id, int64_t term, int64_t preceding_index,
                       int64_t count, int64_t size_bytes, int64_t committed_index, int64_t all_replicated_index,
                       int64_t safe_time, int64_t time_floor, int64_t seq, call) except -1
     cpdef bint durable(self, int64_t now_us, int64_t batch) except -1

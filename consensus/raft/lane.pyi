@@ -30,7 +30,7 @@ class Lane:
                time_floor: int, quiescing: bool) -> bool:
         """An UpdateResponse without error, whose two last operations are both (term, agreed_index)."""
     def tick(self, now_us: int) -> bool: ...
-    def update(self, now_us: int, luck: float, leader_id: str, term: int, preceding_index: int, count: int,
+    def update(self, now_us: int, draw: float, leader_id: str, term: int, preceding_index: int, count: int,
                size_bytes: int, committed_index: int, all_replicated_index: int, safe_time: int, time_floor: int,
                seq: int, call: object) -> bool:
         """An UpdateRequest that does not rest, with `count` operations of DATA. They and the preceding one have `term`.

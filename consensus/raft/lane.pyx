@@ -205,7 +205,7 @@ cdef class Lane:
         return _end_step(self)
 
     # -- a follower's, and both's --------------------------------------------------------------------------------------
-    cpdef bint update(self, int64_t now_us, double luck, str leader_id, int64_t term, int64_t preceding_index,
+    cpdef bint update(self, int64_t now_us, double draw, str leader_id, int64_t term, int64_t preceding_index,
                       int64_t count, int64_t size_bytes, int64_t committed_index, int64_t all_replicated_index,
                       int64_t safe_time, int64_t time_floor, int64_t seq, call) except -1:
         if not _takes(self, False) or self.unsynced.count == QUEUE_MAX or self.waiting.count == WAITING_MAX:
@@ -217,7 +217,7 @@ cdef class Lane:
         self.now_us = now_us
         self.withhold_until_us = now_us + self.election_timeout_us
         if self.election_at_us != NEVER:
-            self.election_at_us = self.withhold_until_us + <int64_t> (luck * self.heartbeat_us / 2)
+            self.election_at_us = self.withhold_until_us + <int64_t> (draw * self.heartbeat_us / 2)
         self.floor = max(self.floor, time_floor)
         if count:
             _append(self, count, size_bytes)

@@ -55,7 +55,7 @@ def sleep(s: State, lead: Leadership) -> None:
     timing = s.timing
     awake = [p for p in lead.progress.values() if not p.resting]
     if not awake:
-        lead.next_heartbeat_us = _on_the_beat(s, s.now_us + int(timing.rest_us * (1 + s.luck) / 2))
+        lead.next_heartbeat_us = _on_the_beat(s, s.now_us + int(timing.rest_us * (1 + s.draw) / 2))
         return
     away_us = s.now_us - max(p.running_us for p in awake)
     if away_us > 2 * timing.election_timeout_us:

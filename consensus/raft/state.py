@@ -80,11 +80,45 @@ class Recovered:
 class State:
     """One replica. Only `step` (core.py) and the handlers it chooses change it."""
 
-    __slots__ = ("all_replicated_index", "census", "clock", "commit_index", "configs", "durability", "effects",
-                 "election", "election_at_us", "excused", "failures", "leader_commit", "leader_id", "leader_is_ours",
-                 "leadership", "luck", "matched_index", "me", "now_us", "origin", "quiescing", "resting_since_us",
-                 "role", "scheduled_us", "seq", "term", "terms", "times", "timing", "told", "tombstone", "unsure_until",
-                 "voted_for", "waiting", "wanted_time", "was_told_to_rest", "withhold_until_us")
+    __slots__ = (
+        "all_replicated_index",
+        "census",
+        "clock",
+        "commit_index",
+        "configs",
+        "draw",
+        "durability",
+        "effects",
+        "election",
+        "election_at_us",
+        "excused",
+        "failures",
+        "leader_commit",
+        "leader_id",
+        "leader_is_ours",
+        "leadership",
+        "matched_index",
+        "me",
+        "now_us",
+        "origin",
+        "quiescing",
+        "resting_since_us",
+        "role",
+        "scheduled_us",
+        "seq",
+        "term",
+        "terms",
+        "times",
+        "timing",
+        "told",
+        "tombstone",
+        "unsure_until",
+        "voted_for",
+        "waiting",
+        "wanted_time",
+        "was_told_to_rest",
+        "withhold_until_us",
+    )
 
     def __init__(self, me: str, recovered: Recovered, timing: Timing) -> None:
         self.me = me
@@ -126,7 +160,7 @@ class State:
         self.waiting: deque[tuple[int, int, int, object]] = deque()
         self.seq = 0
         self.now_us = 0
-        self.luck = 0.0
+        self.draw = 0.0
         self.clock = 0
         self.effects: list[Effect] = []
         self.told: tuple[Role, int, str | None] | None = None
@@ -186,14 +220,14 @@ class State:
             self.withhold_until_us = max(heard_us, self.resting_since_us) + timing.election_timeout_us
             self.resting_since_us = None
             if self.election_at_us is not None:
-                spread_us = int(self.luck * timing.heartbeat_us / 2)
+                spread_us = int(self.draw * timing.heartbeat_us / 2)
                 self.election_at_us = max(self.withhold_until_us, self.now_us) + spread_us
 
     def await_election(self, extra_us: int = 0) -> None:
         """The next attempt, after a full wait; never for one that may not stand."""
         if self.role is Role.FOLLOWER:
             wait_us = first_election_wait_us if self.timing.kudu_rules and not self.term else election_wait_us
-            self.election_at_us = self.now_us + extra_us + wait_us(self.timing, self.failures, self.luck)
+            self.election_at_us = self.now_us + extra_us + wait_us(self.timing, self.failures, self.draw)
         elif self.role not in (Role.PRE_CANDIDATE, Role.CANDIDATE):
             self.election_at_us = None
 

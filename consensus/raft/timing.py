@@ -47,18 +47,18 @@ def bounded(limit: float) -> int:
     return int(min(limit, 1 << 61))
 
 
-def election_wait_us(timing: Timing, failures: int, luck: float) -> int:
+def election_wait_us(timing: Timing, failures: int, draw: float) -> int:
     """From one attempt to the next: at least the timeout, and randomly up to a bound that grows with each failure.
 
-    The bound is cut before luck has its say: cut after, everybody would wait exactly the longest time after some
+    The bound is cut before the draw is applied: cut after, everybody would wait exactly the longest time after some
     failures.
     """
     # The exponent is cut too: a replica alone for a week must not overflow a float.
     bound = min(timing.election_timeout_us * timing.backoff_factor ** min(failures + 1, 64), timing.backoff_us_max)
-    return timing.election_timeout_us + int(max(0.0, bound - timing.election_timeout_us) * luck)
+    return timing.election_timeout_us + int(max(0.0, bound - timing.election_timeout_us) * draw)
 
 
-def first_election_wait_us(timing: Timing, failures: int, luck: float) -> int:
+def first_election_wait_us(timing: Timing, failures: int, draw: float) -> int:
     """For a tablet that never had a leader. Its other replicas are being made at this moment, so it asks again soon."""
-    soon_us = int(timing.heartbeat_us / 5 * (2 ** min(failures, 16)) * (1 + luck))
-    return min(soon_us, election_wait_us(timing, failures, luck))
+    soon_us = int(timing.heartbeat_us / 5 * (2 ** min(failures, 16)) * (1 + draw))
+    return min(soon_us, election_wait_us(timing, failures, draw))

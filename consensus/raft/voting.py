@@ -35,7 +35,7 @@ def on_start(s: State, _: Start) -> None:
         if founding.begin(s):
             _stand_alone(s)
     elif not _stand_alone(s) and s.term == 0:
-        s.election_at_us = s.now_us + int(s.luck * s.timing.heartbeat_us / (5 if s.timing.kudu_rules else 1))
+        s.election_at_us = s.now_us + int(s.draw * s.timing.heartbeat_us / (5 if s.timing.kudu_rules else 1))
 
 
 def _stand_alone(s: State) -> bool:
@@ -90,7 +90,7 @@ def on_leader_lost(s: State, event: LeaderLost) -> None:
             s.excused = _TABLET_EXCUSES     # no message of it is in the queue
         s.withhold_until_us = 0
         if s.election_at_us is not None and s.election is None:
-            s.election_at_us = min(s.election_at_us, s.now_us + int(s.luck * s.timing.leader_lost_spread_us))
+            s.election_at_us = min(s.election_at_us, s.now_us + int(s.draw * s.timing.leader_lost_spread_us))
     elif s.timing.kudu_rules and s.leader_id is None and s.voted_for == event.leader_id:
         s.await_election()      # its candidate is gone, not slow
 
@@ -138,7 +138,7 @@ def on_vote_response(s: State, response: VoteResponse) -> None:
         s.failures += election is not None
         s.advance_term(response.responder_term)
         if hurry and s.election_at_us is not None:
-            s.election_at_us = s.now_us + int(s.luck * s.timing.heartbeat_us)
+            s.election_at_us = s.now_us + int(s.draw * s.timing.heartbeat_us)
         return
     if election is None or response.term != election.term:
         return
@@ -148,7 +148,7 @@ def on_vote_response(s: State, response: VoteResponse) -> None:
     election.votes[response.voter_id] = response.granted
     if not response.granted and s.timing.kudu_rules and s.election_at_us is not None:
         # The votes may be split, which no waiting mends.
-        s.election_at_us = min(s.election_at_us, s.now_us + election_wait_us(s.timing, s.failures, s.luck))
+        s.election_at_us = min(s.election_at_us, s.now_us + election_wait_us(s.timing, s.failures, s.draw))
     election.withheld |= response.denial in _WITHHELD
     _count(s, election)
 
@@ -202,7 +202,7 @@ def on_vote_request(s: State, request: VoteRequest) -> None:
     if behind and s.election_at_us is not None and (s.election is None or s.election.mode is Mode.PRE):
         # There is no leader, and this log is the better one: the candidate cannot win before we do. A pre-election of
         # ours is asked again, since its question to this candidate may have been lost.
-        s.election_at_us = min(s.election_at_us, s.now_us + int(s.luck * s.timing.heartbeat_us))
+        s.election_at_us = min(s.election_at_us, s.now_us + int(s.draw * s.timing.heartbeat_us))
     if not behind and request.is_pre_election:
         _yield_to(s, request)
     _answer(s, request, VoteDenial.LAST_OPID_TOO_OLD if behind else None)

@@ -26,7 +26,7 @@ from consensus.replica.member import Member
 from consensus.replica.membership import Membership
 from consensus.replica.ports import Network
 from consensus.replica.proposing import TIMEOUT_S, ReplicaBase
-from consensus.replica.state_machine import Applier
+from consensus.replica.state_machine import MachineApplier
 from consensus.replica.status import Life, ReplicaStatus, Transferred, lag
 from consensus.replica.waiting import Watchers, check_loop
 from kudu_storage.common.opid import OpId
@@ -58,7 +58,7 @@ class ReplicaCalls(ReplicaBase):
     _failures: PeerFailures
     _watchers: Watchers
     _keeper: SnapshotKeeper
-    _applier: Applier
+    _applier: MachineApplier
 
     # -- proposals -----------------------------------------------------------------------------------------------------
     async def propose(self, payload: bytes, timeout: float | None = TIMEOUT_S) -> Any:

@@ -15,4 +15,4 @@ class LoopClock:
 def elapsed_us() -> int: ...
 
 class SystemRandom:
-    luck: Callable[[], float]
+    draw: Callable[[], float]

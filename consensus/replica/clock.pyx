@@ -1,4 +1,4 @@
-"""The clocks and the luck of a replica that runs in real time."""
+"""The clocks and the random draws of a replica that runs in real time."""
 from libc.stdint cimport int64_t
 
 from kudu_storage._native.base.loop_time cimport loop_time, own_time
@@ -40,7 +40,7 @@ def elapsed_us():
 cdef class SystemRandom:
     """ports.Random."""
 
-    cdef public object luck
+    cdef public object draw
 
     def __cinit__(self):
-        self.luck = random.Random().random
+        self.draw = random.Random().random

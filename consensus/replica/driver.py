@@ -209,7 +209,7 @@ class Driver(LaneDriver):
                     clock = event.last_timestamp
                 else:
                     clock = self._clock.timestamp() if raft.state.leadership is not None else self._reading()
-                if effects := raft.step(event, now_us, self._random.luck(), clock):  # type: ignore[arg-type]
+                if effects := raft.step(event, now_us, self._random.draw(), clock):  # type: ignore[arg-type]
                     self._go_through(effects, 0)
                 if kind is Tick:
                     self._look_for_silence()

@@ -12,7 +12,7 @@ import logging
 from asyncio import AbstractEventLoop
 from collections.abc import Awaitable, Callable
 
-from consensus.replica.snapshots import Snapshot, read_bytes, write_snapshot
+from consensus.replica.snapshots import StateSnapshot, read_bytes, write_snapshot
 from kudu_storage import Log
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ReplicaClosed
@@ -30,7 +30,8 @@ class SnapshotKeeper:
         capture: gives the state as of now (N2).
     """
 
-    def __init__(self, path: str, every_bytes: int, disk: Disk, capture: Callable[[], Awaitable[Snapshot]]) -> None:
+    def __init__(self, path: str, every_bytes: int, disk: Disk,
+                 capture: Callable[[], Awaitable[StateSnapshot]]) -> None:
         self.path = path
         self.index = 0                      # of the newest durable one
         self.first_index = 1                # of the log, as of the last collection
@@ -41,7 +42,7 @@ class SnapshotKeeper:
         self._task: asyncio.Task[OpId] | None = None
         self._anchor: Anchor | None = None
 
-    def use(self, log: Log, loop: AbstractEventLoop, snapshot: Snapshot | None, first_index: int) -> None:
+    def use(self, log: Log, loop: AbstractEventLoop, snapshot: StateSnapshot | None, first_index: int) -> None:
         """The files that are open now."""
         self._log = log
         self._loop = loop
@@ -75,7 +76,7 @@ class SnapshotKeeper:
         """The newest durable one, as a file. Raises DiskError."""
         return await self._loop.run_in_executor(None, read_bytes, self.path)
 
-    async def write(self, snapshot: Snapshot) -> None:
+    async def write(self, snapshot: StateSnapshot) -> None:
         """In place of the one that is there. Raises DiskError."""
         before, self.index = self.index, snapshot.last.index        # from now on no older one is written over it
         try:
@@ -96,7 +97,7 @@ class SnapshotKeeper:
             self.index = snapshot.last.index
         return snapshot.last
 
-    def _keep(self, snapshot: Snapshot, kept: int) -> None:
+    def _keep(self, snapshot: StateSnapshot, kept: int) -> None:
         write_snapshot(self.path, snapshot, self._disk)
         if kept > 0:
             anchor = self._log.anchor(max(kept, self._log.first_index), "snapshot")

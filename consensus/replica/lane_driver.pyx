@@ -121,7 +121,7 @@ cdef class LaneDriver(LaneEntrance):
         latest = <object> max(update.time_floor, update.last_timestamp, update.safe_time)
         if not self._clock.believes(latest):        # D5
             return False
-        if not self.lane.update(self._now_us, self._random.luck(), leader_id, update.term, update.preceding_index, update.count,
+        if not self.lane.update(self._now_us, self._random.draw(), leader_id, update.term, update.preceding_index, update.count,
                                 update.size_bytes, update.committed_index, update.all_replicated_index, update.safe_time,
                                 update.time_floor, 0, call):
             return False

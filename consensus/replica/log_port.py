@@ -49,7 +49,7 @@ class Events(NamedTuple):
     failed: Callable[[KuduStorageError], None]
 
 
-class LogPort(LogTail):
+class ReplicaLog(LogTail):
     """See above. `encode_config` makes the ChangeConfigRecordPB of a configuration, `decode_config` reads one."""
 
     def __init__(self, log: Log, loop: AbstractEventLoop, marks: LogMarks,

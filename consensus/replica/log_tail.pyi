@@ -46,7 +46,7 @@ def applicable_in(part: Any, first: int, last: int) -> Applicable | None:
     """What a batch has of these operations."""
 
 class LogTail:
-    """What a LogPort does for each batch. The port's maker sets `events` before the first append."""
+    """What a ReplicaLog does for each batch. The port's maker sets `events` before the first append."""
 
     log: Log
     events: Events

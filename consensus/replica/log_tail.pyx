@@ -1,4 +1,4 @@
-"""The half of a LogPort that runs for each batch: appending, learning of durability, reading the newest operations.
+"""The half of a ReplicaLog that runs for each batch: appending, learning of durability, reading the newest operations.
 
 L1 to L4 are those of log_port.py, which has the other half: own operations, cuts, and what comes from disk.
 Runs on one loop's thread.

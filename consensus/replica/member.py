@@ -22,7 +22,7 @@ from consensus.raft.state import Recovered
 from consensus.raft.status import Status
 from consensus.raft.timing import Timing
 from consensus.replica.driver import Driver
-from consensus.replica.log_port import Events, LogPort
+from consensus.replica.log_port import Events, ReplicaLog
 from consensus.replica.log_tail import opaque
 from consensus.replica.metadata import MetadataFile
 from consensus.replica.ports import Clock, Network, Owner, Random, Stamp, StateMachine
@@ -63,7 +63,7 @@ class Member(MemberBase):
 
     def __init__(self, name: str, tablet_id: str, *, log: Log, metadata: MetadataFile, recovered: Recovered,
                  timing: Timing, clock: Clock, random: Random, transport: Network,
-                 make_machine: Callable[[LogPort], StateMachine], owner: Owner, stamp: Stamp = opaque,
+                 make_machine: Callable[[ReplicaLog], StateMachine], owner: Owner, stamp: Stamp = opaque,
                  payload_bytes_max: int = PAYLOAD_BYTES_MAX) -> None:
         loop = asyncio.get_running_loop()
         metadata.attach(loop)
@@ -71,7 +71,7 @@ class Member(MemberBase):
         self.tablet_id = tablet_id
         self.raft = Raft(name, recovered, timing)
         super().__init__(loop, self.raft.state, payload_bytes_max, UNCOMMITTED_BYTES_MAX)
-        self.port = LogPort(log, loop, self.marks, self._encode_config, self._decode_config)
+        self.port = ReplicaLog(log, loop, self.marks, self._encode_config, self._decode_config)
         try:
             self.machine = make_machine(self.port)
             self.driver = Driver(self.raft, loop, clock=clock, random=random, log=self.port, metadata=metadata,

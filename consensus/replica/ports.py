@@ -49,7 +49,7 @@ class Clock(Protocol):
 
 
 class Random(Protocol):
-    def luck(self) -> float:
+    def draw(self) -> float:
         """Uniform in [0, 1)."""
 
 

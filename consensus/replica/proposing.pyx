@@ -3,7 +3,7 @@
 
     ReplicaBase.submit -> MemberBase.admit -> the driver -> ApplierBase.commit, a turn -> MemberBase.tell_results
 
-These are the native bases of RaftReplica (calls.py), Member (member.py) and Applier (state_machine.py), which state the
+These are the native bases of RaftReplica (calls.py), Member (member.py) and MachineApplier (state_machine.py), which state the
 invariants and do all that is rare. Runs on one loop's thread.
 """
 from libc.math cimport INFINITY

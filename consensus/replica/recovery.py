@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from consensus.raft.configuration import Config, Peer
 from consensus.raft.state import Recovered
 from consensus.replica.metadata import MetadataFile, make_folder
-from consensus.replica.snapshots import Snapshot, read_snapshot, snapshot_path
+from consensus.replica.snapshots import StateSnapshot, read_snapshot, snapshot_path
 from consensus.transport.addresses import is_wildcard
 from consensus.transport.configs import config_before, record_config
 from consensus.transport.names import Names, is_uuid
@@ -31,7 +31,7 @@ class Found(NamedTuple):
 
     log: Log
     metadata: MetadataFile
-    snapshot: Snapshot | None
+    snapshot: StateSnapshot | None
     recovered: Recovered
     timestamp: int              # the highest in the log
     first_index: int            # of the log; of what comes next in one without operations
@@ -131,7 +131,7 @@ def _check_instance(path: str, uuid: str, me: str, disk: Disk) -> None:
                               path=path, advice="a folder of its own for each replica")
 
 
-def recovered_from(metadata: MetadataFile, snapshot: Snapshot | None, scan: LogScan, log: Log,
+def recovered_from(metadata: MetadataFile, snapshot: StateSnapshot | None, scan: LogScan, log: Log,
                    names: Names) -> Recovered:
     last = log.last
     applied = MINIMUM_OPID if snapshot is None else snapshot.last

@@ -33,16 +33,16 @@ from consensus.replica.clock import LoopClock, SystemRandom
 from consensus.replica.copies import CopySender
 from consensus.replica.failures import ANSWERS, PeerFailures
 from consensus.replica.keeper import SnapshotKeeper
-from consensus.replica.log_port import LogPort
+from consensus.replica.log_port import ReplicaLog
 from consensus.replica.member import Member
 from consensus.replica.membership import Membership
 from consensus.replica.metadata import RETRY_S, MetadataFile
 from consensus.replica.ports import Clock, Network, Random
 from consensus.replica.recovery import Found, first_config, open_replica, tablet_id_of
-from consensus.replica.snapshots import Snapshot, snapshot_path
+from consensus.replica.snapshots import StateSnapshot, snapshot_path
 from consensus.replica.snapshots import decode as decode_snapshot
 from consensus.replica.spool import SpoolFile
-from consensus.replica.state_machine import Applier, StateMachine
+from consensus.replica.state_machine import MachineApplier, StateMachine
 from consensus.replica.status import Life
 from consensus.replica.threadsafe import ThreadsafeCalls
 from consensus.replica.trail import TrailFile, trail_path
@@ -71,7 +71,7 @@ class RaftReplica(ReplicaCalls):
     _started: asyncio.Future[None]          # done when it has ended
     _transport: Network
     _log: Log                               # these once its files are open
-    _applier: Applier
+    _applier: MachineApplier
 
     def __init__(self, dir: str | os.PathLike[str], *, me: str, peers: Mapping[str, str], sm: StateMachine,
                  group: str = "default", join: bool = False, transport: Network | None = None,
@@ -209,8 +209,8 @@ class RaftReplica(ReplicaCalls):
         clock = self._clock = self._clock or LoopClock(self._loop)
         clock.observe(found.timestamp)
 
-        def applier_on(port: LogPort) -> Applier:
-            self._applier = Applier(self.machine, port, self._loop, applied=self._keeper.index,
+        def applier_on(port: ReplicaLog) -> MachineApplier:
+            self._applier = MachineApplier(self.machine, port, self._loop, applied=self._keeper.index,
                                     commits_until=found.recovered.commit_index, on_applied=self._applied,
                                     on_failed=self._fail)
             return self._applier
@@ -330,7 +330,7 @@ class RaftReplica(ReplicaCalls):
         self._require_running()
         return await self._keeper.take()
 
-    async def _capture(self) -> Snapshot:
+    async def _capture(self) -> StateSnapshot:
         """The state machine's state as of now, between two operations."""
         member = self._member
         assert member is not None
@@ -346,7 +346,7 @@ class RaftReplica(ReplicaCalls):
                     data = await data
             finally:
                 self._applier.inside = None
-        return Snapshot(last, config, payload_of(data, "what snapshot() returns"))
+        return StateSnapshot(last, config, payload_of(data, "what snapshot() returns"))
 
     # -- copies --------------------------------------------------------------------------------------------------------
     def spool(self) -> SpoolFile:
@@ -376,7 +376,7 @@ class RaftReplica(ReplicaCalls):
         if _lacks(member, snapshot):
             await self._start_again(member, snapshot, config)
 
-    async def _start_again(self, member: Member, snapshot: Snapshot, config: Config) -> None:
+    async def _start_again(self, member: Member, snapshot: StateSnapshot, config: Config) -> None:
         """Close all and open it again, with the snapshot."""
         self._life = Life.COPYING
         self._trail.note(f"takes the leader's snapshot, up to operation {snapshot.last}, in place of its log")
@@ -401,7 +401,7 @@ class RaftReplica(ReplicaCalls):
             self._installing.set_result(None)
         self._run(member)
 
-    async def _reopened(self, snapshot: Snapshot, config: Config) -> Found:
+    async def _reopened(self, snapshot: StateSnapshot, config: Config) -> Found:
         while True:
             try:
                 return await self._loop.run_in_executor(None, self._replace_files, snapshot, config)
@@ -411,7 +411,7 @@ class RaftReplica(ReplicaCalls):
                 _log.warning("replica %s waits for space: %s", self.name, error)
                 await asyncio.sleep(RETRY_S)
 
-    def _replace_files(self, snapshot: Snapshot, config: Config) -> Found:
+    def _replace_files(self, snapshot: StateSnapshot, config: Config) -> Found:
         """In an executor; may be done again."""
         self._keeper.let_go()
         with contextlib.suppress(KuduStorageError):
@@ -468,7 +468,7 @@ class _Events:
         self._replica._fail(error)
 
 
-def _lacks(member: Member, snapshot: Snapshot) -> bool:
+def _lacks(member: Member, snapshot: StateSnapshot) -> bool:
     """Whether its log has not all that is in the snapshot."""
     state = member.raft.state
     return snapshot.last.index > state.commit_index and not state.terms.holds(snapshot.last)

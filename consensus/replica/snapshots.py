@@ -30,7 +30,7 @@ _CRC: Final = struct.Struct("<I")
 CONFIG_BYTES_MAX: Final = 1 << 20
 
 
-class Snapshot(NamedTuple):
+class StateSnapshot(NamedTuple):
     """A state machine's state as of an operation."""
 
     last: OpId
@@ -38,18 +38,18 @@ class Snapshot(NamedTuple):
     data: bytes
 
 
-def encode(snapshot: Snapshot) -> bytes:
+def encode(snapshot: StateSnapshot) -> bytes:
     head = _HEAD.pack(_MAGIC, 1, *snapshot.last, len(snapshot.config), len(snapshot.data))
     body = snapshot.config + snapshot.data
     return b"".join((head, _CRC.pack(crc32c(head)), body, _CRC.pack(crc32c(body))))
 
 
-def write_snapshot(path: str, snapshot: Snapshot, disk: Disk) -> None:
+def write_snapshot(path: str, snapshot: StateSnapshot, disk: Disk) -> None:
     """Raises DiskError."""
     replace_file(path, encode(snapshot), disk=disk)
 
 
-def read_snapshot(path: str) -> Snapshot | None:
+def read_snapshot(path: str) -> StateSnapshot | None:
     """None: there is none. Raises CorruptionError, DiskError."""
     if not os.path.exists(path):
         return None
@@ -65,7 +65,7 @@ def read_bytes(path: str) -> bytes:
         raise DiskError(f"cannot read the snapshot: {error.strerror}", path=path) from error
 
 
-def decode(data: bytes, path: str | None = None) -> Snapshot:
+def decode(data: bytes, path: str | None = None) -> StateSnapshot:
     """The snapshot in a file's bytes. Raises CorruptionError."""
     size = _HEAD.size
     if len(data) < size + 4:
@@ -84,7 +84,7 @@ def decode(data: bytes, path: str | None = None) -> Snapshot:
         raise Truncated(f"a snapshot of {len(data)} bytes should have {end + 4}", path=path)
     if _CRC.unpack_from(data, end)[0] != crc32c(data[begin:end]):
         raise BadChecksum("the checksum of what it holds does not match", path=path, offset=begin)
-    return Snapshot(OpId(term, index), data[begin:begin + config_bytes], data[begin + config_bytes:end])
+    return StateSnapshot(OpId(term, index), data[begin:begin + config_bytes], data[begin + config_bytes:end])
 
 
 def snapshot_path(folder: str, tablet_id: str) -> str:

@@ -57,7 +57,7 @@ class ApplyLog(Protocol):
     def append_commits(self, runs: list[NativeRun]) -> None: ...
 
 
-class Applier(ApplierBase):
+class MachineApplier(ApplierBase):
     """Applies what is committed: a ports.StateMachine. Its turns are in its base. All methods run in the loop's thread.
 
     Args:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from consensus.raft.state import Recovered
 from consensus.replica.metadata import MetadataFile
 from consensus.replica.recovery import recovered_from
-from consensus.replica.snapshots import Snapshot
+from consensus.replica.snapshots import StateSnapshot
 from consensus.tablet.shared import Shared
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import MissingOperations
@@ -43,7 +43,7 @@ def open_tablet(shared: Shared, tablet_id: str) -> OpenedTablet:
     return OpenedTablet(store, metadata, recovered)
 
 
-def _rows_as_snapshot(store: ReplicaStore) -> Snapshot | None:
+def _rows_as_snapshot(store: ReplicaStore) -> StateSnapshot | None:
     """For a member the rows are what a state machine's snapshot is: they stand for the log that was collected."""
     index = store.rows.applied_index
     if index == 0:
@@ -52,4 +52,4 @@ def _rows_as_snapshot(store: ReplicaStore) -> Snapshot | None:
     if not terms:
         raise MissingOperations(f"the log begins behind operation {index}, and none of its own is committed",
                                 path=store.log.path, advice="a copy of another replica")
-    return Snapshot(OpId(terms[-1], index), b"", b"")
+    return StateSnapshot(OpId(terms[-1], index), b"", b"")

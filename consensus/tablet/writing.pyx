@@ -199,7 +199,7 @@ cdef class _Stamped:
     cdef object proposals, timestamp, run
 
     def write_to(self, log, runs):
-        """log: a member's LogPort."""
+        """log: a member's ReplicaLog."""
         self.run = runs[0]
         return log.append_in_place(self.run.first, self.encode)
 

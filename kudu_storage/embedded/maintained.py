@@ -108,8 +108,8 @@ class MaintainedTablet:
         return _each(steps[action.kind], action.rowset_ids)
 
 
-class SchedulerCare:
-    """Implements tablet.ports.Care: the scheduler, for one tablet's store. Does not keep the tablet."""
+class SchedulerBudget:
+    """Implements tablet.ports.MemoryBudget: the scheduler, for one tablet's store. Does not keep the tablet."""
 
     def __init__(self, scheduler: Scheduler, tablet: MaintainedTablet) -> None:
         self._scheduler = scheduler

@@ -11,7 +11,7 @@ from typing import Any
 from kudu_storage._native.applying.logged_writes import LoggedWrites
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.opid import OpId
-from kudu_storage.embedded.tablet_log import LogPort
+from kudu_storage.embedded.tablet_log import TabletLog
 from kudu_storage.errors import Unsupported
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.protos import message_class
@@ -36,7 +36,7 @@ _NO_OP, _WRITE_OP, _ALTER_SCHEMA_OP, _CHANGE_CONFIG_OP = 1, 3, 4, 5
 _log = logging.getLogger(__name__)
 
 
-def leader_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, port: LogPort, *,
+def leader_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, port: TabletLog, *,
               history_seconds: int | None = None, limits: RowLimits | None = None) -> SoleLeader:
     """rows_of() with their leader."""
     rows = rows_of(superblock, recovered, metadata, port.log.first_index, history_seconds=history_seconds,
@@ -93,7 +93,7 @@ def _part_of_a_table(superblock: Superblock) -> str | None:
 
 # -- operations without COMMIT -----------------------------------------------------------------------------------------
 def commit_pending(leader: SoleLeader, recovered: RecoveredRows, superblock: Superblock, metadata: TabletMetadata,
-                   port: LogPort) -> None:
+                   port: TabletLog) -> None:
     """Commit and apply them, as a server does that is its own only voter. Raises Unsupported."""
     for operation in recovered.pending:
         if operation.op_type not in (_NO_OP, _WRITE_OP, _ALTER_SCHEMA_OP):

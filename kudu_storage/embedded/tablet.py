@@ -30,11 +30,11 @@ from kudu_storage.common.schema_alterer import SchemaAlterer
 from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.copies.held_files import FileHolder, HeldFiles
 from kudu_storage.embedded.layout import DATA_DIRS_PER_TABLET, new_tablet
-from kudu_storage.embedded.maintained import MaintainedTablet, SchedulerCare
+from kudu_storage.embedded.maintained import MaintainedTablet, SchedulerBudget
 from kudu_storage.embedded.openable import check_group, cmeta_of, openable_superblock
 from kudu_storage.embedded.reading import TabletReading
 from kudu_storage.embedded.recovery import commit_pending, leader_of
-from kudu_storage.embedded.tablet_log import LogPort
+from kudu_storage.embedded.tablet_log import TabletLog
 from kudu_storage.embedded.view import TabletView
 from kudu_storage.embedded.which_tablet import check_same, choose, find, wanted_schema
 from kudu_storage.errors import InvalidArgument, RowErrors, WrongType
@@ -102,7 +102,7 @@ class Tablet(TabletReading):
             print(t.scanner().add_predicate(t["id"] >= 1).open().read_all_tuples())
     """
 
-    def __init__(self, path: Path, superblock: Superblock, leader: SoleLeader, port: LogPort,
+    def __init__(self, path: Path, superblock: Superblock, leader: SoleLeader, port: TabletLog,
                  maintenance: Maintenance, maintained: MaintainedTablet, holder: FileHolder) -> None:
         super().__init__(str(path), leader.rows, leader)
         self._leader = leader
@@ -220,11 +220,11 @@ class Tablet(TabletReading):
         except BaseException:
             tenant.close()
             raise
-        return cls._recover(roots, files, superblock, LogPort(log, cmeta_of(files), uuid, tenant, disk), tenant, disk,
+        return cls._recover(roots, files, superblock, TabletLog(log, cmeta_of(files), uuid, tenant, disk), tenant, disk,
                             settings)
 
     @classmethod
-    def _recover(cls, roots: ServerRoots, files: TabletFiles, superblock: Superblock, port: LogPort, tenant: Tenant,
+    def _recover(cls, roots: ServerRoots, files: TabletFiles, superblock: Superblock, port: TabletLog, tenant: Tenant,
                  disk: Disk | None, settings: _Settings) -> Tablet:
         blocks = tenant.blocks
         try:
@@ -247,7 +247,7 @@ class Tablet(TabletReading):
             if settings.in_background and not leader.is_read_only:
                 tablet._scheduler = process_scheduler()
                 tablet._scheduler.register(maintained)
-                leader.take_care(SchedulerCare(tablet._scheduler, maintained))
+                leader.set_budget(SchedulerBudget(tablet._scheduler, maintained))
             return tablet
         except BaseException:
             port.close()

@@ -30,7 +30,7 @@ class Closable(Protocol):
     def close(self) -> None: ...
 
 
-class LogPort:
+class TabletLog:
     """Implements tablet.ports.LogSink over a Log. `lock` goes with it."""
 
     def __init__(self, log: Log, cmeta_path: Path, server_uuid: str, lock: Closable | None = None,

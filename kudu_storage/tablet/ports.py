@@ -131,7 +131,7 @@ class LogKeeper(Protocol):
         """As LogSink.collect(), after move_anchors()."""
 
 
-class Care(Protocol):
+class MemoryBudget(Protocol):
     """What flushes a tablet, as its writers see it. Called without a lock of the tablet's."""
 
     def weighed(self, memory_bytes: int, log_bytes: int) -> None:

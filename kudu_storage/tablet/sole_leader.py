@@ -52,7 +52,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.tablet.log_messages import alter_commit, alter_schema, no_op, no_op_commit
 from kudu_storage.tablet.metadata import SchemaChange
-from kudu_storage.tablet.ports import Care, LogSink, Token
+from kudu_storage.tablet.ports import LogSink, MemoryBudget, Token
 from kudu_storage.tablet.rows import Columns, TabletRows
 
 # A tablet reports its memory and log size to the scheduler after each MiB appended.
@@ -133,8 +133,8 @@ class SoleLeader:
         self._in_flight: deque[InFlight] = deque()
         self._anchored: dict[str, int] = {}             # by owner; under rows.applying
         self._term = 0                                  # 0: not leading yet
-        self._care: Care | None = None
-        self._unweighed_bytes = 0                       # appended since care was told; under _order
+        self._budget: MemoryBudget | None = None
+        self._unweighed_bytes = 0                       # appended since budget was told; under _order
         self._quiet: StepEvent | None = None            # set once `quiesced` ends; under _order
         self._quieting = 0                              # the thread in `quiesced`: its signal handlers may not wait
         # Replaced as a whole: columns of earlier schemas, which sessions may still hold operations for.
@@ -188,24 +188,24 @@ class SoleLeader:
         self._former.append((schema, client))
         return RowBatch(client, cell_bytes_max=cell_bytes_max)
 
-    # -- in the scheduler's care ---------------------------------------------------------------------------------------
-    def take_care(self, care: Care | None) -> None:
-        """From now on `care` is told what the tablet weighs, and makes writers wait when memory is short."""
-        self._care = care
+    # -- the budget of memory ------------------------------------------------------------------------------------------
+    def set_budget(self, budget: MemoryBudget | None) -> None:
+        """From now on `budget` is told what the tablet weighs, and makes writers wait when memory is short."""
+        self._budget = budget
 
     @property
     def has_room(self) -> bool:
         """Memory is below its budget."""
-        return self._care is None or self._care.has_room
+        return self._budget is None or self._budget.has_room
 
     def wait_for_room(self, timeout: float | None = None) -> None:
         """Until memory is below its budget. Raises MemoryBackpressure."""
-        if self._care is not None and not self._care.has_room:
-            self._care.wait_for_room(timeout)
+        if self._budget is not None and not self._budget.has_room:
+            self._budget.wait_for_room(timeout)
 
     def _weigh(self) -> None:
-        if self._care is not None:
-            self._care.weighed(self.rows.memory_bytes, self._sink.bytes_from([0])[0])
+        if self._budget is not None:
+            self._budget.weighed(self.rows.memory_bytes, self._sink.bytes_from([0])[0])
 
     # -- writing -------------------------------------------------------------------------------------------------------
     def append(self, batch: RowBatch, after: InFlight | None = None) -> InFlight:

@@ -20,7 +20,7 @@ from consensus.raft.timing import Timing
 
 LOOK_EVERY = 7
 # Luck and clock come anew with each step. The others have no equality of their own, and are compared by their fields.
-_APART = {"luck", "clock", "census", "configs", "durability", "election", "leadership", "terms", "times"}
+_APART = {"draw", "clock", "census", "configs", "durability", "election", "leadership", "terms", "times"}
 _STATE = (*(name for name in State.__slots__ if name not in _APART), "configs.committed", "configs.active",
           "durability.batch", "durability.index", "durability.unsynced", "terms.last", "times.floor", "times.safe",
           "times.declared", "times.uncommitted")
@@ -38,17 +38,17 @@ class BothWays(Raft):
         self._observer = observer
         self._unseen = 0
 
-    def step(self, event: Input, now_us: int, luck: float, clock: int) -> list[Effect]:
+    def step(self, event: Input, now_us: int, draw: float, clock: int) -> list[Effect]:
         lane = self._twin.open_lane()
-        if lane.is_open and offer(lane, event, now_us, luck):
+        if lane.is_open and offer(lane, event, now_us, draw):
             theirs = lane.take_effects(0, getattr(event, "payload", None), getattr(event, "token", None))
             self._observer.lane_steps += 1
             self._unseen += 1
         else:
             if self._unseen:
                 self._compare()
-            theirs = self._twin.step(event, now_us, luck, clock)
-        effects = super().step(event, now_us, luck, clock)
+            theirs = self._twin.step(event, now_us, draw, clock)
+        effects = super().step(event, now_us, draw, clock)
         assert theirs == effects, f"X1: {event} gives {theirs} with the lane, and {effects} without"
         if self._unseen == LOOK_EVERY:
             self._compare()
@@ -65,7 +65,7 @@ class BothWays(Raft):
                 _require_equal(theirs.leadership.progress[name], progress)
 
 
-def offer(lane: Lane, event: Any, now_us: int, luck: float) -> bool:
+def offer(lane: Lane, event: Any, now_us: int, draw: float) -> bool:
     """What the driver and the transport do with bytes, done with values."""
     kind = type(event)
     if kind is UpdateRequest:
@@ -77,7 +77,7 @@ def offer(lane: Lane, event: Any, now_us: int, luck: float) -> bool:
                 return False
             count, size_bytes = run.last - index, run.size_bytes
         return term == event.term and not event.rests and bool(count) == bool(event.runs) and lane.update(
-            now_us, luck, event.leader_id, term, index, count, size_bytes, event.committed_index,
+            now_us, draw, event.leader_id, term, index, count, size_bytes, event.committed_index,
             event.all_replicated_index, event.safe_time, event.time_floor, event.seq, event.call)
     if kind is UpdateResponse:
         last = event.last_received

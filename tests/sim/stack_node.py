@@ -111,7 +111,7 @@ def clock_of(node: Node) -> LoopClock:
 
 class NodeLuck:
     def __init__(self, random: Random) -> None:
-        self.luck = random.random
+        self.draw = random.random
 
 
 class StackReplica(RaftReplica):

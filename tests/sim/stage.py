@@ -51,7 +51,7 @@ KINDS = {"update": UpdateRequest, "answer": UpdateResponse, "ask": VoteRequest, 
 
 
 class _Luck:
-    """Each replica's luck is fixed: who stands first is part of the story."""
+    """Each replica's draw is fixed: who stands first is part of the story."""
 
     def __init__(self) -> None:
         self.of: dict[str, float] = {}
@@ -311,9 +311,9 @@ def _tombstone(stage: Stage, name: str, term: str, index: str) -> None:
     stage.step(name, Start())
 
 
-@_command(r"luck (\w+) ([\d.]+)")
-def _set_luck(stage: Stage, name: str, luck: str) -> None:
-    stage.random.of[name] = float(luck)
+@_command(r"draw (\w+) ([\d.]+)")
+def _set_luck(stage: Stage, name: str, draw: str) -> None:
+    stage.random.of[name] = float(draw)
 
 
 @_command(r"run (\d+) ms")

@@ -24,7 +24,7 @@ from consensus.raft import Raft, Recovered, voters
 from consensus.raft.inputs import LogCut, Quiesce, ReadBarrier, Transfer
 from consensus.replica.driver import Driver
 from consensus.replica.log_marks import LogMarks
-from consensus.replica.log_port import Events, LogPort
+from consensus.replica.log_port import Events, ReplicaLog
 from consensus.transport import Endpoint
 from kudu_storage import Log
 from kudu_storage._native.base.disk import RecordingDisk
@@ -91,7 +91,7 @@ class Node(FakeOwner):
         self.log = Log.open(folder / name, create=True, disk=self.disk, durability=durability, queue_size="32KiB",
                             cache_size="64KiB")
         self.log.writer.write_by_hand()
-        self.port = LogPort(self.log, self.loop, LogMarks(), None, None)
+        self.port = ReplicaLog(self.log, self.loop, LogMarks(), None, None)
         self.machine = FakeMachine(self.said)
         self.machine.safe_time = self.said.append
         self.driver = driver = Driver(
@@ -114,7 +114,7 @@ class Node(FakeOwner):
     def observe(self, timestamp: int) -> None:
         self.latest = max(self.latest, timestamp)
 
-    def luck(self) -> float:
+    def draw(self) -> float:
         return NAMES.index(self.name) / 3
 
     def persist_vote(self, *vote) -> asyncio.Future[None]:

@@ -71,15 +71,15 @@ def test_a_driver_that_does_not_wait_for_the_vote_is_noticed(monkeypatch: pytest
 
 
 def test_a_log_port_that_reports_too_early_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    from consensus.replica.log_port import LogPort
+    from consensus.replica.log_port import ReplicaLog
 
-    wait_for = LogPort._wait_for
+    wait_for = ReplicaLog._wait_for
 
     def hasty(self: Any, pending: Any) -> None:
         wait_for(self, pending)
         self._loop.call_soon(self.events.durable, pending.batch)
 
-    assert "R1" in fails(monkeypatch, "consensus.replica.log_port.LogPort._wait_for", hasty)
+    assert "R1" in fails(monkeypatch, "consensus.replica.log_port.ReplicaLog._wait_for", hasty)
 
 
 def test_reading_what_was_replaced_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

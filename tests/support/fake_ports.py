@@ -16,7 +16,7 @@ from kudu_storage.common.opid import OpId
 
 
 class Luck:
-    def luck(self) -> float:
+    def draw(self) -> float:
         return 0.0
 
 

@@ -35,7 +35,7 @@ from kudu_storage.common.opid import OpId
 
 NOW = 10_000_000
 # What each step sets, whatever comes.
-OF_THE_STEP = {"effects", "now_us", "luck", "clock", "scheduled_us"}
+OF_THE_STEP = {"effects", "now_us", "draw", "clock", "scheduled_us"}
 
 
 def frozen(value: Any) -> Any:

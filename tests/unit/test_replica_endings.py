@@ -14,8 +14,8 @@ from waiting import until
 from consensus import StateMachine
 from consensus.replica.keeper import SnapshotKeeper
 from consensus.replica.log_tail import Applicable
-from consensus.replica.snapshots import Snapshot, read_snapshot
-from consensus.replica.state_machine import Applier
+from consensus.replica.snapshots import StateSnapshot, read_snapshot
+from consensus.replica.state_machine import MachineApplier
 from kudu_storage import Log
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.opid import OpId
@@ -96,7 +96,7 @@ def test_an_applier_is_quiet_when_it_was_closed_before_its_first_step() -> None:
     async def main() -> None:
         loop = asyncio.get_running_loop()
         log: Any = OneOperation()
-        applier = Applier(Never(), log, loop, applied=0, commits_until=0, on_applied=lambda *_: None,
+        applier = MachineApplier(Never(), log, loop, applied=0, commits_until=0, on_applied=lambda *_: None,
                           on_failed=lambda _: None)
         applier.commit(5)
         loop.call_soon(applier.close)       # in the turn that makes the task, behind it
@@ -109,14 +109,14 @@ def test_an_applier_is_quiet_when_it_was_closed_before_its_first_step() -> None:
 def test_an_older_snapshot_does_not_take_the_place_of_the_leaders(tmp_path: Path) -> None:
     """The leader's was installed beside the log of before: what that had and nobody committed was applied."""
     async def main() -> None:
-        async def capture() -> Snapshot:
-            return Snapshot(OpId(1, 50), b"", b"own")
+        async def capture() -> StateSnapshot:
+            return StateSnapshot(OpId(1, 50), b"", b"own")
 
         path = str(tmp_path / "snapshot")
         keeper = SnapshotKeeper(path, 1 << 30, Disk(), capture)
         with Log.open(tmp_path / "log", create=True) as log:
             keeper.use(log, asyncio.get_running_loop(), None, 1)
-            installed = asyncio.ensure_future(keeper.write(Snapshot(OpId(2, 100), b"", b"the leader's")))
+            installed = asyncio.ensure_future(keeper.write(StateSnapshot(OpId(2, 100), b"", b"the leader's")))
             await asyncio.sleep(0)
             assert await keeper.take() == OpId(1, 50)
             await installed

@@ -23,7 +23,7 @@ from consensus import (
 )
 from consensus.raft import Change, ChangeType, MemberType, Role
 from consensus.replica.member import PAYLOAD_BYTES_MAX
-from consensus.replica.snapshots import Snapshot, encode
+from consensus.replica.snapshots import StateSnapshot, encode
 from consensus.transport import copying
 from kudu_storage import Log
 from kudu_storage._native.base.disk import RecordingDisk
@@ -529,10 +529,10 @@ def test_a_snapshot_that_is_damaged_on_the_way_changes_nothing(tmp_path: Path) -
         async with Group(tmp_path, names="ab") as group:
             await (await group.leader()).propose(b"x")
             await group.level()
-            data = encode(Snapshot(OpId(9, 99), b"", b"[]"))
+            data = encode(StateSnapshot(OpId(9, 99), b"", b"[]"))
             with pytest.raises(CorruptionError):
                 await group.replicas["a"]._install(data[:-1] + b"?")
-            old = encode(Snapshot(OpId(1, 1), b"", b"[]"))
+            old = encode(StateSnapshot(OpId(1, 1), b"", b"[]"))
             await group.replicas["a"]._install(old)
             await group.level()
             assert group.values("a") == ["x"]

@@ -13,7 +13,7 @@ import pytest
 
 from consensus.raft import Config, Kind, Run, voters
 from consensus.replica.log_marks import LogMarks
-from consensus.replica.log_port import Events, LogPort
+from consensus.replica.log_port import Events, ReplicaLog
 from consensus.replica.log_tail import SLOW_DISK_S, SLOW_WRITE_S, Proposed
 from consensus.replica.ports import Slice
 from consensus.transport import LogBatches
@@ -56,7 +56,7 @@ class Port:
         self.told: list[Any] = []
         events = Events(lambda batch: self.told.append(batch), lambda after: self.told.append(f"cut {after}"),
                         lambda error: self.told.append(type(error).__name__))
-        self.port = LogPort(self.log, cast(asyncio.AbstractEventLoop, self.loop), LogMarks(), self._encode,
+        self.port = ReplicaLog(self.log, cast(asyncio.AbstractEventLoop, self.loop), LogMarks(), self._encode,
                             lambda record, index: record_config(record, index, NAMES))
         self.port.events = events
         self.batch = 0

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from consensus.replica.snapshots import CONFIG_BYTES_MAX, Snapshot, decode, encode, read_snapshot, write_snapshot
+from consensus.replica.snapshots import CONFIG_BYTES_MAX, StateSnapshot, decode, encode, read_snapshot, write_snapshot
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import CorruptionError, ForeignFile, LimitExceeded, NewerVersion, Truncated
 
-SNAPSHOT = Snapshot(OpId(3, 77), b"config", b"the state" * 20)
+SNAPSHOT = StateSnapshot(OpId(3, 77), b"config", b"the state" * 20)
 
 
 def test_a_snapshot_is_read_as_it_was_written(tmp_path: Path) -> None:

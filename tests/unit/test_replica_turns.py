@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from consensus.replica.log_tail import Applicable
-from consensus.replica.state_machine import Applier
+from consensus.replica.state_machine import MachineApplier
 from kudu_storage._native.base.follow_ups import with_follow_ups
 
 
@@ -30,7 +30,7 @@ class Surroundings:
 @pytest.mark.parametrize("at_first", [1, 7], ids=["each result brings a commit", "all are committed at once"])
 def test_applying_follows_its_commit_at_once_and_gives_the_loop_a_turn_after_5_ms(at_first):
     around, failures = Surroundings(), []
-    applier = Applier(around, around, around, applied=0, commits_until=7, on_failed=failures.append,
+    applier = MachineApplier(around, around, around, applied=0, commits_until=7, on_failed=failures.append,
                       on_applied=lambda term, index, results: applier.commit(min(index + 1, 7)))
     with_follow_ups(around, lambda: applier.commit(at_first))
     reached = [applier.applied]

@@ -21,7 +21,7 @@ import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage._native.base.disk import RecordingDisk
 from kudu_storage.embedded import recovery
-from kudu_storage.embedded.maintained import SchedulerCare
+from kudu_storage.embedded.maintained import SchedulerBudget
 from kudu_storage.errors import MemoryBackpressure, TabletClosed, Unsupported
 from kudu_storage.tablet.maintenance_policy import Action, Policy
 from kudu_storage.tablet.scheduler import Scheduler, process_scheduler
@@ -98,7 +98,7 @@ def test_a_burst_does_not_wait_for_the_interval(bound: str, tmp_path: Path) -> N
     with Tablet.create(tmp_path / "t", schema(), durability="os", segment_size="1MiB", compression="none",
                        maintenance="manual") as tablet:
         scheduler.register(tablet.maintained)
-        tablet._leader.take_care(SchedulerCare(scheduler, tablet.maintained))
+        tablet._leader.set_budget(SchedulerBudget(scheduler, tablet.maintained))
         turn = threading.Event()
         for first in range(0, 100 * TABLE_ROWS, TABLE_ROWS):
             tablet.insert_arrow(rows(first))
