@@ -4,7 +4,7 @@
  M2  Only refresh() touches the catalog, and it is cancelled when the master's role changes: a former leader never
      writes over its successor's keys.
  M3  A token is given only over a confidential connection, and never for a token, which would then live for ever.
- M4  A master without keys of its own does none of this until a caller needs it (R2 of security/keyring.py).
+ M4  A master without keys of its own does none of this until a caller needs it (keyring.K2).
 Runs on one loop's thread; private keys are made and loaded by an executor.
 """
 from __future__ import annotations

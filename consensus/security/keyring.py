@@ -2,8 +2,8 @@
 
     without keys --make_keys()--> self-signed --certify()--> signed          add_signing_keys(): tokens are taken
 
-R1  A server whose flags demand security has its keys before it listens, or does not start.
-R2  Other servers may wait until a peer needs keys. Until then `cryptography` is not even imported.
+K1  A server whose flags demand security has its keys before it listens, or does not start.
+K2  Other servers may wait until a peer needs keys. Until then `cryptography` is not even imported.
 From the loop's thread, but for what is said to block.
 """
 from __future__ import annotations
@@ -33,7 +33,7 @@ _log = logging.getLogger(__name__)
 
 
 class Keyring:
-    """Raises Unsupported (R1).
+    """Raises Unsupported (K1).
 
     Attributes:
         terms: for the server's RPC options.
@@ -62,7 +62,7 @@ class Keyring:
         self._trouble = ""
 
     def open(self, *, may_wait: bool = False) -> None:
-        """Blocks. may_wait: see R2. Raises InvalidArgument, BadFormat, KerberosUnavailable."""
+        """Blocks. may_wait: see K2. Raises InvalidArgument, BadFormat, KerberosUnavailable."""
         options = self.options
         if options.keytab_file:
             self._log_in()

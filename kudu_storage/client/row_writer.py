@@ -3,8 +3,8 @@
 While a request is under way, rows that come meanwhile are gathered for the next one. So one task alone waits for
 nothing but its server, and a thousand at once share their round trips.
 
- R1  Each row's future is set exactly once: with None, its row's error, or that of its request.
- R2  Batches are written one after the other, so operations on a row keep their order.
+ F1  Each row's future is set exactly once: with None, its row's error, or that of its request.
+ F2  Batches are written one after the other, so operations on a row keep their order.
 """
 from __future__ import annotations
 

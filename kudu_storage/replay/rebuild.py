@@ -2,14 +2,14 @@
 
 For a replica whose data blocks are lost while its log goes back to the first operation, and for one that is to leave
 orphaned blocks, long logs or many small rowsets behind.
- R1  Only a history that is complete is written: the first problem that files which are whole and untouched cannot have
+ B1  Only a history that is complete is written: the first problem that files which are whole and untouched cannot have
      is raised instead (a torn tail, which a crash leaves, is cut off). Nothing is written before all of it was read.
- R2  Every version of every row is kept: snapshots show the same rows in both replicas.
- R3  The new log begins at the last operation applied, which stands there as a NO_OP with that operation's id: peers
+ B2  Every version of every row is kept: snapshots show the same rows in both replicas.
+ B3  The new log begins at the last operation applied, which stands there as a NO_OP with that operation's id: peers
      compare ids. Operations without a COMMIT follow as they were: only a leader knows what becomes of them. A COMMIT
      that waits for an earlier operation's cannot be taken over, since it names the old replica's stores: refused.
- R4  The new stores' ids exceed all that the old files name, as C4 of docs/tablet.md asks.
- R5  A server knows a tablet by its superblock, which comes last: a crash before leaves no tablet.
+ B4  The new stores' ids exceed all that the old files name, as C4 of docs/tablet.md asks.
+ B5  A server knows a tablet by its superblock, which comes last: a crash before leaves no tablet.
 """
 from __future__ import annotations
 
@@ -148,7 +148,7 @@ class _Source:
         return cls(files, found.superblock, found.consensus, _server_of(files, found.consensus, found.uuid, uuid))
 
     def check(self, recovered: RecoveredRows) -> None:
-        """Raises for what the new log could not say (R3)."""
+        """Raises for what the new log could not say (B3)."""
         path, advice = str(self.files.wal_dir), "start a server on the replica once"
         lost = next((problem for problem in recovered.report.problems if problem.kind == "lost_tail"), None)
         if lost is not None:
@@ -228,7 +228,7 @@ def _remove_superblock(roots: ServerRoots, tablet_id: str) -> None:
 # -- writing -----------------------------------------------------------------------------------------------------------
 def _write_rowsets(source: _Source, recovered: RecoveredRows, old: BlockManager | None,
                    new: BlockManager) -> tuple[list[WrittenRowSet], tuple[int, ...]]:
-    """Each rowset is written anew with the deltas that its files and the log have; then the rows in memory (R2)."""
+    """Each rowset is written anew with the deltas that its files and the log have; then the rows in memory (B2)."""
     ids = iter(range(_first_rowset_id(source, recovered), 1 << 62))
     written: list[WrittenRowSet] = []
     with new.transaction() as transaction:
@@ -260,7 +260,7 @@ def _first_rowset_id(source: _Source, recovered: RecoveredRows) -> int:
 
 
 def _begin_log(roots: ServerRoots, source: _Source, recovered: RecoveredRows, disk: Disk) -> OpId:
-    """R3. A log in which nothing is applied has nothing in it."""
+    """B3. A log in which nothing is applied has nothing in it."""
     tablet_id, first = source.superblock.tablet_id, recovered.applied
     folder = roots.wal_root / WALS / tablet_id
     disk.make_dir(str(folder))

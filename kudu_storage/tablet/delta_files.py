@@ -1,7 +1,7 @@
 """A rowset's delta files, read as far as a batch of rows needs them: memory is bounded by the batch, not by the file.
 
- R1  For rows [first, end) the runs handed out hold all deltas of these rows, in file order.
- R2  A file is passed over only when its footer's statistics, which decoded deltas are held against, say that none of
+ D1  For rows [first, end) the runs handed out hold all deltas of these rows, in file order.
+ D2  A file is passed over only when its footer's statistics, which decoded deltas are held against, say that none of
      its deltas could matter to the snapshot.
 May not touch: blocks, superblocks. A DeltaFile is shared by threads; each scan has its own DeltaWindow.
 """
@@ -93,7 +93,7 @@ class DeltaWindow:
         self._runs: dict[int, DeltaRun] = {}
 
     def runs(self, first: int, end: int) -> list[DeltaRun]:
-        """The decoded blocks that hold all deltas of rows [first, end) (R1). Raises CorruptionError's kinds."""
+        """The decoded blocks that hold all deltas of rows [first, end) (D1). Raises CorruptionError's kinds."""
         rows = self._file.leaf_rows()
         begin = max(bisect_left(rows, first) - 1, 0)        # the block before may end with deltas of `first`
         wanted = range(begin, max(bisect_left(rows, end), begin))

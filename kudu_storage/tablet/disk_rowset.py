@@ -1,9 +1,9 @@
 """A flushed rowset: its files opened from a superblock's entry, scanned at a snapshot, asked for keys.
 
- W1  Files are immutable, and stay readable as long as this object lives, also after their
+ F1  Files are immutable, and stay readable as long as this object lives, also after their
      blocks were deleted.
- W2  A file is opened when first needed, and then kept: a column not asked for costs nothing.
- W3  What is read is what the rowset's other files say it must be: as many rows, the column's type, keys within bounds.
+ F2  A file is opened when first needed, and then kept: a column not asked for costs nothing.
+ F3  What is read is what the rowset's other files say it must be: as many rows, the column's type, keys within bounds.
 Thread-safe; scans and finders belong to one thread each. Calls block on the disk. May not touch: the log.
 """
 from __future__ import annotations

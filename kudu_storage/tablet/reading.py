@@ -1,8 +1,8 @@
 """One walk through a scan's rows, from the first to the last, which knows how far it came.
 
- W1  A block is handed out once, in its turn, or the reading is broken and says so: after an error, and after an
+ B1  A block is handed out once, in its turn, or the reading is broken and says so: after an error, and after an
      exception of a signal handler, nothing is passed over in silence.
- W2  `last_row` is the last row that the caller has got; what was only looked at does not count.
+ B2  `last_row` is the last row that the caller has got; what was only looked at does not count.
 One thread uses it.
 """
 from __future__ import annotations

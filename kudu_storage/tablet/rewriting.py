@@ -3,8 +3,8 @@
  1. What a snapshot has is written, made durable and opened (begin). Changes go to the old stores.
  2. From a moment on changes go to the new rowsets' delta stores as well (the view's Heirs). What came between the
     snapshot and that moment is written as REDO files (finish), and then a superblock may name the new rowsets.
- R1  Until a superblock names them, the blocks written here are this object's: drop() deletes them.
- R2  The new rowsets' delta stores hold what came after the moment, and their REDO files are older than that.
+ N1  Until a superblock names them, the blocks written here are this object's: drop() deletes them.
+ N2  The new rowsets' delta stores hold what came after the moment, and their REDO files are older than that.
 Order and reasons: docs/tablet.md. Blocks on disk. May not touch: the log, the superblock, the view.
 """
 from __future__ import annotations
@@ -25,7 +25,7 @@ from kudu_storage.tablet.view import FlushedRowSet
 
 
 class NewBlocks:
-    """Blocks that no superblock names yet (R1). group: uuids of the data directories that they may be in."""
+    """Blocks that no superblock names yet (N1). group: uuids of the data directories that they may be in."""
 
     def __init__(self, blocks: BlockManager, group: Sequence[str]) -> None:
         self._blocks = blocks

@@ -1,7 +1,7 @@
 """Where tables that should be the same begin to differ: several streams of rows by primary key, side by side.
 
- R1  Equal rows are compared by native code, a batch at a time; each stream holds one batch, whatever the table's size.
- R2  Cells are compared, not their checksums: those add up, and two changes may cancel each other out.
+ D1  Equal rows are compared by native code, a batch at a time; each stream holds one batch, whatever the table's size.
+ D2  Cells are compared, not their checksums: those add up, and two changes may cancel each other out.
 May not touch: files but through the streams.
 """
 from __future__ import annotations

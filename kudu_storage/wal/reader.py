@@ -2,9 +2,9 @@
 
 The rules are Kudu's (consensus/log_util.cc, log_reader.cc; docs/formats/wal.md). May not touch: rows, tablets, anything
 that writes. Invariants:
- R1  A segment counts as closed only when its last 12 bytes carry the footer magic; everything else is read by scanning.
- R2  A length from the file is compared with its limit and with the file's size before it is used.
- R3  Nothing here decides what to do about damage: it is reported with the place, and what is intact before it.
+ S1  A segment counts as closed only when its last 12 bytes carry the footer magic; everything else is read by scanning.
+ S2  A length from the file is compared with its limit and with the file's size before it is used.
+ S3  Nothing here decides what to do about damage: it is reported with the place, and what is intact before it.
 """
 from __future__ import annotations
 

@@ -2,9 +2,9 @@
 
 Reports come late, twice and from replicas that were left behind, and a faulty server may report anything.
 
- R1  Neither the index of the configuration nor the term ever goes back; each is taken from whichever is newer.
- R2  A term has one leader. A report that names another is not believed.
- R3  A replica is tombstoned only if a configuration newer than its own leaves it out, and the order carries that
+ P1  Neither the index of the configuration nor the term ever goes back; each is taken from whichever is newer.
+ P2  A term has one leader. A report that names another is not believed.
+ P3  A replica is tombstoned only if a configuration newer than its own leaves it out, and the order carries that
      configuration's index: a replica that was added again meanwhile refuses it.
 """
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Known(NamedTuple):
 
 
 def is_evicted(known: Known, reporter: bytes, report: Any) -> bool:
-    """R3."""
+    """P3."""
     if reporter in known.members or report.tablet_data_state in _WITHOUT_DATA:
         return False
     return Known.of(report.consensus_state).config_index < known.config_index
@@ -49,7 +49,7 @@ def is_credible(known: Known, reporter: bytes, state: Any) -> bool:
             config.ByteSize() > _PEER_BYTES_MAX * len(told.members) or \
             not any(peer.member_type == peer.VOTER for peer in config.peers):
         return False
-    if told.term == known.term and told.leader and known.leader not in (b"", told.leader):      # R2
+    if told.term == known.term and told.leader and known.leader not in (b"", told.leader):      # P2
         return False
     return bool(known.members) and reporter in known.members + told.members
 

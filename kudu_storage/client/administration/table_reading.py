@@ -1,7 +1,7 @@
 """Rows of a table for a command that reads all of them: several tablets at a time, each told when it is done.
 
- R1  The servers' scanners stay open however long the reader takes between two blocks: a pager may be behind it.
- R2  Where a snapshot is read, it is one for all tablets: the first server chooses it.
+ T1  The servers' scanners stay open however long the reader takes between two blocks: a pager may be behind it.
+ T2  Where a snapshot is read, it is one for all tablets: the first server chooses it.
 """
 from __future__ import annotations
 
@@ -136,7 +136,7 @@ class TableReading:
             await self._found.put(TabletRead(scan.tablet.id, rows, blocks, clock() - began, metrics.totals))
 
     async def _keep_alive(self) -> None:
-        """R1. What is wrong with a scanner is told by its next block."""
+        """T1. What is wrong with a scanner is told by its next block."""
         while True:
             await asyncio.sleep(_KEEP_ALIVE_S)
             for scan in tuple(self._open):

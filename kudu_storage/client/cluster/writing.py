@@ -1,9 +1,9 @@
 """Row operations to the tablets they belong to: one request a tablet, all under way together.
 
- W1  Each operation of a batch has exactly one outcome: it stands, a server refused it, or it is lost with the error of
+ B1  Each operation of a batch has exactly one outcome: it stands, a server refused it, or it is lost with the error of
      its request. A lost one may stand all the same: its error says so by its class (KuduTimedOut).
- W2  A request keeps its number through all attempts, so a server that has it carried it out once.
- W3  Rows whose tablet is gone are routed anew, in a map made since.
+ B2  A request keeps its number through all attempts, so a server that has it carried it out once.
+ B3  Rows whose tablet is gone are routed anew, in a map made since.
 Runs on one loop's thread; a batch does not change until its write has ended.
 """
 from __future__ import annotations

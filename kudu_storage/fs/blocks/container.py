@@ -220,7 +220,7 @@ class Container:
         return extents
 
     def next_timestamp(self, now_us: int) -> int:
-        """The time of the next append: now, but later than the last one (R3 of records.py). With the lock held."""
+        """The time of the next append: now, but later than the last one (records.E3). With the lock held."""
         self.timestamp_us_max = max(now_us, self.timestamp_us_max + 1)
         return self.timestamp_us_max
 

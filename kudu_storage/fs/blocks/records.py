@@ -1,11 +1,11 @@
 """Block records of one container: what they say together, and how they are written. Pure.
 
- R1  Records are folded in file order, per container: an id may have been created and deleted in one container and live
+ E1  Records are folded in file order, per container: an id may have been created and deleted in one container and live
      in another.
- R2  A byte range that a record ever named is never written again: the end of the last block counts also when deleted.
- R3  All records of one append carry one time, later than those before. Damage that sectors of one lost append explain
+ E2  A byte range that a record ever named is never written again: the end of the last block counts also when deleted.
+ E3  All records of one append carry one time, later than those before. Damage that sectors of one lost append explain
      is a torn tail; any other damage is corruption.
- R4  Behind damage records are found by their checksums. Those that then contradict each other do so because of it.
+ E4  Behind damage records are found by their checksums. Those that then contradict each other do so because of it.
 """
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def align_up(offset: int, block_size: int) -> int:
 
 
 def fold(records: Iterable[bytes], data_size: Callable[[], int], path: str) -> FoldedRecords:
-    """Replay a container's records (R1, R2).
+    """Replay a container's records (E1, E2).
 
     data_size: asked again whenever a block seems to lie beyond it, for the file may be growing.
     Raises BadFormat for a record that is no BlockRecordPB.
@@ -148,7 +148,7 @@ def gaps(extents: Iterable[Extent], end: int, block_size: int) -> Iterator[tuple
 
 # -- a torn tail -------------------------------------------------------------------------------------------------------
 def torn_tail(container: PbContainer, data: bytes) -> bool:
-    """Whether the damage behind the last good record is what a crash leaves of one append that was never durable (R3).
+    """Whether the damage behind the last good record is what a crash leaves of one append that was never durable (E3).
 
     `container` is the tolerant reading of `data`. Sectors reach a disk in any order; one that did not is all zeros.
     """
@@ -165,7 +165,7 @@ def torn_tail(container: PbContainer, data: bytes) -> bool:
 
 
 def survivors(container: PbContainer | None, data: bytes) -> list[bytes]:
-    """All whole records of a damaged file (R4). `container`: the tolerant reading of `data`; None: there is none."""
+    """All whole records of a damaged file (E4). `container`: the tolerant reading of `data`; None: there is none."""
     before, start = ([], 0) if container is None else (container.records, container.offsets[-1])
     return [*before, *(body for _, body in _records_behind(data, start))]
 
