@@ -138,7 +138,7 @@ def _buckets(durations: Durations) -> Iterator[tuple[str, int]]:
 
 
 def for_prometheus(entities: Iterable[Entity]) -> bytes:
-    """In small pieces: the library does not pause (P3 of site.py), and many live samples start a full collection."""
+    """In small pieces: the library does not pause (site.P3), and many live samples start a full collection."""
     having: defaultdict[tuple[str, str], list[Entity]] = defaultdict(list)
     for entity in entities:
         for name in entity.values:

@@ -1,4 +1,4 @@
-"""A replica in a new folder: is this its group's first start? Pure. The rules O1 to O3 are in origin.py.
+"""A replica in a new folder: is this its group's first start? Pure. The rules are origin.O1 to origin.O3.
 
 It asks by a vote request with its birth, which is no request for a vote: `term` is the number of the question. A new
 replica answers with its own birth, another one with the founders it knows. A replica that hears a birth for the first
@@ -88,12 +88,12 @@ def on_answer(s: State, response: VoteResponse) -> bool:
 
 
 def is_founder(s: State, founders: Founders) -> bool:
-    """O2."""
+    """origin.O2."""
     return (s.me, s.origin.birth) in founders
 
 
 def _found(s: State, census: Census, births: dict[str, int]) -> None:
-    """O1."""
+    """origin.O1."""
     if census.without:
         s.effects.append(Alerted(Alert.BEGUN_WITHOUT, tuple(sorted(census.without))))
     admit(s, tuple(sorted({**births, s.me: s.origin.birth}.items())))

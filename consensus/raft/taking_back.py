@@ -1,4 +1,4 @@
-"""A leader and members that lost their files: they come back as learners. Pure. Rule O3 of origin.py.
+"""A leader and members that lost their files: they come back as learners. Pure. The rule is origin.O3.
 
     EMPTIED, with a birth ──> what it had acknowledged is forgotten; an operation is appended: a configuration in which
                               it is a learner, or a NO_OP if it is one already
@@ -31,7 +31,7 @@ def take_back(s: State, p: Progress) -> None:
         return
     if not p.admits:
         is_voter = p.peer_id in s.configs.active.voters
-        if (p.peer_id, p.birth) not in s.origin.founders:       # O2: else it has lost nothing
+        if (p.peer_id, p.birth) not in s.origin.founders:       # origin.O2: else it has lost nothing
             if not p.appended_index or (is_voter and s.commit_index >= p.appended_index):
                 _append_for(s, p, is_voter)
                 return

@@ -229,8 +229,8 @@ def _rank(s: State, name: str) -> tuple[int, str]:
 
 def _answer(s: State, request: VoteRequest, denial: VoteDenial | None) -> None:
     withheld = denial in _WITHHELD
-    # In term 0 nothing was promised yet, so that a member of an earlier version counts among a group's new ones (O1 of
-    # origin.py).
+    # In term 0 nothing was promised yet, so that a member of an earlier version counts among a group's new ones
+    # (origin.O1).
     is_new = not s.origin.admitted or (request.birth and s.term == 0)
     s.effects.append(Reply(request.call, VoteResponse(
         s.me, request.term, request.is_pre_election, denial is None, 0 if withheld else s.term, denial, s.times.floor,

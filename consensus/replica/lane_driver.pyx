@@ -1,6 +1,7 @@
 """The half of a Driver that runs for each batch: it offers inputs to the express lane, and performs the lane's effects.
 
-D1 to D5 are those of driver.py, which has the other half. docs/internals/lane.md has the picture.
+driver.py has the other half, and replica/driver.D1 to replica/driver.D5 hold for both.
+docs/internals/lane.md has the picture.
 
 Y1  The lane is offered an input only where the core could be: no step is under way, no effect waits, and no input stands
     before it. Proposals that wait for their turn are overtaken; they have no place in the log yet.
@@ -119,7 +120,7 @@ cdef class LaneDriver(LaneEntrance):
         if leader_id in self._ahead or not self.may_offer(update.count > 0):
             return False
         latest = <object> max(update.time_floor, update.last_timestamp, update.safe_time)
-        if not self._clock.believes(latest):        # D5
+        if not self._clock.believes(latest):        # replica/driver.D5
             return False
         if not self.lane.update(self._now_us, self._random.draw(), leader_id, update.term, update.preceding_index, update.count,
                                 update.size_bytes, update.committed_index, update.all_replicated_index, update.safe_time,

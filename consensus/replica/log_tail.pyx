@@ -1,6 +1,6 @@
 """The half of a ReplicaLog that runs for each batch: appending, learning of durability, reading the newest operations.
 
-L1 to L4 are those of log_port.py, which has the other half: own operations, cuts, and what comes from disk.
+log_port.py has the other half: own operations, cuts, and what comes from disk. log_port.L1 to log_port.L4 hold here.
 Runs on one loop's thread.
 """
 cimport cython

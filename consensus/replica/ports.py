@@ -224,4 +224,4 @@ class Owner(Protocol):
     def alerted(self, text: str) -> None: ...
 
     def failed(self, error: BaseException) -> None:
-        """The disk or this program failed. The driver has stopped (D3 of driver.py)."""
+        """The disk or this program failed. The driver has stopped (replica/driver.D3)."""

@@ -153,7 +153,7 @@ cdef class ApplierBase:
     cdef int _apply_cached(self) except -1:
         cdef double begun_s = loop_time(self._time) - self._spent_s
         while self.applied < self.committed:
-            if self._spent_s > TURN_S:      # A2, also where each result brings the next proposal and its commit
+            if self._spent_s > TURN_S:      # state_machine.A2, also where each result brings a proposal and its commit
                 self._go_on()
                 break
             found = self._log.applicable(self.applied + 1, self.committed)

@@ -311,7 +311,7 @@ class RaftReplica(ReplicaCalls):
         await self.close()
 
     def _fail(self, error: BaseException) -> None:
-        """The disk or this program failed: this replica stops, alone, and says why (D3 of driver.py)."""
+        """The disk or this program failed: this replica stops, alone, and says why (replica/driver.D3)."""
         if self._life in (Life.FAILED, Life.CLOSED):
             return
         self._life = Life.FAILED

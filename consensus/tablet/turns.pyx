@@ -1,7 +1,7 @@
 # cython: boundscheck=True
 """A tablet's turns of applying, and the time that they make clean: what runs for each batch that is committed.
 
-These are the native bases of TabletMachine (machine.py, with M1 to M3) and CleanTime (clean_time.py), which do all that
+These are the native bases of TabletMachine (machine.M1 to machine.M3) and CleanTime (clean_time.py), which do all that
 is rare. Runs on one loop's thread, but for the method that says otherwise.
 """
 from libc.stdint cimport int64_t
@@ -71,7 +71,7 @@ cdef class MachineBase:
 
     # -- ports.StateMachine --------------------------------------------------------------------------------------------
     def begin(self, runs, payload):
-        """M2."""
+        """machine.M2."""
 
     def commit(self, int64_t index):
         if index <= self._committed:

@@ -31,7 +31,7 @@ class ProposerBase:
 
     _member: Member
     _under_way: dict[tuple[bytes, int], Outcome]    # by client and number
-    _admission: Admission | None                    # None: writes wait (L1), or this replica does not lead
+    _admission: Admission | None                    # None: writes wait (proposer.L1), or this replica does not lead
 
     def __init__(self, shared: Shared, store: ReplicaStore, member: Member) -> None: ...
     def write(self, write: Proposal, request: Request) -> None:

@@ -3,7 +3,7 @@
 
     WriteHandler -> ProposerBase.write -> the member -> stamp -> the log ... applied -> _Write -> the requests
 
-L1 to L3 are those of proposer.py, which does all that is rare. Stages measures this way, once a batch:
+proposer.py does all that is rare; proposer.L1 to proposer.L3 hold here. Stages measures this way, once a batch:
 
     received --queue--> proposed --replicate--> committed --apply--> answered
                            └──append, sync──> logged            (the log measures these two itself)
@@ -133,7 +133,7 @@ cdef class ProposerBase:
         return 0
 
     cdef bint is_known(self, tuple key, Request request, int consistency) except -1:
-        """L2."""
+        """proposer.L2."""
         cdef _Write waiting = self._under_way.get(key)
         if waiting is not None:
             request.trace = waiting.requests[0].trace

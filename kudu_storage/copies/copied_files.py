@@ -242,7 +242,7 @@ class CopiedFiles:
             self._commit_blocks()
 
     def _commit_blocks(self) -> None:
-        """Durable, then named by the superblock, then noted (D3; J1 of copy_journal.py)."""
+        """Durable, then named by the superblock, then noted (D3; journal.J1)."""
         ended, self._ended, self._ended_bytes = self._ended, [], 0
         if not ended:
             return

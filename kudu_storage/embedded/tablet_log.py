@@ -156,7 +156,7 @@ class TabletLog:
     def close(self) -> None:
         with uninterrupted:
             try:
-                with contextlib.suppress(KuduStorageError):     # P1 of read_times.py holds
+                with contextlib.suppress(KuduStorageError):     # read_times.P1 holds
                     self._read_times.close()
                 self.log.close()
             finally:

@@ -41,8 +41,8 @@ def live_references(superblock: Any) -> Iterator[BlockReference]:
 
 
 def named_block_ids(superblock: Any) -> Iterator[int]:
-    """All ids that it names, orphaned ones too: what BlockManager.notify_block_id must be told (B5 of
-    manager.py)."""
+    """All ids that it names, orphaned ones too: what BlockManager.notify_block_id must be told
+    (blocks/manager.B5)."""
     for reference in live_references(superblock):
         yield reference.block_id
     for block in superblock.orphaned_blocks:

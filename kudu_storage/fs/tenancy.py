@@ -166,7 +166,7 @@ def _identity_of(found: os.stat_result) -> _Identity:
 
 
 def _garbage(roots: ServerRoots, blocks: BlockManager) -> tuple[int, ...]:
-    """Blocks that a crash left (S3). All ids that a superblock names are made known (B5 of manager.py)."""
+    """Blocks that a crash left (S3). All ids that a superblock names are made known (blocks/manager.B5)."""
     noted = blocks.note_unfinished(roots.metadata_root)
     try:
         named = read_named_blocks(roots.metadata_root)

@@ -1,8 +1,7 @@
 """Which rows of a replica that was read can be shown, and as of when: a tablet to read.
 
-S1  Rows are shown only as far as the log alone proves them (J3 of judge.pxd; E3 of schema_evidence.py).
-S2  Over rowsets that may hold later operations, rows are cut at the last operation before a problem (L2 of
-    read_replica.py).
+S1  Rows are shown only as far as the log alone proves them (judge.J3, schema_evidence.E3).
+S2  Over rowsets that may hold later operations, rows are cut at the last operation before a problem (read_replica.L2).
 """
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
  P1  No Python runs for a batch that the log's cache has (batches.pyx). Rows are applied without the GIL.
  P2  A schema change waits for flushes and compactions, and flushes the rows in memory: a follower cannot choose the
      moment at which its MemRowSet is empty.
- P3  So waits a late write (F4 of log_follower.pxd). A flush takes all below the newest timestamp for applied, and would
+ P3  So waits a late write (log_follower.F4). A flush takes all below the newest timestamp for applied, and would
      lose it.
 One thread at a time. After an error nothing more may be applied.
 """

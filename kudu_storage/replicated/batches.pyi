@@ -34,4 +34,4 @@ class LogApplierBase:
     def _apply(self, part: Buffer, last: int, newest: int) -> Applied:
         """Under rows.applying."""
     def _commit(self, entries: bytes) -> None:
-        """Queue COMMITs, to be written with what comes next. Raises NoSpace (K1 of kept_log.py), LogPoisoned."""
+        """Queue COMMITs, to be written with what comes next. Raises NoSpace (kept_log.K1), LogPoisoned."""

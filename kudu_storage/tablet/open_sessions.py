@@ -1,6 +1,6 @@
 """Sessions that are open, and what becomes of their operations when their tablet is closed or the interpreter ends.
 
- E1  What a session took is written, or raised or logged with its number (N3 of session.py).
+ E1  What a session took is written, or raised or logged with its number (tablet/session.N3).
  E2  A manual session sends nothing by itself: left by an exception, or at the end of the interpreter, it is not
      flushed.
 """

@@ -31,7 +31,7 @@ class Token(Protocol):
 
 
 class ReadClock(Protocol):
-    """Hybrid times to read a tablet at. T4 of sole_leader.py holds for them."""
+    """Hybrid times to read a tablet at. sole_leader.T4 holds for them."""
 
     def now(self) -> int:
         """Above all operations so far and below all that follow. Raises DiskError."""
@@ -72,8 +72,8 @@ class LogSink(Protocol):
         """Queue a CommitMsg, which no caller waits for."""
 
     def sync(self) -> None:
-        """Until all COMMITs queued so far survive a power cut, whatever the log's durability says (C2 of
-        docs/tablet.md).
+        """Until all COMMITs queued so far survive a power cut, whatever the log's durability says
+        (docs/tablet.C2).
 
         Raises NoSpace, LogPoisoned, LogClosed, DiskError: some may not.
         """

@@ -304,7 +304,7 @@ class TabletRows:
 
     @property
     def coming_history_mark(self) -> int:
-        """What move_history_mark() would let go of: 0: nothing, however little can be read (H3 of history.py)."""
+        """What move_history_mark() would let go of: 0: nothing, however little can be read (history.H3)."""
         return min(mark_by_age(self._history_seconds, self._micros()), self.applied_timestamp + 1)
 
     # -- reading -------------------------------------------------------------------------------------------------------

@@ -3,7 +3,7 @@
  S1  No thread while no tablet is registered; as many as asked for otherwise, one by default. They sleep when nothing is
      worth doing, until the interval is over, which grows meanwhile, or a writer calls wake().
  S2  Facts are asked for and an action is chosen by one thread at a time. What it works on is claimed before the next
-     choice (P1 of maintenance_policy.py), so that several threads never rewrite the same.
+     choice (maintenance_policy.P1), so that several threads never rewrite the same.
  S3  An action that fails, or finds nothing to do, is not chosen again for a while: a second at first, twice as long
      each time it fails again. The same on other rowsets goes on. No failure ends a thread; stats() tells of each.
  S4  unregister() and stop() return once nothing of the tablet, or nothing at all, runs any more. Call them without

@@ -1,7 +1,7 @@
 """What a tablet consists of at one moment: one immutable value, replaced as a whole.
 
 A reader takes the view once and keeps it to its end: that also keeps the blocks of its rowsets from being deleted.
-A key is live in one of the stores at most, at any snapshot (V7 of docs/tablet.md).
+A key is live in one of the stores at most, at any snapshot (docs/tablet.V7).
 """
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ class FlushedRowSet:
 
 @dataclass(frozen=True, slots=True)
 class Heirs:
-    """Rowsets that are written and not yet in the view: changes of their rows go there as well (A5 of
-    applier.pxd)."""
+    """Rowsets that are written and not yet in the view: changes of their rows go there as well
+    (applier.A5)."""
 
     of_memory: tuple[RowStore, ...] | None = None       # of the older MemRowSet
     of_rowsets: tuple[RowStore, ...] = ()

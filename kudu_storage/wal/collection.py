@@ -1,5 +1,4 @@
-"""A log's segments while it is written: which there are, which may go, and their removal (W5 of
-docs/architecture.md).
+"""A log's segments while it is written: which there are, which may go, and their removal (W5).
 
 Called under the log's mutex. What may go is decided by retention.py; here files are removed.
 """

@@ -473,7 +473,7 @@ class Log(ReadableLog, LogAppender):
         self._awaiting.serve(writer)
 
     def _require_folder(self) -> None:
-        """Before files are removed, cut or synced by name: the folder may be gone, or another log's (K8 of core.pyx).
+        """Before files are removed, cut or synced by name: the folder may be gone, or another log's (wal/core.K8).
 
         Raises LogPoisoned.
         """

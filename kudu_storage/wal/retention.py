@@ -1,6 +1,6 @@
 """Pure: which segments of a log may be removed, and why each of the others stays. Opens nothing, reads no clock.
 
-Invariants (W5 of docs/architecture.md):
+Invariants (they make up W5):
  G1  Segments go only from the front, in order: what remains has no hole.
  G2  The segment being written never goes, nor one with the last durable operation or a later one: after a restart the
      log must still know its end.

@@ -1,7 +1,7 @@
 """A core that takes each input both ways: by itself, and as a twin whose express lane is open whenever it can be.
 
 Effects must be equal at each step, so a seed has one history with and without the lane. States must be equal whenever
-the lane closes, and now and then while it stays open (X1 to X3 of consensus/raft/lane.pyx).
+the lane closes, and now and then while it stays open (raft/lane.X1 to raft/lane.X3).
 """
 from __future__ import annotations
 

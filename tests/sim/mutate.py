@@ -177,12 +177,11 @@ itself, `-` if none of those that ran does (at most {core} and {stack}; fewer wh
 run): some bugs only cost time, are kept harmless by a second rule, or need what the simulators do not have (readers,
 logs without syncs). A part of these run with the tests (`tests/sim/test_mutations.py`).
 
-R1 to R16 are the invariants of Raft, O1 to O3 those of empty folders ([raft.md](raft.md)), W1 to W8 those of the log
-([log.md](log.md)): W1 durable when told, W2 a poisoned log tells nothing, W3 a torn tail is cut and nothing else, W4
-names are durable, W5 what is needed is not collected, W6 a full disk, W7 lengths are checked, W8 opening syncs. D, L, P
-and A are those that `driver.py`, `log_port.py`, `rounds.pyx` and `state_machine.py` of `consensus/replica` state
-([replica.md](replica.md)), K8 is of `kudu_storage/_native/wal/core.pyx`, X and Y are the
-[express lane](internals/lane.md)'s.
+R1 to R16 are the invariants of Raft ([raft.md](raft.md#the-invariants)), W1 to W8 those of the log
+([architecture.md](architecture.md#rules-of-the-log)). Every other label begins with the module that states it:
+`origin` is about [empty folders](raft.md#an-empty-folder); `driver`, `log_port`, `rounds` and `state_machine` are parts
+of a [replica](internals/replica.md); `wal/core` is the log's native core; `raft/lane` and `lane_driver` are the
+[express lane](internals/lane.md).
 
 | rule | mutation | transcript and line, or test, that notices | first seed that notices |
 | --- | --- | --- | --- |
@@ -222,7 +221,7 @@ def _tell(verdict: Verdict) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", help="rules, such as R8; all by default")
+    parser.add_argument("names", nargs="*", help="rules, such as R8 or replica/driver.D2; all by default")
     parser.add_argument("--core-seeds", type=int, default=SEEDS["core"], help="at most so many for each")
     parser.add_argument("--stack-seeds", type=int, default=SEEDS["stack"])
     parser.add_argument("--workers", type=int, default=2)

@@ -143,7 +143,8 @@ class Observer:
         self._leading.discard(node.name)
 
     def emptied(self, name: str, disk: Any) -> None:
-        """It lost its files, so it cannot keep what it promised by itself; the group must, all the same (O1 to O3).
+        """It lost its files, so it cannot keep what it promised by itself; the group must, all the same
+        (origin.O1 to origin.O3).
         `disk`: what it had."""
         self.lost[name] = disk
         self.terms.pop(name, None)

@@ -301,7 +301,8 @@ class Node:
         return lambda effect: action(effect, perform, core)
 
     def _counted(self, perform: Any) -> Any:
-        """A dying process performs nothing; one may die between any two effects; one that failed must not (D3)."""
+        """A dying process performs nothing; one may die between any two effects; one that failed must not
+        (replica/driver.D3)."""
         def counted(effect: Any) -> Any:
             if self.dying:
                 return None

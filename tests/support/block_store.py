@@ -142,7 +142,8 @@ class BlockScript:
 
 
 def judge(manager: LogBlockManager | FileBlockManager, promise: Promise, sizes: dict[int, int]) -> None:
-    """B1, B2, B3: each block is whole or is not; what was reported durable is there, what was deleted is not."""
+    """Each block is whole or is not; what was reported durable is there, what was deleted is not
+    (blocks/manager.B1 to blocks/manager.B3)."""
     live = manager.live_blocks()
     assert promise.durable <= live.keys(), f"lost: {promise.durable - live.keys()}"
     assert not promise.deleted & live.keys(), f"came back: {promise.deleted & live.keys()}"

@@ -1,38 +1,98 @@
-"""Rules have short labels, such as (C7), and many modules have rules of their own. A label that another place defines
-stands in a file that names that place. In consensus/, R1 to R16 and W1 to W8 are those of docs/."""
+"""Invariants have short labels, and many modules have a K3 of their own. So a label carries its module.
+
+A bare label stands only in the module that defines it: a .py file, or the .pyx, .pxd and .pyi of one name. Anywhere
+else it follows the name of its module or docs page, with as many folders as make that name unique: sole_leader.T4,
+wal/core.K3, docs/tablet.C2. The rules of Raft and of the log are the whole project's: they are cited bare, and their
+letters are theirs alone.
+"""
 from __future__ import annotations
 
 import re
 from collections import defaultdict
+from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
+
+import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 LABEL = r"[A-Z]\d{1,2}"
-OF_ALL = re.compile(r"R([1-9]|1[0-6])|W[1-8]")
+# At the beginning of a line with its text in the fifth column or behind two spaces, or in a table's first cell.
+DEFINITION = re.compile(rf"^ {{0,4}}([A-Z]\d(?=  \S)|[A-Z]\d\d(?=  ?\S))|^\| ({LABEL}) \|", re.MULTILINE)
+BARE = re.compile(rf"(?<![\w.\\%])({LABEL})(?!\w)")
+QUALIFIED = re.compile(rf"(?<![\w./])([a-z_][\w/-]*)\.({LABEL})(?!\w)")
+PAGE_OF_LETTER = {"R": "docs/raft", "W": "docs/architecture"}
+# The first cells of its table cite rules, and define none.
+MUTATIONS_PAGE = "docs/raft-mutations"
 
 
-def definitions(text: str) -> set[str]:
-    """Labels at the beginning of a line, with what they stand for behind them; a table's first cell too."""
-    return set(re.findall(rf"^(?:\s{{0,4}}|\| |- )\*{{0,2}}({LABEL})(?=\*{{0,2}}(?:  ?\S| \|))", text, re.MULTILINE))
+def files(folder: str, *suffixes: str) -> list[Path]:
+    return sorted(path for path in (ROOT / folder).rglob("*")
+                  if path.suffix in suffixes and not path.stem.endswith("_pb2"))
 
 
-def citations(text: str) -> set[str]:
-    """In comments, docstrings and texts: code has no names like these."""
-    return set(re.findall(rf"(?<![\w.\-/'\"\[])({LABEL})(?![\w.\-/'\[(=])", text))
+SOURCES = [path for folder in ("kudu_storage", "consensus") for path in files(folder, ".py", ".pyx", ".pxd", ".pyi")]
+PAGES = files("docs", ".md")
 
 
-def test_a_label_of_another_module_is_cited_with_its_module() -> None:
-    sources = {path: path.read_text() for folder in ("kudu_storage", "consensus") for path in (ROOT / folder).rglob("*")
-               if path.suffix in (".py", ".pyx", ".pxd", ".pyi") and "protos" not in path.parts}
-    places: dict[str, set[str]] = defaultdict(set)
-    for path, text in [*sources.items(), *((page, page.read_text()) for page in (ROOT / "docs").rglob("*.md"))]:
-        for label in definitions(text):
-            places[label].add(path.name)
-    unknown = []
-    for path, text in sources.items():
-        own = {path.name, f"{path.stem}.pxd", f"{path.stem}.pyx"}
-        for label in sorted(citations(text)):
-            is_known = places[label] & own or (OF_ALL.fullmatch(label) and "consensus" in path.parts)
-            if places[label] and not is_known and not any(place in text for place in places[label]):
-                unknown.append(f"{path.relative_to(ROOT)}: {label}, of {', '.join(sorted(places[label]))}")
-    assert not unknown, "\n".join(unknown)
+def place_of(path: Path) -> str:
+    """A module or a page: its path without the suffix."""
+    return path.relative_to(ROOT).with_suffix("").as_posix()
+
+
+@cache
+def labels_by_place() -> dict[str, set[str]]:
+    labels: dict[str, set[str]] = defaultdict(set)
+    for path in SOURCES + PAGES:
+        labels[place_of(path)] |= {found[1] or found[2] for found in DEFINITION.finditer(path.read_text())}
+    return {**labels, MUTATIONS_PAGE: set()}
+
+
+def found_in(paths: list[Path], pattern: re.Pattern[str]) -> Iterator[tuple[Path, str, re.Match[str]]]:
+    """Each match, with its file, and its file and line in words."""
+    for path in paths:
+        for number, line in enumerate(path.read_text().splitlines(), 1):
+            for found in pattern.finditer(line):
+                yield path, f"{path.relative_to(ROOT)}:{number}", found
+
+
+def fault_of(name: str, label: str, labels: dict[str, set[str]]) -> str | None:
+    """Why the label, cited behind this name, does not lead to exactly one definition."""
+    places = [place for place in labels if f"/{place}".endswith(f"/{name}")]
+    if not places:
+        return "no module or page has this name"
+    if len(places) > 1:
+        return f"the name needs a folder: it fits {', '.join(places)}"
+    if label not in labels[places[0]]:
+        return f"{places[0]} does not define it"
+    return "the rules of Raft and of the log are cited bare" if label[0] in PAGE_OF_LETTER else None
+
+
+def test_the_letters_of_raft_and_of_the_log_are_theirs_alone() -> None:
+    labels = labels_by_place()
+    assert labels["docs/raft"] >= {f"R{number}" for number in range(1, 17)}
+    assert labels["docs/architecture"] >= {f"W{number}" for number in range(1, 9)}
+    wrong = [f"{place} defines {label}" for place, own in labels.items() for label in sorted(own)
+             if PAGE_OF_LETTER.get(label[0], place) != place]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_a_bare_label_stands_in_the_module_that_defines_it() -> None:
+    labels = labels_by_place()
+    wrong = [f"{where}: {found[1]}" for path, where, found in found_in(SOURCES, BARE)
+             if found[1] not in labels[PAGE_OF_LETTER.get(found[1][0], place_of(path))]]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_a_label_with_a_module_leads_to_one_definition() -> None:
+    wrong = [f"{where}: {found[0]}: {fault}" for _, where, found in found_in(SOURCES + PAGES, QUALIFIED)
+             if (fault := fault_of(found[1], found[2], labels_by_place()))]
+    assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.parametrize(("name", "label", "is_right"), [
+    ("wal/core", "K3", True), ("core", "K3", False), ("al/core", "K3", False), ("raft/core", "K3", False),
+    ("wal/core", "K4", False), ("raft", "K1", True), ("raft", "R1", False)])
+def test_a_name_must_be_whole_and_unique_and_define_the_label(name: str, label: str, is_right: bool) -> None:
+    labels = {"a/wal/core": {"K3"}, "b/raft/core": set(), "docs/raft": {"R1", "K1"}}
+    assert (fault_of(name, label, labels) is None) == is_right

@@ -146,7 +146,8 @@ async def test_each_peer_is_complained_of_once_until_it_is_right_again() -> None
 
 @in_virtual_time
 async def test_an_answer_from_the_future_is_only_an_answer() -> None:
-    """What peers promise is never more than what this leader promised itself (S1), so it cannot move anything."""
+    """What peers promise is never more than what this leader promised itself (safe_time.S1), so it cannot move
+    anything."""
     bench = Bench()
     answer = UpdateResponse("b", 1, time_floor=now_hybrid(AHEAD_US_MAX + 60 * SECOND_US))
     bench.driver.received("b", answer, None)

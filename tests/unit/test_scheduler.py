@@ -635,7 +635,7 @@ def test_the_budget_is_of_what_a_container_may_use(tmp_path: Path, monkeypatch: 
     assert whole <= max(64 * MIB, total // 2)
 
 
-# -- many tablets (S9) -------------------------------------------------------------------------------------------------
+# -- many tablets (scheduler.S9) ---------------------------------------------------------------------------------------
 class Counted(FakeTablet):
     looks = 0
 

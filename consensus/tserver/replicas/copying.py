@@ -1,7 +1,7 @@
 """A replica that is copied from a peer into a running server.
 
  C1  It votes while its files come: the group may need that vote to elect the leader that finishes the copy. The voter
-     stops before the copy writes consensus metadata, and those keep its term and vote (L1 of replica.py).
+     stops before the copy writes consensus metadata, and those keep its term and vote (replicas/replica.L1).
  C2  The source's session, which keeps the source's log, lasts until the replica runs and can follow that log.
  C3  What came stays for the next attempt when the source fails. When this server's disk does, the space is given back.
 Runs on one loop's thread.

@@ -3,7 +3,7 @@
     DATA/xx/yy/zz/NNNNNNNNNNNNNNNN      bits 40-47, 32-39 and 24-31 of the id in hexadecimal; the id in decimal
 
  F1  The top 16 bits of an id are the directory's place in the list of all uuids; the rest is drawn at random.
- F2  A block is written under another name and gets its own when its bytes are durable (B1 of manager.py). Kudu writes
+ F2  A block is written under another name and gets its own when its bytes are durable (blocks/manager.B1). Kudu writes
      under the final name at once; that is why it may find parts of blocks after a crash, and we not.
  F3  On return from `commit` the names are durable too, and those of new folders.
 No list of blocks is kept: the folders are it.

@@ -73,7 +73,7 @@ def wants_compaction(container: Container) -> bool:
 def load_directory(directory: DataDirectory, disk: Disk, options: BlockOptions, *, read_only: bool) -> Loaded:
     """All containers of a directory. Writes nothing.
 
-    What is wrong with a file of a container concerns that container alone (C7 of container.py). Raises DirectoryFailed.
+    What is wrong with a file of a container concerns that container alone (container.C7). Raises DirectoryFailed.
     """
     loaded = Loaded(directory, disk)
     for name in _container_names(directory):

@@ -2,16 +2,17 @@
 
 A block gathers its first bytes in memory, then takes a container for itself until it is finished, so that it lies
 in one piece. Finished blocks become durable together in `commit`; until then they are nothing but bytes behind the
-last block that counts. B1 to B5 are in manager.py.
+last block that counts. blocks/manager.B1 to blocks/manager.B5 hold here.
 
  L1  A container has one writer at a time: who took it out of `_available`, or made it.
  L2  Locks: a container's before the manager's, containers' by path. The disk is never touched under the manager's lock,
      but for opening a file to read.
- L3  A block in `_blocks` is durable (B2), one that is not there is gone or never was.
- L4  The space of a deleted block is given back when no reader has it open any more (B4).
+ L3  A block in `_blocks` is durable (blocks/manager.B2), one that is not there is gone or never was.
+ L4  The space of a deleted block is given back when no reader has it open any more (blocks/manager.B4).
  L6  A container with damaged records takes no blocks, and none of its blocks is deleted. New ids begin far above the
      others' then, too: what was lost may have recorded a higher one.
- L5  The container that alone knows the highest id ever recorded is not removed (B5). What a directory that is missing
+ L5  The container that alone knows the highest id ever recorded is not removed (blocks/manager.B5). What a
+     directory that is missing
      or was not named has recorded is unknown: new ids begin far above the others', so that none is there twice when
      it comes back.
 """

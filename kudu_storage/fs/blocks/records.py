@@ -123,8 +123,8 @@ def delete_record(block_id: int, timestamp_us: int) -> bytes:
 
 
 def compacted(live: dict[int, Extent], id_max: int, id_max_extent: Extent | None, timestamp_us: int) -> list[bytes]:
-    """The bodies of the records that a rewritten container needs: the live blocks; the highest id if deleted (B5 of
-    manager.py)."""
+    """The bodies of the records that a rewritten container needs: the live blocks; the highest id if deleted
+    (blocks/manager.B5)."""
     kept = sorted(live.items(), key=lambda item: (item[1].offset, item[0]))
     framed = [create_record(block_id, extent, extent.timestamp_us) for block_id, extent in kept]
     if id_max not in live and id_max_extent is not None:

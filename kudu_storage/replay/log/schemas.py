@@ -74,7 +74,7 @@ class LogSchemas:
         self.highest_column_id = max(self.highest_column_id, _highest_id(altered.layout.schema))
 
     def doubts(self) -> list[str]:
-        """What rows rely on and only a segment header tells, as phrases (E3 of schema_evidence.py)."""
+        """What rows rely on and only a segment header tells, as phrases (schema_evidence.E3)."""
         return doubts(self._choice, self._alters, self._clients, self.first.defaults_used)
 
 

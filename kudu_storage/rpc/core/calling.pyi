@@ -68,5 +68,5 @@ class Calling(Side):
         Raises RpcBackpressure, ConnectionClosed, ConnectionLost or InvalidArgument if nothing of it will be sent.
         """
     def _answered(self, call_id: int, outcome: Reply | RpcError) -> None:
-        """End a call with what the peer said. Raises BadFrame (C6 of connection.py)."""
+        """End a call with what the peer said. Raises BadFrame (rpc/connection.C6)."""
     def _tell(self, call: Call, outcome: Reply | RpcError) -> None: ...

@@ -1,5 +1,8 @@
 # cython: boundscheck=True, nonecheck=True
-"""A client's calls from their start to their outcome. C1 to C6 are in rpc/connection.py. Runs on one loop's thread."""
+"""A client's calls from their start to their outcome. Runs on one loop's thread.
+
+The rules are rpc/connection.C1 to rpc/connection.C6.
+"""
 cimport cython
 from libc.math cimport isnan
 from libc.stdint cimport INT64_MAX, UINT32_MAX, int64_t, uint32_t

@@ -82,7 +82,7 @@ class Serving(Side):
     running: dict[int, Request | Requests]      # by call id; only with a call log
     pending_calls: int          # requests without an answer yet
     _pending_bytes: int         # their frames
-    _paused: bool               # nothing is received (V1 of server.py)
+    _paused: bool               # nothing is received (rpc/server.V1)
     _late: bool                 # frames being handled have waited in memory; deadlines may have passed
 
     def __init__(self, registry: ServiceRegistry, options: ServerOptions, loop: AbstractEventLoop) -> None: ...

@@ -1,5 +1,7 @@
 # cython: boundscheck=True, nonecheck=True
-"""A server's requests from their frames to their answers. V1 to V5 are in rpc/server.py, S1 and S2 in rpc/services.py.
+"""A server's requests from their frames to their answers.
+
+The rules are rpc/server.V1 to rpc/server.V5, rpc/services.S1 and rpc/services.S2.
 
 Runs on one loop's thread.
 """
@@ -313,7 +315,7 @@ cdef class Serving(Side):
 
     cdef int transmit(self, list buffers, Py_ssize_t size) except -1:
         if self.state is CLOSED or self.link is None:
-            return 0    # S2
+            return 0    # rpc/services.S2
         cdef Outgoing out = Outgoing.__new__(Outgoing)
         out.buffers, out.size_bytes = buffers, size
         self.put(out, self.pending_calls == 0)
