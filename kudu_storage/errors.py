@@ -439,8 +439,8 @@ class TokenRefused(AuthenticationRefused):
 
 
 class ServerNotTrusted(AuthenticationRefused):
-    """The server did not prove that it belongs to the cluster: no trusted CA has signed its certificate, or someone
-    stands between it and this client. Neither tokens nor calls were sent."""
+    """The server did not prove that it belongs to the cluster: no trusted CA has signed its certificate, or a third
+    party stands between it and this client. Neither tokens nor calls were sent."""
 
     kind = "server_not_trusted"
     fault = "peer"
@@ -471,7 +471,7 @@ class ConnectionLost(RpcError, ConnectionError):
 
 
 class HostUnknown(ConnectionLost):
-    """Nobody knows the host's name."""
+    """The host's name cannot be resolved."""
 
     kind = "host_unknown"
     retry = False

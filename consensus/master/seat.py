@@ -65,7 +65,7 @@ class Seat:
 
     @property
     def leader(self) -> Leader | None:
-        """Who answers questions here (S2)."""
+        """The leader that answers questions on this master (S2)."""
         leader = self._leader
         return leader if leader is not None and (leader.leads or self._is_alone) else None
 

@@ -1,4 +1,4 @@
-"""The pages and metrics of any server's process: who it is, its calls, maintenance, flags and threads."""
+"""The pages and metrics of any server's process: its identity, its calls, maintenance, flags and threads."""
 from __future__ import annotations
 
 import resource

@@ -1,4 +1,4 @@
-"""Who belongs to a group: peers, configurations, and which one is active. Pure.
+"""The members of a group: peers, configurations, and which one is active. Pure.
 
 C1  A configuration has at least one voter, at most VOTERS_MAX and one more while one is replaced, and each peer once.
 C2  The newest configuration in the log is the active one, from the moment it is appended (R9).

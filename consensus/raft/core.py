@@ -99,8 +99,8 @@ class Raft:
 
     @property
     def state(self) -> State:
-        """As of now. A caller that keeps it sees role, term, leader and configurations change, but indexes and times
-        lag while the lane is open (raft/lane.X3)."""
+        """The current state. A caller that keeps it sees role, term, leader and configurations change, but indexes
+        and times lag while the lane is open (raft/lane.X3)."""
         if self.lane is not None:
             self.lane.show()
         return self._state

@@ -189,7 +189,7 @@ class Refused:
 
 
 class Alert(Enum):
-    """What a person must know, who may have to do something about it."""
+    """News for an operator, who may have to do something about it."""
 
     FIRST_START_WAITS = "a group's first start waits for members that do not answer"
     FILES_ARE_LOST = "this replica has no files, others have: a leader must take it back"

@@ -1,4 +1,4 @@
-"""One attempt to be elected: who was asked, who answered what. Pure.
+"""One attempt to be elected: which voters were asked, and what each answered. Pure.
 
 E1  Only voters of the active configuration count (R10), each once.
 """

@@ -29,7 +29,7 @@ def ask(s: State) -> bool:
     if not others:
         _found(s, census, {})
         return True
-    # Not a count: an answer to a question of before a restart must not count for one of now.
+    # Not a count: an answer to a question asked before a restart must not count for the current one.
     census.number = max(census.number + 1, s.now_us)
     census.asked = {name: census.births[name] for name in others} if others <= census.births.keys() else None
     census.confirmed = set()

@@ -14,8 +14,8 @@ from consensus.raft.value import value
 
 @value
 class Start:
-    """The first input. Whoever restarts waits a full timeout first, unless nobody else could lead, or nobody ever
-    has."""
+    """The first input. A replica that restarts waits a full timeout first, unless no other could lead, or the group
+    has never had a leader."""
 
 
 @value

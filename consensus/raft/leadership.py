@@ -46,6 +46,6 @@ class Leadership:
         self.next_handover_us = now_us              # a quiescing leader begins no transfer before
 
     def follow_config(self, config: Config, me: str, next_index: int, now_us: int) -> None:
-        """Peers follow the active configuration (R9); who stays keeps what is known of it."""
+        """Peers follow the active configuration (R9); what is known of a peer that stays is kept."""
         names = [p.peer_id for p in config.peers if p.peer_id != me]
         self.progress = {name: self.progress.get(name) or Progress(name, next_index, now_us) for name in names}

@@ -1,6 +1,6 @@
 """Where a replica's files come from: whether it may have promised something that they no longer tell. Pure.
 
-A member whose folder was lost and who starts again under its old name has forgotten its votes and what it acknowledged.
+A member whose folder was lost starts again under its old name, and has forgotten its votes and what it acknowledged.
 If it voted anew, a candidate could win that lacks committed operations. Its empty folder looks like that of a group's
 first start. So each empty folder gets a number, its *birth*, and a replica in a new folder neither votes nor
 acknowledges anything until it is *admitted*:
@@ -22,7 +22,7 @@ from typing import Final
 
 from consensus.raft.value import value
 
-# Who founded a group: names and births, ordered.
+# The founders of a group: names and births, ordered.
 Founders = tuple[tuple[str, int], ...]
 
 

@@ -71,7 +71,7 @@ class Progress:
         self.birth = 0                # of a peer without files that was not taken back yet (taking_back.py)
         self.appended_index = 0       # of the first operation that was appended after its birth was heard, for its sake
         self.admits = 0               # what requests to it say
-        self.emptied_seq = 0          # answers to requests up to this one may be of before it lost them
+        self.emptied_seq = 0          # answers to requests up to this one may predate the loss of its files
         self.sent_seq = 0             # newest request
         self.sent_floor = 0           # the floor that it carried
         self.is_ours = False          # its answers tell a floor, which Kudu's do not; forgotten when a call fails

@@ -17,7 +17,7 @@ class Timing:
     backoff_us_max: int = 20_000 * MS
     # How much later than asked for a tick may come before it says more of this process than of the leader.
     late_us: int = 250 * MS
-    # Those who lost the same leader's connection stand within this time: some spread, so that they do not split the
+    # Peers that lost the same leader's connection stand within this time: some spread, so that they do not split the
     # votes.
     leader_lost_spread_us: int = 50 * MS
     # So long a leader lets a commit index wait for operations to travel with, before it tells it by itself. A client
@@ -50,8 +50,8 @@ def bounded(limit: float) -> int:
 def election_wait_us(timing: Timing, failures: int, draw: float) -> int:
     """From one attempt to the next: at least the timeout, and randomly up to a bound that grows with each failure.
 
-    The bound is cut before the draw is applied: cut after, everybody would wait exactly the longest time after some
-    failures.
+    The bound is cut before the draw is applied: cut after, all replicas would wait exactly the longest time after
+    some failures.
     """
     # The exponent is cut too: a replica alone for a week must not overflow a float.
     bound = min(timing.election_timeout_us * timing.backoff_factor ** min(failures + 1, 64), timing.backoff_us_max)

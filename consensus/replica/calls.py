@@ -165,7 +165,7 @@ class ReplicaCalls(ReplicaBase):
 
     async def unsafe_first_start(self, without: Iterable[str], timeout: float | None = TIMEOUT_S) -> None:
         """Begin a group that has never run, although the members `without` do not answer; they are taken in when they
-        come. Raises: RequestDenied: somebody has files of the group. Timeout: others do not answer, either."""
+        come. Raises: RequestDenied: a member has files of the group. Timeout: others do not answer, either."""
         names = absent_members(without, self.name, self._peers)
         self._raise_denied(await self.ask(lambda token: FirstStart(names, token), timeout))
 
@@ -197,7 +197,7 @@ class ReplicaCalls(ReplicaBase):
 
     @property
     def _core(self) -> State:
-        """Of the member as of now: a snapshot of the leader brings another one. For calls that wait in between."""
+        """The current member's core, for calls that wait in between: a leader's snapshot replaces the member."""
         assert self._member is not None
         return self._member.raft.state
 
@@ -207,7 +207,7 @@ class ReplicaCalls(ReplicaBase):
 
     @property
     def leader(self) -> str | None:
-        """Who leads, as far as this replica knows: nobody, if it has not heard of one for an election timeout."""
+        """The leader, as far as this replica knows: none, if it has not heard of one for an election timeout."""
         return None if self._running is None else self._running.leader
 
     @property
@@ -232,7 +232,7 @@ class ReplicaCalls(ReplicaBase):
         return self.leader or ""
 
     def status(self) -> ReplicaStatus:
-        """A copy of values, as of now. Raises ReplicaClosed before it was started."""
+        """A copy of the current values. Raises ReplicaClosed before it was started."""
         member = self._member
         if member is None or self._life is Life.STARTING:
             raise ReplicaClosed("the replica is not started yet")

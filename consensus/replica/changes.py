@@ -130,8 +130,8 @@ class ConfigPlan:
     """A configuration that a change leads to, and what it stands. Learners that were added to become voters count.
 
     Args:
-        voters: who votes then.
-        learners: who only follows.
+        voters: the members that vote then.
+        learners: the members that only follow.
         quorum: so many voters must answer for anything to be written.
         silent: voters that do not answer now.
         may_fail: voters of which any one may fail, beside those that are silent, and the group goes on writing.

@@ -14,7 +14,7 @@ def absent_members(without: Iterable[str], me: str, peers: Mapping[str, str]) ->
     for name in names:
         if name == me or name not in peers:
             raise InvalidArgument(f"{name!r} is {'this replica' if name == me else 'no first member'}",
-                                  advice=f"name some of {', '.join(sorted(set(peers) - {me})) or 'nobody'}")
+                                  advice=f"name some of {', '.join(sorted(set(peers) - {me})) or '(none)'}")
     if len(peers) - len(names) < majority_size(len(peers)):
         raise InvalidArgument(f"without {', '.join(sorted(names))} there is no majority of {len(peers)} members",
                               advice=f'unsafe_change_config(["{me}"]) begins with this one alone; add the others then')

@@ -27,7 +27,7 @@ class SnapshotKeeper:
 
     Args:
         every_bytes: of log, after which another is due.
-        capture: gives the state as of now (N2).
+        capture: gives the current state (N2).
     """
 
     def __init__(self, path: str, every_bytes: int, disk: Disk,

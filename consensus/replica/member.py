@@ -109,14 +109,14 @@ class Member(MemberBase):
     # -- where it stands -----------------------------------------------------------------------------------------------
     @property
     def leader(self) -> str | None:
-        """Who leads, as far as this replica knows: nobody, if it has not heard of one for an election timeout."""
+        """The leader, as far as this replica knows: none, if it has not heard of one for an election timeout."""
         state = self.raft.state
         if state.leadership is None and self._now_us() >= state.withhold_until_us:
             return None
         return state.leader_id
 
     def not_leader(self) -> NotLeader:
-        """What a caller is told who needs the leader."""
+        """The error for a caller that needs the leader."""
         leader = self.leader
         if leader is None or leader == self.name:
             return NotLeader()
@@ -159,7 +159,7 @@ class Member(MemberBase):
         return await answered(future, timeout, True)
 
     def _require_going(self) -> None:
-        """Who waits from now on would never be told."""
+        """A caller that began to wait now would never be told."""
         if self._ended_by is not None:
             raise ReplicaClosed(self._ended_by)
 

@@ -1,4 +1,4 @@
-"""Who belongs to the group of one replica, and where: what its configurations, its operator and its files say together.
+"""The members of a replica's group, and where they are: what its configurations, operator and files say together.
 
 The core decides which configuration is active (consensus/raft/configuration.py); this tells the transport, the trail
 and people what follows from it. Runs in the event loop, but for `open`.

@@ -2,7 +2,7 @@
 
     Clock, Random, Transport, Log, Metadata     what it performs effects with
     StateMachine                                what the operations are for
-    Callers                                     who waits for what becomes of a request
+    Callers                                     the callers that wait for a request's outcome
     Owner                                       whose replica it is
 
 None of the calls may block: what takes time is reported later, as an input of the core. Tests and the simulator put
@@ -165,7 +165,7 @@ class StateMachine(Protocol):
 
 
 class Outcome(Protocol):
-    """Who is told what became of a proposal: an asyncio.Future, or what does as one. Told once, from the loop."""
+    """Receives a proposal's outcome, once, from the loop: an asyncio.Future, or an object that acts as one."""
 
     def done(self) -> bool:
         """Whether no caller wants to know any more."""

@@ -153,7 +153,7 @@ cdef class ApplierBase:
     cdef int _apply_cached(self) except -1:
         cdef double begun_s = loop_time(self._time) - self._spent_s
         while self.applied < self.committed:
-            if self._spent_s > TURN_S:      # state_machine.A2, also where each result brings a proposal and its commit
+            if self._spent_s > TURN_S:      # state_machine.A2, also if each result brings the next proposal and commit
                 self._go_on()
                 break
             found = self._log.applicable(self.applied + 1, self.committed)
@@ -237,7 +237,7 @@ cdef class ReplicaBase:
         _propose(self._taking_part(), new_call(outcome, 1, False), data, timeout)
 
     def submit_each_for(self, outcome, payloads, timeout=TIMEOUT_S):
-        """submit_for() for several who came together, such as Requests of kudu_storage.rpc: no Python runs for each.
+        """submit_for() for several that came together, such as Requests of kudu_storage.rpc: no Python runs for each.
 
         `outcome` is told a list: of each operation what apply() returned, or the exception that it raised; or of all
         of them one exception. Raises as submit().
@@ -270,7 +270,7 @@ cdef class ReplicaBase:
             return
         if inside is THIS_TURN or inside is asyncio.current_task():
             raise WithinStateMachine("the state machine's apply() and snapshot() cannot wait for their own replica",
-                                     advice="return first: whoever proposed the operation can propose the next one")
+                                     advice="return first: the operation's proposer can propose the next one")
 
     def _applied(self, int64_t term, int64_t first, list results not None):
         cdef MemberBase member = <MemberBase?> self._member

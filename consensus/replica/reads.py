@@ -1,4 +1,4 @@
-"""Linearizable reads by read index: who waits for a majority's word, and who for the state machine. Opens nothing.
+"""Linearizable reads by read index: readers wait for a majority's word, then for the state machine. Opens nothing.
 
     ask -> joined (one barrier a turn of the loop) -> ReadBarrier -> ReadReady(index) -> applied to index -> done
              ^                                            |

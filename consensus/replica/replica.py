@@ -83,7 +83,7 @@ class RaftReplica(ReplicaCalls):
             dir: its folder, made if need be: `wals/`, `consensus-meta/` and so on in Kudu's layout.
             me: its name.
             peers: the first members' names and addresses, its own among them; that one may be 0.0.0.0, to listen
-                everywhere. Who belongs to the group is known from the files once there are some. Where they are, too,
+                everywhere. Once there are files, they tell the group's members. They tell their addresses, too,
                 unless this list has changed since it was last given.
             sm: the state machine, fresh: what was applied before is restored and applied again.
             group: replicas of one group have the same; it gives the tablet's id.
@@ -133,7 +133,7 @@ class RaftReplica(ReplicaCalls):
 
     # -- life ----------------------------------------------------------------------------------------------------------
     async def start(self) -> None:
-        """Open the files and take part. Committed operations of before are applied meanwhile; see status().
+        """Open the files and take part. Operations committed earlier are applied meanwhile; see status().
 
         Raises:
             CorruptionError, LogLocked, DiskError, InvalidArgument; ConnectionLost: it cannot listen.
@@ -331,7 +331,7 @@ class RaftReplica(ReplicaCalls):
         return await self._keeper.take()
 
     async def _capture(self) -> StateSnapshot:
-        """The state machine's state as of now, between two operations."""
+        """The state machine's current state, between two operations."""
         member = self._member
         assert member is not None
         await member.until_applied(member.raft.state.configs.committed.opid_index)

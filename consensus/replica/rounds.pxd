@@ -1,4 +1,4 @@
-"""Who waits for which operation, and until when. See rounds.pyx."""
+"""Which caller waits for which operation, and until when. See rounds.pyx."""
 cimport cython
 from libc.stdint cimport int64_t
 

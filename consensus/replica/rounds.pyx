@@ -1,5 +1,5 @@
 # cython: boundscheck=True
-"""Who waits for which operation, and until when: proposals on their way, and what they may be told. Opens nothing.
+"""Proposals on their way: the operation each waits for, until when, and what it may be told. Opens nothing.
 
 P1  Each waiter is told once: a result, or why there is none.
 P2  "Certainly not applied" is said only of what was refused before it was appended, or once an operation of a higher

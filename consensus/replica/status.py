@@ -49,7 +49,7 @@ class Life(Enum):
 class ReplicaStatus:
     """What a replica tells people about itself. Watermarks are indexes of the log.
 
-    `state`: "starting", "replaying" (committed operations of before are being applied), "running", "copying" (the
+    `state`: "starting", "replaying" (operations committed earlier are being applied), "running", "copying" (the
     leader's snapshot takes the place of the log), "failed", "closed". `leader`: None when none was heard for an
     election timeout. `failures`: of peers, also for one that does not lead.
     """
@@ -79,7 +79,7 @@ class Transferred:
     """What became of a transfer of leadership.
 
     Args:
-        leader: who leads now: the one that was wished for, unless another was faster.
+        leader: the new leader: the one that was wished for, unless another was faster.
         address: of it, where the configuration has one.
         unwritable_s: how long no member took proposals, as the one that gave leadership away saw it.
     """

@@ -54,7 +54,7 @@ class TrailFile:
             self._write_on()
 
     def role(self, change: RoleChanged) -> None:
-        """Its own, or who leads."""
+        """Notes a change of this replica's role, or of the leader."""
         now = (change.role, change.term, change.leader_id)
         if now in self._roles:
             self._repeated += 1
@@ -156,7 +156,7 @@ def role_text(change: RoleChanged) -> str:
 
 
 def members_text(config: Config) -> str:
-    """Who votes, who only follows, and since which operation."""
+    """The voters, the learners, and since which operation."""
     def names(kind: MemberType) -> str:
         return ", ".join(p.peer_id + (f" at {p.address}" if p.address else "") for p in config.peers
                          if p.member_type is kind)

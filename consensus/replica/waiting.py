@@ -1,4 +1,4 @@
-"""Who waits in the event loop for something that is no proposal: an answer of the core, or a state of the replica."""
+"""Callers that wait in the event loop for no proposal, but for an answer of the core or a state of the replica."""
 from __future__ import annotations
 
 import asyncio
@@ -55,7 +55,7 @@ def _expire(future: asyncio.Future[Any], timeout: float, maybe_applied: bool) ->
 
 
 class Watchers:
-    """Those who wait for a condition that changes with the role, or with what is heard of a leader.
+    """Callers that wait for a condition that changes with the role, or with what is heard of a leader.
 
     Args:
         require: raises when there is nothing to wait for any more.

@@ -53,7 +53,7 @@ class JwtVerifier:
             try:
                 self._keys = self._read()
             except InvalidArgument as error:
-                _log.warning("%s; the keys of before stay", error)
+                _log.warning("%s; the previous keys stay", error)
             finally:
                 self._reading.release()
 

@@ -1,4 +1,4 @@
-"""Who may call what: Kudu's users, superusers and service user.
+"""Which user may call what: Kudu's users, superusers and service user.
 
 The name is the one that the connection's negotiation found. With --rpc_authentication=required it is always proved;
 otherwise a caller may claim any, and this guards only against mistakes.

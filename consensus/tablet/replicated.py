@@ -147,7 +147,7 @@ class ReplicatedTablet:
 
     @property
     def superblock(self) -> Any:
-        """The TabletSuperBlockPB of now; do not change it."""
+        """The current TabletSuperBlockPB; do not change it."""
         return self.store.metadata.message
 
     def status(self) -> Status | None:
@@ -159,7 +159,7 @@ class ReplicatedTablet:
         return self.store.sizes()
 
     def hold_files(self, owner: str) -> HeldFiles:
-        """Its files as of now, for a copy. Blocks."""
+        """Its current files, for a copy. Blocks."""
         return self.store.hold_files(owner)
 
     # -- reading -------------------------------------------------------------------------------------------------------

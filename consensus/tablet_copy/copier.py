@@ -70,7 +70,7 @@ class FolderCopier:
         return target
 
     async def _copy(self, request: CopyRequest, begun: asyncio.Future[None]) -> None:
-        """`begun`: for who asked. What comes after it is told to `on_end`."""
+        """`begun` answers the caller that asked for the copy. What comes after it is told to `on_end`."""
         outcome: CopyReport | KuduStorageError
         try:
             outcome = await self._run(request, begun)

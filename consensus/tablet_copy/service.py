@@ -5,8 +5,8 @@
     ...
     await service.close()
 
- S1  A session is a tablet's files at one moment, for one requestor; who begins it again gets the same one, so an answer
-     that was lost costs nothing.
+ S1  A session is a tablet's files at one moment, for one requestor. If that begins it again it gets the same one, so
+     an answer that was lost costs nothing.
  S2  A session of which nothing was heard for `idle_s` ends. There are at most `sessions_max`.
  S3  What a peer can make us hold: `reads_max` pieces being read, and for each connection `unsent_bytes_max` of pieces
      that it does not take. One more is answered SERVER_TOO_BUSY, which Kudu's clients take for "a little later".
@@ -45,7 +45,7 @@ from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Ser
 _log = logging.getLogger(__name__)
 _T = TypeVar("_T")
 _state_pb: Any = message_class("kudu.consensus.ConsensusStatePB")
-# A larger superblock is fetched in pieces by those who can, so that no message holds up the others.
+# A larger superblock is fetched in pieces by clients that can, so that no message holds up the others.
 _SUPERBLOCK_BYTES: Final = PIECE_BYTES_MAX
 
 
@@ -79,7 +79,7 @@ class TabletCopyService:
 
     Args:
         find: the tablet with an id, or None. From the loop's thread; must not block.
-        server_uuid: who we are.
+        server_uuid: this server's.
         on_damage: a file of this tablet cannot be read. From the loop's thread.
     """
 

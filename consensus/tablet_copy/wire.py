@@ -135,7 +135,7 @@ class Piece(NamedTuple):
 
 
 def piece_bytes(length: int, offset: int, wanted: int) -> int:
-    """How much of a file of `length` bytes is given to who asks for `wanted` at `offset`. Raises CallRefused."""
+    """How much of a file of `length` bytes a request for `wanted` bytes at `offset` gets. Raises CallRefused."""
     if offset >= length:
         raise refusal(CopyCode.INVALID_TABLET_COPY_REQUEST, Status.INVALID_ARGUMENT,
                       f"Requested offset ({offset}) is beyond the data size ({length})")

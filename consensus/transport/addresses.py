@@ -47,7 +47,7 @@ def is_wildcard(address: str) -> bool:
 def check_callable(address: str, whose: str) -> None:
     """That other servers can call `whose` there. Raises InvalidArgument."""
     if is_wildcard(address):
-        raise InvalidArgument(f"{address} is every address of a machine, so nobody can call {whose} there",
+        raise InvalidArgument(f"{address} is every address of a machine, so no peer can call {whose} there",
                               advice=f"the address by which others reach {whose}")
 
 

@@ -1,4 +1,4 @@
-"""Who this server is: GenericService.GetStatus, which Kudu's tool asks before it asks for anything else."""
+"""This server's identity: GenericService.GetStatus, which Kudu's tool asks before it asks for anything else."""
 from __future__ import annotations
 
 from typing import Any, Protocol

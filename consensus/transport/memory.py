@@ -19,13 +19,13 @@ from kudu_storage.errors import ConnectionLost
 
 
 class _Call(NamedTuple):
-    """Who wants an answer."""
+    """A sender that waits for an answer."""
 
     caller: str
 
 
 class MemoryNetwork:
-    """Who can be reached, and by whom. `names` is shared, so a new member has its name everywhere."""
+    """Which replica can reach which. `names` is shared, so a new member has its name everywhere."""
 
     def __init__(self) -> None:
         self.names = Names()

@@ -30,8 +30,8 @@ def check_name(name: str) -> None:
     if not name:
         raise InvalidArgument("a replica needs a name")
     if not name.isprintable() or name != name.strip():
-        raise InvalidArgument(f"{name!r:.80} is no replica's name: it has characters or outer spaces that nobody "
-                              "sees")
+        raise InvalidArgument(f"{name!r:.80} is no replica's name: it has unprintable characters or outer "
+                              "spaces")
     if len(name.encode()) > NAME_BYTES_MAX:
         raise InvalidArgument(f"a replica's name of {len(name.encode())} bytes; {NAME_BYTES_MAX} is the limit")
 
@@ -45,7 +45,7 @@ def uuid_of_name(name: str) -> str:
 
 
 class Names:
-    """Who is who. Names are added and never change."""
+    """Which name belongs to which uuid. Names are added and never change."""
 
     __slots__ = ("_by_uuid", "_by_wire", "_wire")
 

@@ -83,7 +83,7 @@ class Peers:
     def _channel(self, name: str) -> Channel:
         address = self._addresses.get(name)
         if address is None:
-            raise ConnectionLost(f"nobody said where {name} is", maybe_sent=False)
+            raise ConnectionLost(f"no address is known for {name}", maybe_sent=False)
         host, port = split_address(address)
         channel = self._channels[name] = Channel(host, port, self.options)
         return channel

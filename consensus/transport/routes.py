@@ -41,7 +41,7 @@ class Route:
         self.refusal: TabletRefusal | None = None   # a tombstone's answer to all but votes and copies
         self.lane_wire: LaneWire | None = None
         self.calls: set[IncomingCall] = set()       # not answered yet
-        self.heard: dict[Peer, str] = {}            # who speaks by a connection
+        self.heard: dict[Peer, str] = {}            # the replica that speaks by each connection
         self._callbacks: dict[Peer, Callable[[Exception | None], None]] = {}
 
     def take(self, call: IncomingCall, sender: str) -> None:

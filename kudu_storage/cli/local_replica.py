@@ -346,7 +346,7 @@ def rewrite_raft_config(tablet: str, peers: tuple[str, ...], fs_wal_dir: str, fs
     if files.cmeta_path is None:
         raise NotFound(f"no consensus-meta file of tablet {tablet}", path=str(files.wal_dir), advice=_MISSING)
     with locked(roots):
-        click.echo(f"the configuration of before is in {rewrite_config(files.cmeta_path, voters, keep_old=True)}")
+        click.echo(f"the previous configuration is in {rewrite_config(files.cmeta_path, voters, keep_old=True)}")
 
 
 def _voter(text: str) -> Peer:

@@ -118,7 +118,7 @@ def _log_lines(info: ReplicaInfo) -> Iterator[str]:
     facts = info.facts
     count = len(info.segments)
     yield (f"Log: {count} segment{'' if count == 1 else 's'}, {size_text(facts.log.bytes)}, "
-           f"{size_text(facts.log.collectable_bytes)} of it needed by nobody")
+           f"{size_text(facts.log.collectable_bytes)} of it no longer needed")
     if not facts.anchors:
         yield "  nothing in it is unflushed"
         return

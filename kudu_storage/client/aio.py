@@ -208,8 +208,8 @@ class Scanner(ScanSettings[Table]):
 
 
 class Batches(Generic[_Batch]):
-    """The batches of a scan. No generator, because one that is cancelled has ended: who asks it again after a timeout
-    would take that for the end of the rows. Here the next batch comes."""
+    """The batches of a scan. No generator, because one that is cancelled has ended: a caller that asks again after a
+    timeout would take that for the end of the rows. Here the next batch comes."""
 
     def __init__(self, scan: TableScan, made_of: Callable[[ColumnBlock], _Batch]) -> None:
         self._scan, self._made_of = scan, made_of

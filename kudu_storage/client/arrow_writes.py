@@ -6,7 +6,7 @@
  F4  The synchronous client reads a frame in the thread that gave it, and outside of its event loop: the frame may come
      out of a scan of the same client, or take as long as it likes.
  F5  A caller that is cancelled or interrupted does not wait for answers. A batch that is still being encoded by another
-     thread is nobody else's.
+     thread belongs to that thread alone.
 """
 from __future__ import annotations
 

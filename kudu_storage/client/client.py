@@ -65,7 +65,7 @@ class Client:
         addr_or_addrs: `host:port` of the masters, of some or all of them.
         admin_timeout_ms: for making, changing and finding tables; default 30 s.
         rpc_timeout_ms: for one call to a master; default 10 s.
-        require_authentication: refuse servers that take this user's word for who it is.
+        require_authentication: refuse servers that accept this user's name without proof.
         encryption_policy: which connections must be encrypted.
         jwt, trusted_certificates: a JSON Web Token, and the CA certificates (PEM) of the servers that may see it.
         sasl_protocol_name: the first part of the servers' Kerberos principal; default "kudu".

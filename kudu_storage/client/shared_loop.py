@@ -9,8 +9,8 @@ calls runs the loop until its own answer is there. Threads that call meanwhile w
      work is cancelled, and has ended, before the exception goes on.
  L4  A thread that is in an event loop already (a notebook's, say) cannot run this one as well: another thread is
      started for it. One is also started for work that no caller waits for.
- L5  Whoever is interrupted, at whatever instruction, leaves the loop to the others: a thread takes it, gives it back
-     and begins to wait in steps that no signal's handler cuts in two.
+ L5  A thread that is interrupted, at whatever instruction, leaves the loop to the others: it takes the loop, gives it
+     back and begins to wait in steps that no signal's handler cuts in two.
 """
 from __future__ import annotations
 

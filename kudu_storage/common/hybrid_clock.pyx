@@ -39,7 +39,7 @@ def system_us():
 cdef class HybridClock:
     """Gives hybrid timestamps to any number of threads (H5).
 
-    Who has one, and what for:
+    Its owners, and what they use it for:
 
     tablet server   One for all its tablets, with `elapsed_us`. It observes the last timestamp of each log that it
                     opens. A request with a propagated timestamp is refused unless the clock believes() that, and is

@@ -85,11 +85,11 @@ class CopiedFiles:
         self._cmeta_path = str(roots.metadata_root / CONSENSUS_META / tablet_id)
         self._wal = str(roots.wal_root / WALS / tablet_id)
         self._journal = CopyJournal(self._superblock_path, disk)
-        self._copying: Any = None               # the superblock of now, once there is one of ours
+        self._copying: Any = None               # the current superblock, once there is one of ours
         self._group: tuple[str, ...] = ()
         self._ended: list[tuple[int, WritableBlock]] = []      # whole, not durable; by the source's ids
         self._ended_bytes = 0
-        self._open: list[Incoming] = []         # that may be neither ended nor aborted: who made them may have gone
+        self._open: list[Incoming] = []         # perhaps neither ended nor aborted: their caller may have gone
 
     @classmethod
     def open(cls, roots: ServerRoots, tablet_id: str, *, disk: Disk | None = None) -> CopiedFiles:

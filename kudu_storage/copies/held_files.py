@@ -169,7 +169,7 @@ class FileHolder:
         self._held: WeakSet[HeldFiles] | None = WeakSet()       # under the lock; None: closed
 
     def hold(self, owner: str) -> HeldFiles:
-        """The files as of now; `owner` is what the log's anchors call the holder.
+        """The current files; `owner` is what the log's anchors call the holder.
 
         Raises TabletClosed, LogClosed, LogPoisoned, NoSpace, CorruptionError, DiskError; WaitTimeout: the tablet
         never stood still.
@@ -233,7 +233,7 @@ class StoppedReplica:
     def hold_files(self, owner: str) -> HeldFiles:
         """See FileHolder.hold(). Raises NotFound, CorruptionError, DiskError."""
         if not owner:
-            raise InvalidArgument("whoever holds files has a name")
+            raise InvalidArgument("held files need an owner's name")
         found = self._roots.tablet(self.tablet_id)
         if found.superblock_path is None or found.cmeta_path is None or found.log_dir is None:
             raise NotFound("the replica lacks its metadata or its log", path=str(found.wal_dir))

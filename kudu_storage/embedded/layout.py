@@ -60,7 +60,7 @@ def new_tablet(roots: ServerRoots, schema: Schema, *, table_name: str, tablet_id
         raise WrongType(f"a schema, not {schema!r:.80}", advice="schema_builder() makes schemas, and build() ends them")
     check_new_table(schema, table_name)
     if any(column.auto_incrementing for column in schema):
-        raise Unsupported("a table here cannot number rows of the same key: nobody could write to it",
+        raise Unsupported("a table here cannot number rows of the same key: no session could write to it",
                           advice="primary_key(); non_unique_primary_key() is for tables of a cluster")
     if (data_dir_count := whole_number(data_dir_count, "the number of a tablet's data directories")) < 0:
         raise InvalidArgument(f"{data_dir_count} data directories for a tablet", advice="1 or more; 0: all")

@@ -48,7 +48,7 @@ class MaintainedTablet:
 
     # -- facts ---------------------------------------------------------------------------------------------------------
     def facts(self) -> TabletFacts | None:
-        """As of now; None: closed or failed. Raises as opening blocks does, for files not looked at before."""
+        """The current facts; None: closed or failed. Raises as opening blocks does, for files not looked at before."""
         try:
             self._maintenance.require_usable()
         except (TabletClosed, TabletFailed):

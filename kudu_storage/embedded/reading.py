@@ -74,7 +74,7 @@ class TabletReading:
 
         Args:
             key: a value, a sequence of values, or a dict by column name.
-            at: a hybrid time of before, see now(), or a datetime with a time zone. Default: everything that is applied.
+            at: an earlier hybrid time, see now(), or a datetime with a time zone. Default: everything that is applied.
         """
         rows, snapshot, view = self._read_point(at)
         try:

@@ -317,7 +317,7 @@ class Tablet(TabletReading):
         return self._port.log
 
     def hold_files(self, owner: str) -> HeldFiles:
-        """Its files as of now, readable while the tablet goes on, until they are released or it is closed: for copies
+        """Its current files, readable while the tablet goes on, until they are released or it is closed: for copies
         of it (consensus.tablet_copy). `owner` is what stats()["anchors"] calls the holder."""
         self._rows.require_usable()
         return self._holder.hold(owner)
@@ -335,10 +335,10 @@ class Tablet(TabletReading):
         return TableAlterer(self)
 
     def alter(self, alterer: SchemaAlterer, *, timeout: float | None = None) -> Schema:
-        """Change the schema, durably; the schema of now. Writers wait for it, scans that are open go on as they began.
+        """Change the schema, durably, and return the new one. Writers wait for it; open scans go on as they began.
 
-        Rows in memory are flushed first. Operations made before map to the columns of now by name; where they cannot,
-        they are refused as RowInvalid. Snapshots of before are read with the columns of now.
+        Rows in memory are flushed first. Operations made before map to the new columns by name; where they cannot,
+        they are refused as RowInvalid. Earlier snapshots are read with the new columns.
 
         Args:
             timeout: seconds to wait for operations under way; None: for ever.

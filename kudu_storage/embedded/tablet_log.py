@@ -1,4 +1,4 @@
-"""The log as a tablet wants it (tablet/ports.py): operations of this process's own term, and who leads.
+"""The log as a tablet wants it (tablet/ports.py): operations of this process's own term, and the leadership.
 
  G1  A term is durable, with this server's vote for itself, before its first operation is queued.
  G2  Only a configuration whose one voter is this server may be led without asking a peer.

@@ -146,7 +146,7 @@ def _readable(rowset: DiskRowSet) -> FlushedRowSet:
 
 
 def _take(roots: ServerRoots, tablet_id: str, cache_bytes: int, history_seconds: int | None) -> _FixedRows:
-    """The tablet as of now (O2)."""
+    """The tablet's current state (O2)."""
     for attempt in range(_TRIES):
         files, found = _find(roots, tablet_id)
         if files.superblock_path is None:

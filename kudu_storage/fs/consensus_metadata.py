@@ -1,7 +1,7 @@
 """Consensus metadata of one replica on disk: term, vote and committed configuration. Blocks on the disk.
 
  I1  The term never goes down, and there is at most one vote a term (R2, R3): kept by the writer. A
-     negative term and a vote for nobody are refused here.
+     negative term and a vote for an empty name are refused here.
  I2  On return from `write_consensus_metadata` the new state survives a crash.
 The pending configuration is not here: it is in the log until it is committed.
 """

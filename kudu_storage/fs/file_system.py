@@ -67,7 +67,7 @@ def format_file_system(roots: ServerRoots, *, uuid: str | None = None, block_man
 @contextlib.contextmanager
 def _alone_below(folder: Path) -> Iterator[None]:
     """No other thread or process lays out a file system there meanwhile: the one that fails would take back the
-    other's files. Waits for who does."""
+    other's files. Waits for one that is doing so."""
     try:
         lock = LockFile(str(folder), os.O_RDONLY)
     except OSError as error:

@@ -130,7 +130,7 @@ def open_tenant(roots: ServerRoots, tablet_id: str | None = None, *, disk: Disk 
 
     Args:
         tablet_id: the tablet that is opened; None: the caller opens none.
-        disk: what all writes go through; shared only with who has the same.
+        disk: what all writes go through; shared only with tenants that have the same.
     Raises:
         DirectoryLocked: another process has it open, or this one that tablet. What open_block_manager() raises.
     """

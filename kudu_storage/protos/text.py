@@ -6,8 +6,8 @@
     plain_dict           for JSON as Kudu's own writer has it: the fields' names; numbers as numbers, bytes as text
 
 Fields come in the order of their numbers, then what the schema does not know. A `bytes` field marked (kudu.REDACT) is
-printed twice in a row, like two C strings side by side: the real tool does that when redaction is off, and whoever
-compares outputs sees it. Works for messages of any pool.
+printed twice in a row, like two C strings side by side: the real tool does that when redaction is off, and a
+comparison of outputs shows it. Works for messages of any pool.
 """
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
  M1  Rows are compared as of one moment that each replica has reached: the last operation that all have applied. A
      replica that ends there shows all it has; the others show a snapshot.
  M2  A replica may have in its log what another has applied, and not know yet that it is committed: so a group is left
-     that was stopped under load. That is applied to it as well: the others may have no snapshot of before.
+     that was stopped under load. That is applied to it as well: the others may have no earlier snapshot.
  M3  A replica with any problem is not compared, since rows that it lacks would pass for differences. The others are.
  M4  Columns that are not the same in all replicas are told, and the rows are compared without them.
 """

@@ -119,7 +119,7 @@ def _open_rowsets(metadata: ReplicaMetadata, blocks: BlockManager, report: Repla
     if metadata.superblock is None:
         if metadata.tells_no_superblock:
             report.problems.append(Problem("missing_metadata", None, None,
-                                           "without tablet metadata nobody knows the flushed rows",
+                                           "without tablet metadata the flushed rows are unknown",
                                            "name the folder that holds tablet-meta with --fs_metadata_dir"))
         return None
     try:

@@ -112,7 +112,7 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
 def _check_reaches_rowsets(read: ReadReplica, flushed: int) -> None:
     """A server writes the log up to a store's last operation before it names the store as flushed, but syncs it only if
     told to: a power cut can take the log's end and leave what was flushed from it. Then rows are those that a starting
-    server gives (L3). Where segments cannot be read or trusted, rows stay those of before (L2)."""
+    server gives (L3). Where segments cannot be read or trusted, rows stay as they were (L2)."""
     last = read.replayer.tally.last_timestamp
     if 0 < last < flushed:
         kind = "missing_operations" if read.replayer.problem else "lost_tail"

@@ -140,10 +140,10 @@ class _Source:
     def open(cls, files: TabletFiles, uuid: str | None) -> _Source:
         found = load_metadata(files)
         if found.superblock is None:
-            raise NotFound("without tablet metadata nobody knows the table, its partition and its schema",
+            raise NotFound("without tablet metadata the table, its partition and its schema are unknown",
                            path=str(files.superblock_path or files.wal_dir), advice=_copy("tablet-meta"))
         if found.consensus is None:
-            raise NotFound("without consensus metadata nobody knows the replica's term, vote and peers",
+            raise NotFound("without consensus metadata the replica's term, vote and peers are unknown",
                            path=str(files.cmeta_path or files.wal_dir), advice=_copy("consensus-meta"))
         return cls(files, found.superblock, found.consensus, _server_of(files, found.consensus, found.uuid, uuid))
 

@@ -72,7 +72,7 @@ class ReplayReport:
         lines += [
             f"  last operation {self.last_opid or 'none'}, committed index {self.committed_index}, "
             f"term {'unknown' if self.current_term is None else self.current_term}, "
-            f"voted for {self.voted_for or 'nobody'}",
+            f"voted for {self.voted_for or 'no candidate'}",
             "  operations: " + (", ".join(f"{n} {t}" for t, n in self.ops_by_type.items()) or "none")
             + f"; {self.replaced} replaced, {len(self.pending)} pending" + _listed(self.pending),
         ]

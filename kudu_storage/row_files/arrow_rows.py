@@ -16,7 +16,7 @@ BATCH_ROWS: Final = 32_768
 
 
 class ArrowRowsFile:
-    """Rows of a file whose columns have types of their own. Who takes the stream converts them, or refuses.
+    """Rows of a file whose columns have types of their own. The stream's consumer converts them, or refuses.
 
     Attributes:
         schema: the columns that the file has, in the table's order.

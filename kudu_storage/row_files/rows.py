@@ -148,7 +148,7 @@ class RowsFromFile:
             raise
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
-        """The "arrow_array_stream" capsule. requested_schema is left to who takes it."""
+        """The "arrow_array_stream" capsule. requested_schema is left to the consumer."""
         if self._arrow is not None:
             return self._arrow.stream()
         self._stream = ArrowStream(self.schema, self.blocks())

@@ -1,6 +1,6 @@
 """The bytes of a file, unpacked if need be, in pieces and from the start as often as wanted.
 
-A pipe can be read once: its first piece is kept for who wants to look, and comes again with the others.
+A pipe can be read once: its first piece is kept for callers that look ahead, and comes again with the others.
 """
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class _Position:
 
     def read(self, size: int = -1) -> bytes:
         size = PIECE_BYTES if size < 0 else size
-        descriptor = self._source.descriptor            # of now: a closed one may be another file's meanwhile
+        descriptor = self._source.descriptor            # read anew: a closed one may be another file's meanwhile
         data = os.pread(descriptor, size, self.at_bytes) if self._source.is_regular else os.read(descriptor, size)
         self.at_bytes += len(data)
         return data

@@ -38,7 +38,7 @@ class TextRowsFile:
         schema: the columns that the file has, in the table's order.
         titles: what the file calls them.
         spellings: how they are written, as far as it is known.
-        errors: of rows that were left out, in the reading of now.
+        errors: of rows that were left out, in the current reading.
     """
 
     def __init__(self, text: TextSource, table: Schema, options: ReadOptions, layout: Layout | None) -> None:

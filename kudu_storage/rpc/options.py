@@ -39,7 +39,7 @@ class ConnectionOptions:
         connect_s: for connecting and negotiating together.
         idle_s: a connection without calls is closed after so long; 0 is never.
         credentials: tokens and trusted certificates. May change at any time: connections read it when they negotiate.
-        require_authentication: refuse servers that take this user's word for who it is.
+        require_authentication: refuse servers that accept this user's name without proof.
         encryption_policy: which connections must be encrypted; kudu-python's numbers are taken, too.
         sasl_protocol_name: first part of the servers' Kerberos principal, before their host's name.
         show_token: False: come without the authentication token. A master gives a new one only then.

@@ -68,7 +68,7 @@ class ServerConnection(Serving):
 
     @property
     def identity(self) -> Identity:
-        """Who the peer is, and what proves it."""
+        """The peer's identity, and what proves it."""
         return self._negotiation.identity
 
     @property

@@ -3,7 +3,7 @@
 A handler is called on the loop's thread with a Request, must not block, and gives one of
     bytes-like                       the serialized response
     Response(message, sidecars)      the same with sidecars; either may be several buffers, which are not joined
-    LATER                            the handler (or whom it told) will call `request.respond` or `request.fail`, or use
+    LATER                            the handler (or its delegate) will call `request.respond` or `request.fail`, or use
                                      the request as it would a future (`set_result`, `set_exception`)
     a future of the first two        answered when it is done
     an awaitable of the first two    run as a task; for handlers that wait
@@ -52,7 +52,7 @@ class Peer(Protocol):
 
     @property
     def identity(self) -> Identity:
-        """Who the peer is, and what proves it."""
+        """The peer's identity, and what proves it."""
 
     @property
     def is_confidential(self) -> bool:

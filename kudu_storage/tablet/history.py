@@ -22,7 +22,7 @@ from kudu_storage.common.hybrid_time import from_micros, to_datetime
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import InvalidArgument
 
-# What tablets made here keep unless told otherwise: Kudu's default of now.
+# What tablets made here keep unless told otherwise: Kudu's current default.
 HISTORY_SECONDS_DEFAULT: Final = 7 * 24 * 3600
 FOR_EVER: Final = -1
 
@@ -75,7 +75,7 @@ class History:
 
     @property
     def advice(self) -> str:
-        """For who was refused an older snapshot."""
+        """For a reader that was refused an older snapshot."""
         if self.age.seconds is None:
             return ("a later snapshot, or say how long the server kept history: --tablet_history_max_age_sec, "
                     "history_seconds= in Python")

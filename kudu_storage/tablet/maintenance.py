@@ -209,7 +209,7 @@ class Maintenance:
 
     # -- schema changes ------------------------------------------------------------------------------------------------
     def alter(self, alterer: SchemaAlterer, *, timeout: float | None = None) -> Schema:
-        """Change the schema, as a server does on its master's word (tablet.cc, AlterSchema); the schema of now.
+        """Change the schema, as a server does on its master's word (tablet.cc, AlterSchema); the new schema.
 
         Rows in memory are flushed first, while writers go on. Then they wait until the rest is flushed, the change is
         in the log and the superblock tells of it. Nothing else rewrites files meanwhile.
@@ -528,7 +528,7 @@ class Maintenance:
         except BaseException as error:
             failure = self._metadata.failed
             if failure is not None:             # F2
-                self._rows.fail(f"nobody knows which superblock is on disk: {failure}")
+                self._rows.fail(f"it is unknown which superblock is on disk: {failure}")
                 raise
             self._rows.swap(lambda view: replace(view, heirs=without(view.heirs)))
             new_blocks.drop()

@@ -1,9 +1,9 @@
 """Scans of several stores on threads of their own, with bounded queues in between: in any order, or each in its own.
 
  A1  A thread holds no GIL while it reads and decodes; between batches it takes it for a few microseconds.
- A2  A queue holds a fixed number of groups of blocks, and a group's size is bounded (but for its last block): who fills
-     it waits for who empties it. Groups, since a change of threads costs more than decoding a small block.
- A3  The first error reaches who takes the blocks, and ends the scan. When the taker stops, for whatever reason, threads
+ A2  A queue holds a fixed number of groups of blocks, and a group's size is bounded (but for its last block): the
+     thread that fills it waits for the taker. Groups, since a change of threads costs more than decoding a small block.
+ A3  The first error reaches the blocks' taker, and ends the scan. When the taker stops, for whatever reason, threads
      end at their next block, and are waited for.
 May not touch: stores, files; it is given iterators.
 """
@@ -136,7 +136,7 @@ def in_any_order(sources: Sequence[Source], threads: int) -> Iterator[ColumnBloc
 class ReadAhead:
     """Sources each in its own order, read on threads before their turn comes: the first ones first.
 
-    A source that is asked for before a thread has come to it is read by who asks. So no thread waits for another.
+    A source that is asked for before a thread has come to it is read by the taker. So no thread waits for another.
     """
 
     def __init__(self, sources: Sequence[Source], threads: int) -> None:
@@ -144,7 +144,7 @@ class ReadAhead:
         self._threads = min(threads, len(sources))
         self._lock = threading.RLock()
         self._next = 0                                          # under the lock: the next source that no thread has
-        self._channels: dict[int, Channel | None] = {}          # under it: those begun; None: by who asked
+        self._channels: dict[int, Channel | None] = {}          # under it: those begun; None: by the taker
         self._closed = False
         self._workers: list[threading.Thread] = []
 

@@ -123,7 +123,7 @@ class TabletRows:
 
     @property
     def view(self) -> View:
-        """As of now; one reference, which is replaced as a whole (T6). Raises TabletClosed after release()."""
+        """The current view: one reference, replaced as a whole (T6). Raises TabletClosed after release()."""
         view = self._view
         if self._is_released:
             raise TabletClosed("the tablet is closed")

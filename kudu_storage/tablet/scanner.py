@@ -114,7 +114,7 @@ class Scanner:
         return self
 
     def set_read_mode(self, mode: Literal["latest", "snapshot", "read_your_writes"]) -> Scanner:
-        """"latest": what is applied; "snapshot": at set_snapshot()'s time, or now; "read_your_writes": as of now."""
+        """"latest": what is applied; "snapshot": at set_snapshot()'s time, or now; "read_your_writes": now."""
         self._require_not_open()
         if not isinstance(mode, str) or mode not in READ_MODES:
             raise InvalidArgument(f"there is no read mode {mode!r}", advice=", ".join(READ_MODES))
@@ -156,7 +156,7 @@ class Scanner:
         """Go on behind the last row that another scan handed out: by primary key, at the same snapshot.
 
         Predicates, columns and a limit are this scanner's own: say them again, as far as they are wanted. The other
-        scan may have been of another replica of the tablet, or of before it was closed.
+        scan may have been of another replica of the tablet, or made before it was closed.
 
         Args:
             position: `position` of the other scanner, or its text.

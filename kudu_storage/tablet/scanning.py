@@ -257,7 +257,7 @@ class TabletScan:
         columns: names of what comes out, in this order; None: all.
         predicates: all must hold.
         ordered: by primary key; else as it comes (N3).
-        threads: that read and decode, beside who takes the rows; 1: none beside.
+        threads: that read and decode, beside the one that takes the rows; 1: none beside.
         limit: at most so many rows.
         batch_rows: rows of a batch, at most. Default: chosen here.
         lower, upper: encoded keys; rows in [lower, upper).

@@ -78,7 +78,7 @@ class Maintained(Protocol):
     def tablet_id(self) -> str: ...
 
     def facts(self) -> TabletFacts | None:
-        """As of now. None: nothing can be done, now or ever. Quick: it is asked several times a second."""
+        """The current facts. None: nothing can be done, now or ever. Quick: it is asked several times a second."""
 
     def plan(self, action: Action) -> Plan:
         """What the action will do. Once, before it runs."""

@@ -57,7 +57,7 @@ from kudu_storage.tablet.rows import Columns, TabletRows
 
 # A tablet reports its memory and log size to the scheduler after each MiB appended.
 WEIGH_EVERY_BYTES = 1 << 20
-# Schemas of before that sessions may still hold operations for, and that are found again without being made anew.
+# Earlier schemas that sessions may still hold operations for, and that are found again without being made anew.
 FORMER_SCHEMAS_MAX = 8
 
 
@@ -211,7 +211,7 @@ class SoleLeader:
     def append(self, batch: RowBatch, after: InFlight | None = None) -> InFlight:
         """Into the log's queue, with OpId and timestamp. The batch takes no more rows afterwards.
 
-        A batch for columns of before is mapped to the tablet's by their names, as a server does it.
+        A batch for earlier columns is mapped to the tablet's by their names, as a server does it.
 
         Args:
             after: the one before it of the same sender. If that is lost for want of space, so is this one (NoSpace):
@@ -254,7 +254,7 @@ class SoleLeader:
             except BadFormat as error:
                 raise SchemaMismatch(f"the table's schema was changed (version {self.rows.view.schema_version}): "
                                      f"{error.detail}", intact="none of these operations is in the log",
-                                     advice="make them again, with the columns of now") from error
+                                     advice="make them again, with the current columns") from error
         return self._mapped
 
     def write(self, batch: RowBatch, timeout: float | None = None, after: InFlight | None = None) -> InFlight:
@@ -418,7 +418,7 @@ class SoleLeader:
             quiet.set()
 
     def alter(self, alteration: Alteration) -> InFlight:
-        """Change the schema, durably; for who quiesced the tablet and flushed its MemRowSet.
+        """Change the schema, durably. The caller has quiesced the tablet and flushed its MemRowSet.
 
         Raises NoSpace (it is not in the log), LogPoisoned, TabletFailed: it is in the log, and opening the tablet again
         does what is left.
@@ -526,7 +526,7 @@ class SoleLeader:
         rows.applying.check()
         with uninterrupted:
             if not rows.closed and self._in_flight:
-                with contextlib.suppress(KuduStorageError), interruptible:      # told to who sent it
+                with contextlib.suppress(KuduStorageError), interruptible:      # the sending session is told
                     self.flush_log()
             with self._order:
                 if rows.closed:

@@ -44,7 +44,7 @@ def untell(threads: list[int]) -> None:
 
 
 def check() -> None:
-    """Raises what signal handlers raise that were called since the last time, and TabletClosed for who was told."""
+    """Raises what signal handlers raised since the last call, and TabletClosed in a thread that was told to stop."""
     interruptible.check()
     if _told and threading.get_ident() in _told:
         raise TabletClosed("the tablet is being closed: this step is not done", advice="Tablet.open()")

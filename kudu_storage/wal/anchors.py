@@ -1,4 +1,4 @@
-"""Who needs the log from which operation on: rowsets and stores not yet flushed, readers, copy sessions.
+"""What needs the log from which operation on: rowsets and stores not yet flushed, readers, copy sessions.
 
 An anchor at an index keeps the segments that hold that operation and all later ones. Invariants:
  A1  Every held anchor is registered exactly once, under its own index; a released one not at all, or it is in the queue
@@ -57,7 +57,8 @@ class Anchor:
 
     def __init__(self, registry: AnchorRegistry, serial: int, index: int, owner: str, kind: AnchorKind,
                  since: float) -> None:
-        # _index and _since are written under the registry's lock. Who pops the registry releases: one atomic step.
+        # _index and _since are written under the registry's lock. The thread that pops the registry
+        # releases the anchor: the pop is one atomic step.
         self._kept_by = [registry]
         self._serial = serial
         self._index = index
@@ -146,7 +147,7 @@ class AnchorRegistry:
         if not isinstance(owner, str):
             raise WrongType(f"an anchor's owner is a name, not {owner!r:.80}")
         if not owner:
-            raise InvalidArgument("an anchor needs an owner, or nobody can say who holds the log")
+            raise InvalidArgument("an anchor needs an owner, so that reports can say what holds the log")
         if kind not in _KINDS:
             raise InvalidArgument(f"there are no anchors of kind {kind!r}", advice=", ".join(sorted(_KINDS)))
         index = _checked(index)

@@ -49,7 +49,7 @@ class Awaiting:
             if waited_on is self._writer:
                 self._waiters.attach(waited_on)
             else:
-                waited_on.set_async(-1, self._waiters)      # that of before a truncation: closed
+                waited_on.set_async(-1, self._waiters)      # a writer that a truncation has closed
 
     def close(self) -> None:
         """The writer is closed."""

@@ -1,4 +1,4 @@
-"""Every row operation of a log as a row of a table: who wrote what when, and what became of it. Read-only.
+"""Every row operation of a log as a row of a table: what was written when, and what became of it. Read-only.
 
 Columns: term, index, timestamp (hybrid time), op (INSERT, UPSERT, ...), outcome, set_columns (what the client gave a
 value), then every column that the table had in this log, by its last name; a cell that the operation says nothing of is

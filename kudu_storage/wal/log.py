@@ -240,7 +240,7 @@ class Log(ReadableLog, LogAppender):
 
     @property
     def writer(self) -> LogWriter:
-        """The writing half, for who drives it himself. truncate_after() makes another one."""
+        """The log's writer, for callers that decide themselves when to write. truncate_after() makes another one."""
         return self._writer
 
     def set_schema(self, schema: Schema, version: int) -> None:
@@ -382,7 +382,7 @@ class Log(ReadableLog, LogAppender):
                 return self._collector.collect(segments, self._end_index(state), self._closed_segments)
 
     def gc_plan(self) -> GcPlan:
-        """What gc() would do now, and who keeps the rest. Nothing is promised: an anchor may come before it."""
+        """What gc() would do now, and what keeps the rest. Nothing is promised: an anchor may come before it."""
         with self._mutex:
             self._require_open()
             state, segments = self._view()

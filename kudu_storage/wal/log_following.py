@@ -52,7 +52,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
     # -- both ----------------------------------------------------------------------------------------------------------
     def _begin(self, log: Log) -> None:
         log._require_open()
-        self._voids = log._reading.voids.count      # of before: what becomes void from here on is noticed
+        self._voids = log._reading.voids.count      # earlier cuts: what becomes void from here on is noticed
         self._index = log._start(self._from_index, log._writer.written_index)
 
     def _is_there(self, log: Log) -> bool:

@@ -33,7 +33,7 @@ from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.retention import SegmentFacts
 
 CHUNK_BYTES: Final = 1 << 18
-# The first read behind a place that the dense index told: who asks for one operation wants little.
+# The first read behind a place that the dense index told: a caller that asks for one operation wants little.
 FIRST_CHUNK_BYTES: Final = 1 << 16
 PLACES_MAX: Final = 4 << 20     # operations of one segment
 
@@ -62,7 +62,7 @@ class LogReading:
     """What reading a log needs besides its writer. Any thread.
 
     It does not refer to the log, which has it: a log without references must go at once. So the log's state (the
-    writer's, and the segments as of then) is asked for with a `view` that who reads brings along: it keeps the log.
+    writer's, and the segments as of then) is asked for with a `view` that the reader brings along: it keeps the log.
 
     Args:
         mutex: no cut and no collection changes the files while it is held.
@@ -72,7 +72,7 @@ class LogReading:
     def __init__(self, path: str, writer: LogWriter, mutex: AbstractContextManager[bool], tablet_id: bytes) -> None:
         self.path = path
         self._tablet_id = tablet_id
-        self.writer = writer            # of now: a truncation makes another
+        self.writer = writer            # the current one: a truncation makes another
         self._mutex = mutex
         self._index = IndexReader(path)
         self._replaced = ReplacedOperations()
@@ -83,12 +83,12 @@ class LogReading:
 
     # -- what happens to the files -------------------------------------------------------------------------------------
     def check_follows(self, index: int, count: int) -> int:
-        """Whether a follower, who has what was before `index`, may go on there. Returns the number of cuts by now.
+        """Whether a follower that has what was before `index` may go on there. Returns the number of cuts by now.
 
         Args:
             count: that the follower knows of.
         Raises:
-            NotYetWritten: what he was given is void.
+            NotYetWritten: what the follower was given is void.
         """
         count, stayed = self.voids.since(count)
         if stayed < index - 1:
@@ -115,7 +115,7 @@ class LogReading:
 
     # -- reading -------------------------------------------------------------------------------------------------------
     def source(self, view: View, void_count: int | None = None) -> Source:
-        """void_count: of a follower, who must not go on in another history wherever he begins."""
+        """void_count: that of a follower, which must not go on in another history wherever it begins."""
         return Source(self, view, void_count)
 
     def batch_source(self, view: View) -> Source:
@@ -271,7 +271,7 @@ class Source:
         self._scanner: SegmentScanner | None = None
         self._chunk_bytes = CHUNK_BYTES
         self._asked = -1
-        # The first index that was asked for; 0: of a follower, who was given what was before.
+        # The first index that was asked for; 0: of a follower, which was given what was before.
         self._begin = -1 if void_count is None else 0
         self.void_count = reading.voids.count if void_count is None else void_count
 
@@ -336,7 +336,7 @@ class Source:
         """The error when `found` comes where `index` should: no log jumps. (One that goes back replaces.)"""
         segment = self._place.segment if self._place is not None else None
         self.close()
-        self._asked = -1            # who asks again is told again
+        self._asked = -1            # a caller that asks again is told again
         last = f"operation {index}" if found == index + 1 else f"operations {index} to {found - 1}"
         return MissingOperations(
             f"{last} should come before operation {found}, and {'is' if found == index + 1 else 'are'} missing",

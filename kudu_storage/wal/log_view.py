@@ -3,7 +3,7 @@
  N1  Nothing is created, locked or changed.
  N2  A view ends at the last entry that was whole when it was taken. The writer may not have acknowledged it yet.
  N3  A segment that is not the file of then, or was written anew where the view ends, is not read: it was collected or
-     truncated, and who asks for it is told so. What an iterator has in hand it goes on giving.
+     truncated, and a reader that asks for it is told so. What an iterator has in hand it goes on giving.
  N4  An iterator keeps the view that it began with.
 """
 from __future__ import annotations

@@ -48,7 +48,7 @@ class _Binding:
             self.end()
             return
         # In its own thread too: it may be a finalizer that interrupts wait(). Also when it does not run: its thread may
-        # be about to run or close it. Closed, it forgets this call, and with it the last who knows the binding.
+        # be about to run or close it. Closed, it forgets this call, and with it the last reference to the binding.
         try:
             self.loop.call_soon_threadsafe(self.end)
         except RuntimeError:        # it was closed this moment

@@ -243,7 +243,7 @@ class _Rules:
             return []
         closed_at = self.closed_at[position]
         if closed_at is None:
-            return [Reason("age", "the policy", detail=f"nobody knows whether it was closed {seconds:g} s ago")]
+            return [Reason("age", "the policy", detail=f"it is unknown whether it was closed {seconds:g} s ago")]
         if self.now_micros - closed_at >= seconds * 1e6:
             return []
         return [Reason("age", "the policy",

@@ -106,7 +106,7 @@ def test_a_segment_that_a_crash_left_is_as_old_as_the_next_one() -> None:
     assert plan(segments, policy=RetentionPolicy(seconds_min=2.0)).remove == (1, 2, 3)
     unknown = [dataclasses.replace(s, closed_at_micros=None) for s in segments]
     made = plan(unknown, policy=RetentionPolicy(seconds_min=2.0))
-    assert made.remove == () and made.blocked_by is not None and "nobody knows" in made.blocked_by
+    assert made.remove == () and made.blocked_by is not None and "is unknown" in made.blocked_by
     assert plan(unknown).remove == (1, 2, 3, 4)
 
 

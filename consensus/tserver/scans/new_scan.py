@@ -22,7 +22,7 @@ _ANCIENT: Final = "is earlier than the ancient history mark"    # backup tools l
 
 
 class NewScan:
-    """All its methods raise TabletRefusal. key: what key_of() has found for the tablet's schema of now."""
+    """All its methods raise TabletRefusal. key: what key_of() has found for the tablet's current schema."""
 
     def __init__(self, message: Any, tablet: Readable, is_checksum: bool, key: bytes | None = None) -> None:
         self._message = message
@@ -77,7 +77,7 @@ class NewScan:
                                                         f"below {mark}; see --tablet_history_max_age_sec")
 
     def open(self, at: int | None) -> ServedScan:
-        """When the tablet's clean time has reached `at`. The columns are those of now, whatever the snapshot."""
+        """When the tablet's clean time has reached `at`. The columns are the current ones, whatever the snapshot."""
         point, selection = self._read_point(at), self._selection
         if point.view.schema is not self._schema:       # it was altered while the scan waited
             selection = selection_of(self._message, point.view.schema, ordered=self._ordered)

@@ -157,7 +157,7 @@ class HealthText:
         return f"  {server}: {state}{role}\n"
 
     def _matrix(self, uuids: Sequence[str], reference: Members | None, known: Mapping[str, Members]) -> str:
-        """Who takes whom for a member."""
+        """The members that each server believes the group to have."""
         labels: dict[str, str] = {}
         numbers = count()
         for uuid in (*uuids, *(uuid for _, members in sorted(known.items())

@@ -25,7 +25,7 @@ _with_type = click.argument("replica_type", metavar="TYPE",
 
 @click.group("tablet", cls=OnlineGroup)
 def tablet() -> None:
-    """Tablets of a cluster: who leads, and where their replicas are.
+    """Tablets of a cluster: their leaders, and where their replicas are.
 
     TABLET and SERVER are ids, as `table list --list_tablets` prints them.
     """
@@ -55,8 +55,8 @@ def info(masters: tuple[Address, ...], tablet_ids: str, connection: Connection, 
 @with_masters
 @_with_tablet
 @click.option("--abrupt", is_flag=True, help="Step down at once, and leave it to an election who leads next.")
-@click.option("--new_leader_uuid", default="", metavar="SERVER", help="Who shall lead. Default: whoever can first.")
-@click.option("--current_leader_uuid", default="", metavar="SERVER", help="Who leads, if the master need not be asked.")
+@click.option("--new_leader_uuid", default="", metavar="SERVER", help="The new leader. Default: the first ready.")
+@click.option("--current_leader_uuid", default="", metavar="SERVER", help="The leader; saves asking the master.")
 @with_connection
 def leader_step_down(masters: tuple[Address, ...], tablet_id: str, connection: Connection, abrupt: bool,
                      new_leader_uuid: str, current_leader_uuid: str) -> None:

@@ -104,7 +104,7 @@ def write_load(client: Connected, table: TableInfo, load: Load, kind: str, timeo
                for thread in range(load.threads)]
     began = time.monotonic()
     try:
-        with uninterrupted:             # else one might be started that nobody waits for
+        with uninterrupted:             # else a thread might be started that is never joined
             for one in threads:
                 one.start()
         _wait_for(threads)

@@ -1,4 +1,4 @@
-"""The replicas of one tablet: who leads, and who is a member. Its leader is told what to change.
+"""The replicas of one tablet: its leader and its members. The leader is told what to change.
 
 A move asks the leader for two things in one step: that the new replica be promoted once it has all rows, and that the
 old one be replaced. The leader and the master do the rest, and move() watches them. Elections under way, and leaders

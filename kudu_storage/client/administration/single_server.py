@@ -50,7 +50,7 @@ class SingleServer:
     async def flags(self, *, all_flags: bool = False, names: Sequence[str] = (), tags: Sequence[str] = ()) -> list[Any]:
         """Of kudu.server.GetFlagsResponsePB.Flag: those that were set, or all; with one of the names and of the tags.
 
-        Servers of before 1.14 give more than was asked for, so it is sifted here again.
+        Servers older than 1.14 give more than was asked for, so it is sifted here again.
         """
         request = message_class("kudu.server.GetFlagsRequestPB")(all_flags=all_flags, flags=names, tags=tags)
         told = await self.call(GENERIC, "GetFlags", request)

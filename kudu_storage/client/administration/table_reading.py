@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
     from kudu_storage.table.predicates import Predicate
 
-# A server forgets a scanner that nobody asked for a minute.
+# A server forgets a scanner that got no call for a minute.
 _KEEP_ALIVE_S: Final = 20.0
 
 

@@ -1,4 +1,4 @@
-"""Who a client says it is, and which servers it talks with: the arguments of kudu.connect() as connection options."""
+"""A client's identity, and which servers it talks with: the arguments of kudu.connect() as connection options."""
 from __future__ import annotations
 
 from collections.abc import Iterable

@@ -120,7 +120,7 @@ class Cluster:
 
     @staticmethod
     def refusal(trouble: Any) -> ClusterError:
-        """An RpcError as callers know it who know Kudu's errors."""
+        """An RpcError as the error that Kudu's clients raise."""
         return refusal(trouble)
 
     def by_distance(self, servers: Sequence[TabletServer]) -> list[TabletServer]:

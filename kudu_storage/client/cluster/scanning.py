@@ -3,7 +3,7 @@
  S1  A batch is asked for while the one before it is being used, so server and client work at the same time.
  S2  An answer that is read ahead waits as long as its reader likes: its time begins when it is asked for.
  S3  A scan that has handed out no row yet begins anew on another replica. One by key goes on behind its last row, at
-     the same snapshot. Any other is an error that says so: nobody may get rows twice, or not at all.
+     the same snapshot. Any other is an error that says so: a reader must get each row exactly once.
  S4  A server that refused a call for now did not carry it out: the same scanner is asked again.
  S5  The latest rows come from a replica that the master calls the leader, and have all that this client wrote. Others
      may lack rows that were acknowledged, and so may a new leader at first: it is told which time it has to wait for.

@@ -1,4 +1,4 @@
-"""Who comes next at each tablet: batches of one stream that are under way together, and keep their order all the same.
+"""Turns at each tablet: batches of one stream are under way together, and keep their order all the same.
 
 Servers handle requests of one connection at the same time, and one that is refused for now (by a busy server, or while
 leaders change) comes again later. So without turns an earlier value of a row could replace a later one.
@@ -23,7 +23,7 @@ class Turn:
         self._ended: asyncio.Future[ClusterError | None] = asyncio.get_running_loop().create_future()
 
     async def begin(self) -> ClusterError | None:
-        """Wait for the batch before this one. Gives why nobody knows what became of that one, if so (O3)."""
+        """Wait for the batch before this one. If that one's outcome is unknown, returns the reason (O3)."""
         before, self._before = self._before, None       # else the whole stream would be kept
         return None if before is None else await asyncio.shield(before._ended)
 

@@ -12,7 +12,8 @@
  C6  A rewritten metadata file has its name durably before a record is appended to it.
  C7  Where records are damaged, `damage` says so: those that are whole still tell where blocks are, and nothing is
      written to either file, until a check finds that no tablet misses a block and has the metadata written anew.
-`lock` guards the metadata and what is counted here. Who has the container reserved writes behind `next_offset`, alone.
+`lock` guards the metadata and what is counted here. Only the writer that reserved the container writes behind
+`next_offset`.
 """
 from __future__ import annotations
 

@@ -314,7 +314,7 @@ def _from_message(message: Any, path: Path, lock: LockFile | None) -> DataDirect
 
 
 def _without_instance(path: Path) -> DataDirectory:
-    """What the files of a directory tell that cannot say who it is. Reading needs no more."""
+    """What a directory's files tell when its identity cannot be read. Reading needs no more."""
     is_log = any(path.glob("*.metadata"))
     return DataDirectory(path=path, uuid="", index=0, dir_type=LOG if is_log else FILE)
 
@@ -334,7 +334,7 @@ def _lock(instance: Path) -> LockFile:
 
 
 def _name_nameless(found: list[DataDirectory]) -> None:
-    """Give those without an instance file of their own the uuids that the others list and nobody has."""
+    """Give those without an instance file of their own the uuids that the others list and no directory has."""
     listed = next((directory.all_uuids for directory in found if directory.uuid), ())
     unused = [uuid for uuid in listed if uuid not in {directory.uuid for directory in found}]
     for directory in found:

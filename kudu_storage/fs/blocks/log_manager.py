@@ -4,17 +4,16 @@ A block gathers its first bytes in memory, then takes a container for itself unt
 in one piece. Finished blocks become durable together in `commit`; until then they are nothing but bytes behind the
 last block that counts. blocks/manager.B1 to blocks/manager.B5 hold here.
 
- L1  A container has one writer at a time: who took it out of `_available`, or made it.
+ L1  A container has one writer at a time: the one that took it out of `_available`, or made it.
  L2  Locks: a container's before the manager's, containers' by path. The disk is never touched under the manager's lock,
      but for opening a file to read.
  L3  A block in `_blocks` is durable (blocks/manager.B2), one that is not there is gone or never was.
  L4  The space of a deleted block is given back when no reader has it open any more (blocks/manager.B4).
  L6  A container with damaged records takes no blocks, and none of its blocks is deleted. New ids begin far above the
      others' then, too: what was lost may have recorded a higher one.
- L5  The container that alone knows the highest id ever recorded is not removed (blocks/manager.B5). What a
-     directory that is missing
-     or was not named has recorded is unknown: new ids begin far above the others', so that none is there twice when
-     it comes back.
+ L5  The container that alone knows the highest id ever recorded is not removed (blocks/manager.B5). The records of a
+     directory that is missing or was not named are unknown: new ids begin far above the others', so that none is there
+     twice when it comes back.
 """
 from __future__ import annotations
 
@@ -445,7 +444,7 @@ class LogBlockManager(BlockStore):
                 raise InternalError("the map of blocks and the containers differ")
             available = [container for found in self._available.values() for container in found]
             if len(set(available)) != len(available) or any(container.reserved for container in available):
-                raise InternalError("a container is offered twice, or while someone writes to it")
+                raise InternalError("a container is offered twice, or while it is being written")
             if any(block_id >= self._next_id for block_id in self._blocks):
                 raise InternalError("the next id was given out before")
             containers = list(self._containers.values())

@@ -84,7 +84,7 @@ def read_log(driver: ReplayDriver, log: FoundLog, progress: Progress | None = No
 
 def _end_segment(driver: ReplayDriver, log: FoundLog, scanned: ScannedSegment, before: dict[str, int]
                  ) -> tuple[ReadSegment, dict[str, int]]:
-    """`before`: the replayer's counts at the segment's beginning; those of now are returned, too."""
+    """`before`: the replayer's counts at the segment's beginning; the current ones are returned, too."""
     segment, replayer = log.segments[scanned.number], driver.replayer
     counts = replayer.counts
     delta = {name: counts[name] - before[name] for name in counts}

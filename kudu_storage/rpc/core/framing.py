@@ -7,7 +7,7 @@ A frame, both ways (docs/formats/krpc.md has the long story):
 
 F1  A length is compared with its limit before memory is allocated for it, and memory grows with the bytes that came.
 F2  What is handed out are memoryviews of the buffer that the bytes were received in. It is used again only when none is
-    left, so they stay valid; each keeps its whole buffer alive, so who keeps a small one for long copies it.
+    left, so they stay valid; each keeps its whole buffer alive, so a caller copies a small one to keep it.
 F3  Encoding copies no message above COPY_BYTES_MAX: it gives a list of buffers to be written in order.
 F4  Frames are cut and put together by _native/messages/rpc_frames, which also reads headers as writers write them. The
     code here reads any header, by protobuf, and names its faults.

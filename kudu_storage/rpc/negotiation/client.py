@@ -52,7 +52,7 @@ class Agreed(NamedTuple):
     """What a negotiation came to.
 
     Args:
-        authentication: "plain" (a name that nobody checked), "token", "jwt", "kerberos" or "certificate".
+        authentication: "plain" (an unchecked name), "token", "jwt", "kerberos" or "certificate".
         tls_version: of the handshake; None: there was none.
         is_encrypted: whether calls stay inside of TLS.
     """

@@ -29,7 +29,7 @@ class Held(NamedTuple):
 
     @property
     def trusted_for_token(self) -> tuple[bytes, ...]:
-        """Who may see the authentication token."""
+        """Servers that these certificates vouch for may see the authentication token."""
         return self.ca_certificates + self.trusted_certificates
 
 
@@ -41,7 +41,7 @@ class Credentials:
 
     The token and the CA certificates of a master's answer stay together: a token is shown only to servers that the same
     master has certified, or that the user trusts. A JWT is shown only to servers that the user trusts: a master's word
-    is not enough, since nobody may have checked that master.
+    is not enough, since that master may be unverified itself.
 
     Args:
         authn_token: a SignedTokenPB, as a message or as its bytes.
@@ -128,7 +128,7 @@ def _jwt_bytes(jwt: str | bytes | None) -> bytes:
 
 
 def _usable(certificates: Iterable[bytes]) -> tuple[bytes, ...]:
-    """Without those that cannot be read: nobody is trusted for their sake."""
+    """Without those that cannot be read: no server is trusted for their sake."""
     return tuple(certificate for certificate in map(bytes, certificates) if is_certificate(certificate))
 
 

@@ -13,7 +13,7 @@ G1  The package gssapi is imported when a server wants Kerberos, and not before.
 G2  A client's steps may read files and wait for a KDC, and a server's first one reads its keytab: none of them may run
     on a loop's thread.
 G3  Inside of TLS the server signs its own certificate's binding. If that is not the certificate which the handshake
-    showed, someone stands in between.
+    showed, a third party stands in between.
 """
 from __future__ import annotations
 
@@ -112,8 +112,8 @@ class ByKerberos:
 
     def _finish(self, success: Any) -> None:
         if self._certificate and self._read(success.channel_bindings) != end_point_binding(self._certificate):
-            raise ServerNotTrusted(f"{self._peer_text} showed another certificate than it has: someone stands between "
-                                   "it and this client")
+            raise ServerNotTrusted(f"{self._peer_text} showed another certificate than it has: a third party stands "
+                                   "between it and this client")
         if success.nonce:
             self._nonce = _with_length(self._sign(success.nonce))
 

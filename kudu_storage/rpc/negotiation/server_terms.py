@@ -1,4 +1,4 @@
-"""What a server offers a client and insists on, and who a client has turned out to be. Pure: decisions, no messages.
+"""What a server offers a client and insists on, and the identity that a client proved. Pure: decisions, no messages.
 
     a client proves itself by      if the server has                            and
     a certificate                  one of the same CA                           both speak TLS
@@ -19,7 +19,7 @@ from kudu_storage.rpc.negotiation.steps import GSSAPI, PLAIN
 
 
 class Identity(NamedTuple):
-    """Who a client is.
+    """A client's identity.
 
     Args:
         authentication: "plain" (an unchecked name), "kerberos", "token", "jwt" or "certificate".

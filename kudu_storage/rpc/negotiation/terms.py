@@ -39,7 +39,7 @@ class Terms:
         is_local: both ends are on this machine.
         host: the server's name, as Kerberos knows it; empty: no Kerberos.
         service: the first part of the server's principal.
-        held: tokens, and who may see them.
+        held: tokens, and the servers that may see them.
         shows_token: False: come without the authentication token, as a client must that wants a new one.
     """
 

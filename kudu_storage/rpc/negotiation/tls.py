@@ -1,6 +1,6 @@
 """One TLS session as bytes in and bytes out: first within the negotiation, then, perhaps, around the whole stream.
 
-Q1  No host name is checked, as in Kudu: who holds a certificate of the cluster's CA belongs to the cluster.
+Q1  No host name is checked, as in Kudu: a peer with a certificate of the cluster's CA belongs to the cluster.
 Q2  What a context trusts is given; the machine's own list of CAs is never read.
 May not touch: sockets, files.
 """
@@ -107,7 +107,7 @@ class TlsSession:
 
     def farewell(self) -> bytes:
         """What to send last, so that the peer knows that the end is meant."""
-        with contextlib.suppress(ssl.SSLError):     # it would wait for the peer's, which nobody needs
+        with contextlib.suppress(ssl.SSLError):     # it would wait for the peer's, which is not needed
             self._object.unwrap()
         return self._outgoing.read()
 
