@@ -1,0 +1,63 @@
+"""Comments and docstrings name the thread, the method or the caller that acts, and the files that they cite exist."""
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+SOURCES = sorted(path for folder in ("kudu_storage", "consensus") for path in (ROOT / folder).rglob("*")
+                 if path.suffix in (".py", ".pyx", ".pxd", ".pyi") and not path.stem.endswith("_pb2"))
+PAGES = sorted((ROOT / "docs").rglob("*.md"))
+
+# Python's tokenizer does not read all of Cython. Short strings are matched only so that a # in one begins no comment.
+COMMENT_OR_STRING = re.compile(r'(?P<prose>#[^\n]*|"""(?:\\.|[^\\])*?""")'
+                               r'|"(?:\\.|[^"\\\n])*"'
+                               r"|'(?:\\.|[^'\\\n])*'", re.DOTALL)
+UNNAMED_ACTOR = re.compile(r"\b(?:whoever|somebody|nobody|someone|anybody|everybody|he|his|him|himself|for\s+who)\b",
+                           re.IGNORECASE)
+FILE_NAME = re.compile(r"(?<![\w./*-])(?:\.\./)*(\w[\w./-]*\.(?:py|pyx|pxd|pyi))\b")
+# A sample that the reader is to save begins with its file's name: "# member.py: one member of the group".
+SAMPLE_NAME = re.compile(r"^```python\n# (\w+\.py)\b", re.MULTILINE)
+
+
+def prose_of(source: str) -> str:
+    """The comments and docstrings of a source, each on the line where it stands."""
+    pieces, end = [], 0
+    for found in COMMENT_OR_STRING.finditer(source):
+        if found["prose"]:
+            pieces += ["\n" * source.count("\n", end, found.start()), " ", found["prose"]]
+            end = found.end()
+    return "".join(pieces)
+
+
+def found_in(path: Path, pattern: re.Pattern[str]) -> Iterator[tuple[str, re.Match[str]]]:
+    """Each match in a page or in a source's prose, behind its file and line."""
+    text = path.read_text() if path.suffix == ".md" else prose_of(path.read_text())
+    for found in pattern.finditer(text):
+        line = text.count("\n", 0, found.start()) + 1
+        yield f"{path.relative_to(ROOT)}:{line}", found
+
+
+def test_comments_name_the_one_that_acts() -> None:
+    vague = [f"{where}: {found[0]}" for path in SOURCES for where, found in found_in(path, UNNAMED_ACTOR)]
+    assert not vague, "\n".join(vague)
+
+
+def test_cited_files_exist() -> None:
+    """A citation is the end of a file's path, with as many folders as its writer likes."""
+    files = [*ROOT.glob("*.py"), *(path for folder in ("kudu_storage", "consensus", "tests", "bench")
+                                   for path in (ROOT / folder).rglob("*.p*"))]
+    names = {"/".join(parts[first:]) for path in files for parts in [path.relative_to(ROOT).parts]
+             for first in range(len(parts))}
+    missing = []
+    for path in SOURCES + PAGES:
+        samples = SAMPLE_NAME.findall(path.read_text())
+        missing += [f"{where}: {found[1]}" for where, found in found_in(path, FILE_NAME)
+                    if found[1] not in names and found[1] not in samples]
+    assert not missing, "\n".join(missing)
+
+
+def test_prose_is_comments_and_docstrings_on_their_lines() -> None:
+    source = 'a = "# no" + \'"\'  # one\n\ncdef int f(char* b):\n    """two\n    # three"""\n    return c\n'
+    assert [line.strip() for line in prose_of(source).split("\n")] == ["# one", "", "", '"""two', '# three"""']
