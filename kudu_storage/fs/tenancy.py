@@ -130,7 +130,7 @@ def open_tenant(roots: ServerRoots, tablet_id: str | None = None, *, disk: Disk 
 
     Args:
         tablet_id: the tablet that is opened; None: the caller opens none.
-        disk: what all writes go through; shared only with who has the same.
+        disk: what all writes go through; shared only with tenants that have the same.
     Raises:
         DirectoryLocked: another process has it open, or this one that tablet. What open_block_manager() raises.
     """
@@ -166,7 +166,7 @@ def _identity_of(found: os.stat_result) -> _Identity:
 
 
 def _garbage(roots: ServerRoots, blocks: BlockManager) -> tuple[int, ...]:
-    """Blocks that a crash left (S3). All ids that a superblock names are made known (B5 of manager.py)."""
+    """Blocks that a crash left (S3). All ids that a superblock names are made known (blocks/manager.B5)."""
     noted = blocks.note_unfinished(roots.metadata_root)
     try:
         named = read_named_blocks(roots.metadata_root)

@@ -4,7 +4,7 @@ Each runs beside readers and writers, in the thread that asked for it; several m
  _flushing   one flush of a MemRowSet at a time; _merging: one merge at a time
  a lock for each rowset: the thread that rewrites its files holds it; a schema change holds all of these
 Those are taken in this order, rowsets by id. The view is swapped by TabletRows, between two operations.
- F1  When a step fails, the view is what it was, its blocks are deleted, and inputs go on (C7 of docs/tablet.md). One
+ F1  When a step fails, the view is what it was, its blocks are deleted, and inputs go on (docs/tablet.C7). One
      thing outlives it: a MemRowSet or DeltaMemStore that was swapped out takes no more rows, is read on, and is the
      first that the next flush writes.
  F2  Where it is unknown which superblock a power cut would leave, the tablet fails: changes would go to stores that the
@@ -209,7 +209,7 @@ class Maintenance:
 
     # -- schema changes ------------------------------------------------------------------------------------------------
     def alter(self, alterer: SchemaAlterer, *, timeout: float | None = None) -> Schema:
-        """Change the schema, as a server does on its master's word (tablet.cc, AlterSchema); the schema of now.
+        """Change the schema, as a server does on its master's word (tablet.cc, AlterSchema); the new schema.
 
         Rows in memory are flushed first, while writers go on. Then they wait until the rest is flushed, the change is
         in the log and the superblock tells of it. Nothing else rewrites files meanwhile.
@@ -528,7 +528,7 @@ class Maintenance:
         except BaseException as error:
             failure = self._metadata.failed
             if failure is not None:             # F2
-                self._rows.fail(f"nobody knows which superblock is on disk: {failure}")
+                self._rows.fail(f"it is unknown which superblock is on disk: {failure}")
                 raise
             self._rows.swap(lambda view: replace(view, heirs=without(view.heirs)))
             new_blocks.drop()

@@ -123,7 +123,7 @@ class TabletRows:
 
     @property
     def view(self) -> View:
-        """As of now; one reference, which is replaced as a whole (T6). Raises TabletClosed after release()."""
+        """The current view: one reference, replaced as a whole (T6). Raises TabletClosed after release()."""
         view = self._view
         if self._is_released:
             raise TabletClosed("the tablet is closed")
@@ -304,7 +304,7 @@ class TabletRows:
 
     @property
     def coming_history_mark(self) -> int:
-        """What move_history_mark() would let go of: 0: nothing, however little can be read (H3 of history.py)."""
+        """What move_history_mark() would let go of: 0: nothing, however little can be read (history.H3)."""
         return min(mark_by_age(self._history_seconds, self._micros()), self.applied_timestamp + 1)
 
     # -- reading -------------------------------------------------------------------------------------------------------

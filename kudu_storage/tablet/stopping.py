@@ -1,7 +1,7 @@
 """Steps of maintenance that are under way, by thread, and how they are ended early.
 
-Between two pieces of what it writes, a step calls check(). An error there is undone as any other (F1 of
-maintenance.py).
+Between two pieces of what it writes, a step calls check(). An error there is undone as any other
+(tablet/maintenance.F1).
 """
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def untell(threads: list[int]) -> None:
 
 
 def check() -> None:
-    """Raises what signal handlers raise that were called since the last time, and TabletClosed for who was told."""
+    """Raises what signal handlers raised since the last call, and TabletClosed in a thread that was told to stop."""
     interruptible.check()
     if _told and threading.get_ident() in _told:
         raise TabletClosed("the tablet is being closed: this step is not done", advice="Tablet.open()")

@@ -12,7 +12,8 @@
  C6  A rewritten metadata file has its name durably before a record is appended to it.
  C7  Where records are damaged, `damage` says so: those that are whole still tell where blocks are, and nothing is
      written to either file, until a check finds that no tablet misses a block and has the metadata written anew.
-`lock` guards the metadata and what is counted here. Who has the container reserved writes behind `next_offset`, alone.
+`lock` guards the metadata and what is counted here. Only the writer that reserved the container writes behind
+`next_offset`.
 """
 from __future__ import annotations
 
@@ -220,7 +221,7 @@ class Container:
         return extents
 
     def next_timestamp(self, now_us: int) -> int:
-        """The time of the next append: now, but later than the last one (R3 of records.py). With the lock held."""
+        """The time of the next append: now, but later than the last one (records.E3). With the lock held."""
         self.timestamp_us_max = max(now_us, self.timestamp_us_max + 1)
         return self.timestamp_us_max
 
