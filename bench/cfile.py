@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.cfile.block_sink import BlockSink
-from kudu_storage._native.cfile.reader import CFileReader, ValueFilter
+from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common import types
@@ -89,10 +89,6 @@ def main() -> None:
         each = 1e9 / given.rows
         print(f"{name:34} {length:>10} {warm_s * each:>8.2f} {memory / warm_s / 1e9:>6.2f} {cold_s * each:>8.2f} "
               f"{write_s * each:>9.2f}")
-        if kind == "STRING":
-            wanted = ValueFilter(cached, equal=b"state 042")
-            filter_s = timed(lambda reader=cached, wanted=wanted: reader.cursor().matching(wanted) and None, 3)
-            print(f"{'  equality, rows as a Python list':34} {'':>10} {filter_s * each:>8.2f}")
         os.close(fd)
 
 

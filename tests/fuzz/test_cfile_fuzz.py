@@ -15,7 +15,7 @@ from blocks import one_column
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kudu_storage._native.cfile.reader import CFileReader, ValueFilter
+from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.columns.predicates import ColumnTests
 from kudu_storage._native.deltas.apply import DeltaApplier
 from kudu_storage._native.rows.layout import RowLayout
@@ -43,15 +43,13 @@ def exercise(data: bytes) -> None:
         with suppress(KuduStorageError):
             cursor.read_block(max(first, 0), min(3, count))
     with suppress(KuduStorageError):
-        cursor.read_block_selected(0, count, b"\x5a" * (count // 8 + 1))
+        cursor.read_block_ranges((row, row + 1 + row % 2) for row in range(1, count - 1, 3))
     with suppress(KuduStorageError):
         reader.index_keys()
         for key in (b"", b"\x80", b"\xff" * 20, *reader.metadata.values()):
             cursor.find(key)
     scan_with_tests(reader, count)
     if reader.type.is_binary:
-        with suppress(KuduStorageError):
-            cursor.matching(ValueFilter(reader, lower=b"a", upper=b"z"), 0, count)
         with suppress(KuduStorageError):
             cursor.codewords(0, count)
         with suppress(KuduStorageError):

@@ -16,10 +16,15 @@ from hypothesis import strategies as st
 
 from kudu_storage._native.base.disk import Disk, RecordingDisk
 from kudu_storage._native.cfile.block_sink import BlockSink
-from kudu_storage._native.cfile.reader import CFileReader, ValueFilter
+from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import BloomWriter, CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.columns.predicates import ColumnTests
+from kudu_storage._native.deltas.apply import DeltaApplier
+from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.bloom_reader import BloomReader
+from kudu_storage._native.scans.rowset import RowSetReader
 from kudu_storage.cfile.block_source import open_column_file
 from kudu_storage.cfile.dump import value_texts
 from kudu_storage.common import types
@@ -72,8 +77,8 @@ def test_selected_rows_are_those_of_the_whole(kind: str, encoding: int, nullable
     cursor = opened(cfiles.written_column(block, encoding=encoding, block_bytes=2048)).cursor()
     for density in (0.01, 0.5, 0.99):
         bits = [source.random() < density for _ in range(8000)]
-        packed = sum(bit << i for i, bit in enumerate(bits)).to_bytes(1000, "little")
-        got = cfiles.cells_of(cursor.read_block_selected(500, 8000, packed))
+        runs = [list(rows) for bit, rows in itertools.groupby(range(8000), bits.__getitem__) if bit]
+        got = cfiles.cells_of(cursor.read_block_ranges((500 + run[0], 501 + run[-1]) for run in runs))
         assert got == [expected[500 + i] for i, bit in enumerate(bits) if bit]
     ranges = [(8000, 9000), (0, 3), (4095, 4097), (10, 10)]
     assert cfiles.cells_of(cursor.read_block_ranges(ranges)) == [c for a, b in ranges for c in expected[a:b]]
@@ -133,8 +138,12 @@ def test_filters_accept_what_plain_comparison_accepts(encoding: int, block_bytes
         return bounds.get("lower", b"") <= value.encode() and ("upper" not in bounds
                                                                or value.encode() < bounds["upper"])
 
-    rows = reader.cursor().matching(ValueFilter(reader, **bounds), 5, 3900)
-    assert rows == [row for row in range(5, 3905) if accepted(values[row])]
+    schema = Schema((column("c", "STRING", id=0),))
+    tests = [(0, {"equal": "eq", "lower": "ge", "upper": "lt"}[name], (cell,)) for name, cell in bounds.items()]
+    rows = RowSetReader(DeltaApplier(RowLayout(schema), Snapshot.everything()), [reader], reader.num_values,
+                        ColumnTests(schema, tests or [(0, "not_null", ())]))
+    block = rows.read(5, 3900, [], [])
+    assert ([] if block is None else block.to_tuples()) == [(value,) for value in values[5:3905] if accepted(value)]
 
 
 # -- keys --------------------------------------------------------------------------------------------------------------

@@ -60,20 +60,6 @@ cdef class CFileReader:
     cdef int _rows_from_blocks(self, FlatIndex* flat, ByteBuffer* rows) except -1
     cdef int _load_dictionary(self) except -1
 
-cdef class ValueFilter:
-    """Byte strings in [lower, upper), or equal to lower: judged once for each dictionary entry of one file."""
-    cdef readonly CFileReader reader
-    cdef bytes lower            # None: unbounded
-    cdef bytes upper            # None: unbounded
-    cdef bint equal             # == lower; upper is not looked at
-    cdef const uint8_t* lower_data
-    cdef const uint8_t* upper_data
-    cdef size_t lower_size, upper_size
-    cdef bint has_lower, has_upper
-    cdef uint8_t* matches       # 1 for each codeword that matches
-    cdef readonly int64_t match_count
-    cdef bint accepts(self, const uint8_t* value, size_t size) noexcept nogil
-
 cdef class ColumnCursor:
     cdef readonly CFileReader reader
     cdef BlockDecoder decoder
@@ -83,25 +69,15 @@ cdef class ColumnCursor:
     cdef uint64_t block_end
     cdef int64_t block_index    # in the reader's `positions`; -1 unknown
     cdef uint64_t advised_to    # bytes of the file that the kernel was told to read ahead
-    cdef ColumnBuffers scratch
-    cdef int64_t scratch_rows
-    cdef ByteBuffer codes
     # Rows first .. first + count into rows at .. of `out` (see decoder_read): the whole work of a scan's column. By row
     # number needs a positional index, or reader.prepare_rows() called before (it reads a file without one from end to
     # end).
     cdef int read(self, uint64_t first, uint64_t count, ColumnBuffers* out, int64_t at) except -1 nogil
     cdef int read_ranges(self, const RowRange* ranges, int64_t range_count, ColumnBuffers* out,
                          int64_t at) except -1 nogil
-    # Only the rows first + i whose bit i of `selection` is set, packed from `at` on; returns how many.
-    cdef int64_t read_selected(self, uint64_t first, uint64_t count, const uint8_t* selection, ColumnBuffers* out,
-                               int64_t at) except -1 nogil
     # As many rows from `first` on, up to `count`, as are stored as codewords; 0: the block of `first` is not.
     cdef int64_t read_codes(self, uint64_t first, uint64_t count, uint32_t* codes, uint8_t* validity, int64_t at,
                             int64_t* null_count) except -1 nogil
-    # Clears the bits at .. at + count of `selection` whose rows do not match; nulls never do. Codewords are not
-    # expanded.
-    cdef int apply_filter(self, ValueFilter filter, uint64_t first, uint64_t count, uint8_t* selection,
-                          int64_t at) except -1 nogil
     # The first row whose encoded key is >= `key` (row count: none), and whether it is equal. Needs prepare_keys().
     cdef int seek_key(self, const uint8_t* key, size_t size, uint64_t* row, bint* exact) except -1 nogil
     # For files that are walked by their value index (deltas, key indexes), without prepare_rows(): opens its block
@@ -117,4 +93,3 @@ cdef class ColumnCursor:
     cdef BlockBuffers* _new_block(self, int64_t rows) except NULL
     cdef object _wrap(self, BlockBuffers* block, object column)
     cdef int _check_rows(self, first, count) except -1
-    cdef int _reserve_scratch(self, int64_t rows) except -1 nogil

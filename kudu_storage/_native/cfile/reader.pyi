@@ -53,14 +53,6 @@ class CFileReader:
     def dictionary_values(self) -> list[bytes]: ...
     def cursor(self) -> ColumnCursor: ...
 
-class ValueFilter:
-    """Byte strings in [lower, upper), or equal to `equal`, judged once for each dictionary entry of a file."""
-
-    reader: CFileReader
-    match_count: int
-    def __init__(self, reader: CFileReader, *, lower: bytes | None = None, upper: bytes | None = None,
-                 equal: bytes | None = None) -> None: ...
-
 class ColumnCursor:
     """A position in one column file, for one thread at a time."""
 
@@ -72,10 +64,6 @@ class ColumnCursor:
     def read_block_ranges(self, ranges: Iterable[tuple[int, int]], *,
                           column: ColumnSchema | None = None) -> ColumnBlock:
         """The rows of several ranges (first, end), one behind the other."""
-    def read_block_selected(self, first: int, count: int, selection: bytes, *,
-                            column: ColumnSchema | None = None) -> ColumnBlock:
-        """The rows first + i whose bit i of `selection` (least significant first) is set."""
     def find(self, key: bytes) -> tuple[int, bool]:
         """(first row whose encoded key is >= `key`, whether it is equal)."""
     def codewords(self, first: int, count: int) -> list[int | None]: ...
-    def matching(self, filter: ValueFilter, first: int = 0, count: int | None = None) -> list[int]: ...

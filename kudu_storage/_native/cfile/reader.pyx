@@ -664,45 +664,6 @@ cdef bint read_pair(Field* field, dict metadata) except -1:
     return True
 
 
-# -- predicates on byte strings ----------------------------------------------------------------------------------------
-cdef class ValueFilter:
-    def __init__(self, CFileReader reader not None, *, lower=None, upper=None, equal=None):
-        cdef uint32_t i
-        if self.matches != NULL or not reader.type.is_binary:
-            raise InvalidArgument("a value filter is for a column of byte strings, and made once", path=reader.name)
-        self.reader = reader
-        self.equal = equal is not None
-        self.lower = equal if self.equal else lower
-        self.upper = None if self.equal else upper
-        self.has_lower = self.lower is not None
-        self.has_upper = self.upper is not None
-        if self.has_lower:
-            self.lower_data = <const uint8_t*> PyBytes_AS_STRING(self.lower)
-            self.lower_size = PyBytes_GET_SIZE(self.lower)
-        if self.has_upper:
-            self.upper_data = <const uint8_t*> PyBytes_AS_STRING(self.upper)
-            self.upper_size = PyBytes_GET_SIZE(self.upper)
-        if reader.has_dictionary and not reader.dictionary_ready:
-            reader._load_dictionary()
-        self.matches = <uint8_t*> calloc(<size_t> reader.dictionary.count + 1, 1)
-        if self.matches == NULL:
-            raise MemoryError
-        for i in range(reader.dictionary.count):
-            self.matches[i] = self.accepts(reader.dictionary.data + reader.dictionary.offsets[i],
-                                           reader.dictionary.offsets[i + 1] - reader.dictionary.offsets[i])
-            self.match_count += self.matches[i]
-
-    def __dealloc__(self):
-        free(self.matches)
-
-    cdef bint accepts(self, const uint8_t* value, size_t size) noexcept nogil:
-        if self.equal:
-            return size == self.lower_size and memcmp(value, self.lower_data, size) == 0
-        if self.has_lower and compare_bytes(value, size, self.lower_data, self.lower_size) < 0:
-            return False
-        return not self.has_upper or compare_bytes(value, size, self.upper_data, self.upper_size) < 0
-
-
 # -- one column of a scan ----------------------------------------------------------------------------------------------
 cdef inline uint64_t encode_key(const uint8_t* value, size_t width, uint8_t* out) noexcept nogil:
     """A little-endian signed integer as its key: big-endian, sign bit flipped."""
@@ -726,10 +687,6 @@ cdef class ColumnCursor:
     def __dealloc__(self):
         decoder_free(&self.decoder)
         cached_block_release(self.block)
-        buffer_free(&self.codes)
-        free(self.scratch.validity)
-        free(self.scratch.offsets)
-        free(self.scratch.data)
 
     cdef int _refuse(self) except -1 nogil:
         return self.reader.fail(FAIL_FORMAT, self.pointer.offset, self.decoder.why)
@@ -823,24 +780,6 @@ cdef class ColumnCursor:
             at += <int64_t> (ranges[i].end - ranges[i].first)
         return 0
 
-    cdef int64_t read_selected(self, uint64_t first, uint64_t count, const uint8_t* selection, ColumnBuffers* out,
-                               int64_t at) except -1 nogil:
-        cdef uint64_t i = 0, start
-        cdef int64_t begin = at
-        while i < count:
-            if i & 7 == 0 and selection[i >> 3] == 0:
-                i += 8
-                continue
-            if not (selection[i >> 3] >> (i & 7)) & 1:
-                i += 1
-                continue
-            start = i
-            while i < count and (selection[i >> 3] >> (i & 7)) & 1:
-                i += 1
-            self.read(first + start, i - start, out, at)
-            at += <int64_t> (i - start)
-        return at - begin
-
     cdef int64_t read_codes(self, uint64_t first, uint64_t count, uint32_t* codes, uint8_t* validity, int64_t at,
                             int64_t* null_count) except -1 nogil:
         cdef uint64_t taken
@@ -858,63 +797,6 @@ cdef class ColumnCursor:
             at += <int64_t> taken
             count -= taken
         return at - begin
-
-    cdef int _reserve_scratch(self, int64_t rows) except -1 nogil:
-        """`scratch` becomes an empty binary column with room for `rows`."""
-        cdef void* grown
-        if rows > self.scratch_rows:
-            grown = realloc(self.scratch.validity, <size_t> (rows + 7) // 8 + 1)
-            if grown == NULL:
-                return self.reader.fail(FAIL_MEMORY, 0, b"no memory for a batch")
-            self.scratch.validity = <uint8_t*> grown
-            grown = realloc(self.scratch.offsets, <size_t> (rows + 1) * sizeof(int32_t))
-            if grown == NULL:
-                return self.reader.fail(FAIL_MEMORY, 0, b"no memory for a batch")
-            self.scratch.offsets = <int32_t*> grown
-            self.scratch_rows = rows
-        self.scratch.kind = KIND_BINARY
-        self.scratch.offsets[0] = 0
-        self.scratch.data_bytes = 0
-        self.scratch.null_count = 0
-        return 0
-
-    cdef int apply_filter(self, ValueFilter filter, uint64_t first, uint64_t count, uint8_t* selection,
-                          int64_t at) except -1 nogil:
-        cdef uint64_t taken, i
-        cdef int64_t nulls = 0, bit
-        cdef uint32_t* codes
-        cdef const int32_t* ends
-        cdef bint keep
-        while count:
-            self.open_row(first)
-            taken = min(count, self.block_end - first)
-            taken = min(taken, <uint64_t> 65536)
-            self._reserve_scratch(<int64_t> taken)
-            if self.decoder.mode == DICT_CODES:
-                if buffer_reserve(&self.codes, taken * sizeof(uint32_t)):
-                    return self.reader.fail(FAIL_MEMORY, 0, b"no memory for a batch")
-                codes = <uint32_t*> self.codes.data
-                if decoder_read_codes(&self.decoder, first - self.block_first, taken, &self.reader.dictionary, codes,
-                                      self.scratch.validity, 0, &nulls):
-                    return self._refuse()
-                for i in range(taken):
-                    bit = at + <int64_t> i
-                    keep = filter.matches[codes[i]] and (self.scratch.validity[i >> 3] >> (i & 7)) & 1
-                    selection[bit >> 3] &= <uint8_t> ~(<uint32_t> (not keep) << (bit & 7))
-            else:
-                if decoder_read(&self.decoder, first - self.block_first, taken, &self.reader.dictionary,
-                                &self.scratch, 0):
-                    return self._refuse()
-                ends = self.scratch.offsets
-                for i in range(taken):
-                    bit = at + <int64_t> i
-                    keep = (self.scratch.validity[i >> 3] >> (i & 7)) & 1 and \
-                        filter.accepts(self.scratch.data + ends[i], <size_t> (ends[i + 1] - ends[i]))
-                    selection[bit >> 3] &= <uint8_t> ~(<uint32_t> (not keep) << (bit & 7))
-            first += taken
-            at += <int64_t> taken
-            count -= taken
-        return 0
 
     # -- keys ----------------------------------------------------------------------------------------------------------
     cdef int64_t open_leaf(self, uint32_t index) except -1 nogil:
@@ -1034,25 +916,6 @@ cdef class ColumnCursor:
         block.row_count = total
         return self._wrap(block, column)
 
-    def read_block_selected(self, first, count, bytes selection not None, *, column=None):
-        """The rows first + i whose bit i of `selection` (least significant first) is set."""
-        cdef BlockBuffers* block
-        cdef uint64_t start, wanted
-        cdef const uint8_t* bits = <const uint8_t*> PyBytes_AS_STRING(selection)
-        self._check_rows(first, count)
-        if len(selection) * 8 < count:
-            raise InvalidArgument(f"{len(selection)} bytes of selection for {count} rows", path=self.reader.name)
-        start = first
-        wanted = count
-        block = self._new_block(count)
-        try:
-            with nogil:
-                block.row_count = self.read_selected(start, wanted, bits, &block.columns[0], 0)
-        except BaseException:
-            block_release(block)
-            raise
-        return self._wrap(block, column)
-
     def find(self, bytes key not None):
         """(first row whose encoded key is >= `key`, whether it is equal)."""
         cdef uint64_t row
@@ -1076,23 +939,6 @@ cdef class ColumnCursor:
         finally:
             buffer_free(&codes)
             buffer_free(&validity)
-
-    def matching(self, ValueFilter filter not None, first=0, count=None):
-        """The rows of first .. first + count that the filter accepts."""
-        cdef uint64_t wanted = max(0, self.reader.row_count - first) if count is None else count
-        cdef ByteBuffer selection
-        if filter.reader is not self.reader:
-            raise InvalidArgument("a value filter belongs to one column file", path=self.reader.name)
-        self._check_rows(first, wanted)
-        memset(&selection, 0, sizeof(selection))
-        try:
-            if buffer_reserve(&selection, wanted // 8 + 1):
-                raise MemoryError
-            memset(selection.data, 0xFF, wanted // 8 + 1)
-            self.apply_filter(filter, first, wanted, selection.data, 0)
-            return [first + i for i in range(wanted) if (selection.data[i >> 3] >> (i & 7)) & 1]
-        finally:
-            buffer_free(&selection)
 
 
 cdef int near_held(ColumnCursor self, const uint8_t* key, size_t size, uint64_t* low, uint64_t* high) except -1 nogil:
