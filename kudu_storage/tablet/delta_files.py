@@ -50,7 +50,7 @@ class DeltaFile:
             return True
         if self.undo:
             return self.stats.max_timestamp >= snapshot.all_before
-        return not snapshot.is_clean or self.stats.min_timestamp < snapshot.all_before
+        return self.stats.min_timestamp < snapshot.all_before
 
     def leaf_rows(self) -> list[int]:
         """The row of the first delta in each block."""

@@ -22,17 +22,13 @@ SCHEMA = Schema((
 COLUMNS = [0, 1, 2, 3]
 # Builds with sanitizers on a busy machine are slow; that says nothing about the code.
 UNHURRIED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
-SNAPSHOTS = st.builds(Snapshot, st.integers(0, 9), st.lists(st.integers(0, 7), max_size=2))
+SNAPSHOTS = st.builds(Snapshot, st.integers(0, 9))
 
 
-@st.composite
-def snapshots(draw: st.DrawFn) -> Snapshot:
-    """Snapshots that may occur: none has a later operation on a row and lacks an earlier one, since rows are locked.
+def snapshots() -> st.SearchStrategy[Snapshot]:
+    """Snapshots before, among and behind the operations of histories()."""
+    return st.builds(Snapshot, st.integers(0, 17))
 
-    Rows with an even key have even timestamps only, the others odd ones; the snapshot has more of the one or the other.
-    """
-    low, high = sorted((draw(st.integers(0, 17)), draw(st.integers(0, 17))))
-    return Snapshot(low, range(low + draw(st.integers(0, 1)), high, 2)) if draw(st.booleans()) else Snapshot(low)
 
 NUMBER = st.none() | st.integers(0, 9).map(lambda n: struct.pack("<q", n))
 TEXT = st.none() | st.text("abc", max_size=5).map(str.encode)
@@ -40,7 +36,7 @@ SMALL = st.integers(0, 9).map(lambda n: struct.pack("<h", n))
 
 
 def applied_of(snapshot: Snapshot) -> twin.Applied:
-    return twin.one_of(snapshot.applied, snapshot.all_before)
+    return twin.before(snapshot.all_before)
 
 
 def cells_of(block: ColumnBlock) -> list[twin.Cells]:

@@ -143,8 +143,3 @@ def flush_row(ops: Sequence[Op], applied: Applied, history_mark: int = 0) -> Flu
 
 def before(timestamp: int) -> Applied:
     return lambda t: t < timestamp
-
-
-def one_of(timestamps: Iterable[int], below: int) -> Applied:
-    known = set(timestamps)
-    return lambda t: t < below or t in known

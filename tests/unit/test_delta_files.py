@@ -68,7 +68,6 @@ def test_a_file_is_passed_over_only_if_its_statistics_allow_it() -> None:
     newest = 10 + 1999
     assert undo.matters(Snapshot(newest)) and not undo.matters(Snapshot(newest + 1))
     assert redo.matters(Snapshot(11)) and not redo.matters(Snapshot(10))
-    assert redo.matters(Snapshot(5, [12]))
     assert not undo.matters(Snapshot.everything()) and redo.matters(Snapshot.everything())
     assert undo.matters(Snapshot.everything(), since=Snapshot(5))
     assert delta_file(True, stats=False)[0].matters(Snapshot.everything())

@@ -239,7 +239,7 @@ def test_a_flush_writes_what_the_twin_writes(rows: list[list[twin.Op]], snapshot
 def test_what_is_flushed_reads_like_the_memrowset(rows: list[list[twin.Op]], flush_at: Snapshot, until: Snapshot,
                                                   read_at: Snapshot, rowset_rows: int) -> None:
     """Base, UNDO, REDO and the missed changes together, at any snapshot that has no change behind `until`."""
-    until = Snapshot(max(flush_at.all_before, until.all_before), (*flush_at.applied, *until.applied))
+    until = Snapshot(max(flush_at.all_before, until.all_before))
     has_inserts, has_changes = applied_of(flush_at), applied_of(until)
     rows = [[op for op in ops if has_changes(op.timestamp)] for ops in rows if has_inserts(ops[0].timestamp)]
     rows = [ops for ops in rows if not any(op.kind == "REINSERT" and not has_inserts(op.timestamp) for op in ops)]

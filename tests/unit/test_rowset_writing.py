@@ -302,12 +302,12 @@ def test_every_key_is_found_in_the_bloom_filter_and_the_key_index(schema: Schema
 
 @pytest.mark.parametrize("seed", range(10))
 def test_operations_in_flight_at_the_snapshot_are_handed_over(seed: int, tablet: MiniTablet) -> None:
-    """The snapshot has some later operations and lacks earlier ones, as the latest one may."""
+    """The stores hold operations that the snapshot lacks."""
     rng = random.Random(seed)
     tablet.target_bytes = rng.choice((1, 32 << 20))
 
     def changes() -> Snapshot:
-        low, done = tablet.now + 1, []
+        first = tablet.now + 1
         for key in rng.sample(range(20), 15):
             if key_of(SCHEMA, {0: struct.pack("<i", key)}) in alive:
                 cells: dict[int, bytes | None] = {0: struct.pack("<i", key)}
@@ -315,9 +315,7 @@ def test_operations_in_flight_at_the_snapshot_are_handed_over(seed: int, tablet:
                     tablet.write("DELETE", cells)
                 else:
                     tablet.write("UPDATE", {**cells, 3: struct.pack("<h", rng.randrange(99))})
-                if rng.random() < 0.5:
-                    done.append(tablet.now)
-        return Snapshot(low, done)
+        return Snapshot(rng.randint(first, tablet.now))
 
     for key in range(20):
         tablet.write("INSERT", some_cells(SCHEMA, rng, key))

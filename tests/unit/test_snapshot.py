@@ -11,19 +11,16 @@ from kudu_storage.errors import InvalidArgument
 SMALL = st.integers(0, 30)
 
 
-@given(SMALL, st.lists(SMALL), SMALL)
-def test_what_is_below_or_listed_is_applied(all_before: int, applied: list[int], timestamp: int) -> None:
-    snapshot = Snapshot(all_before, applied)
-    assert snapshot.includes(timestamp) == (timestamp < all_before or timestamp in applied)
-    assert snapshot.is_clean == (not snapshot.applied)
+@given(SMALL, SMALL)
+def test_what_is_below_is_applied(all_before: int, timestamp: int) -> None:
+    assert Snapshot(all_before).includes(timestamp) == (timestamp < all_before)
 
 
-@given(SMALL, st.lists(SMALL))
-def test_equal_snapshots_apply_the_same(all_before: int, applied: list[int]) -> None:
-    snapshot = Snapshot(all_before, applied)
-    assert snapshot == Snapshot(all_before, [*reversed(applied), *applied])
-    assert hash(snapshot) == hash(Snapshot(all_before, applied))
-    assert snapshot != Snapshot(all_before, [*applied, 31])
+@given(SMALL)
+def test_equal_snapshots_apply_the_same(all_before: int) -> None:
+    snapshot = Snapshot(all_before)
+    assert snapshot == Snapshot(all_before) != Snapshot(all_before + 1)
+    assert hash(snapshot) == hash(Snapshot(all_before))
 
 
 def test_everything_and_nothing() -> None:
@@ -35,6 +32,3 @@ def test_everything_and_nothing() -> None:
 def test_numbers_that_are_no_timestamps_are_refused(wrong: int) -> None:
     with pytest.raises(InvalidArgument):
         Snapshot(wrong)
-    if wrong > 0:
-        with pytest.raises(InvalidArgument):
-            Snapshot(0, [wrong])

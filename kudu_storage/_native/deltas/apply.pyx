@@ -18,9 +18,7 @@ from kudu_storage._native.deltas.change_list cimport (
     DELTA_WRONG_WIDTH, ChangeCell, Delta, DeltaRun, change_next, change_open, raise_delta_fault,
 )
 from kudu_storage._native.deltas.memstore cimport DeltaMemStore
-from kudu_storage._native.rows.mvcc cimport (
-    SnapshotInfo, snapshot_applied, snapshot_may_apply_from, snapshot_may_lack_up_to,
-)
+from kudu_storage._native.rows.mvcc cimport SnapshotInfo, snapshot_applied
 from kudu_storage._native.base.bits cimport bit_is_set
 from kudu_storage._native.rows.layout cimport ColumnLayout, LayoutInfo, column_of_id
 
@@ -414,9 +412,9 @@ cdef int _add_run(DeltaApplier self, DeltaRun run, int64_t row_count, bint undo)
     cdef Py_ssize_t first
     if run.undo != undo:
         raise InternalError("UNDO and REDO deltas were mixed up")
-    if self.since is None and run.count and not (
-            snapshot_may_lack_up_to(&self.snapshot.info, run.stats.highest) if undo
-            else snapshot_may_apply_from(&self.snapshot.info, run.stats.lowest)):
+    if self.since is None and run.count and (
+            snapshot_applied(&self.snapshot.info, run.stats.highest) if undo
+            else not snapshot_applied(&self.snapshot.info, run.stats.lowest)):
         return 0
     first = run.first_at(<uint64_t> self.first_row)
     part.deltas = run.deltas + first

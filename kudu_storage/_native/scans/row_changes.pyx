@@ -19,7 +19,7 @@ from kudu_storage._native.deltas.change_list cimport (
     change_next, change_open, raise_delta_fault,
 )
 from kudu_storage._native.deltas.apply cimport Entry, order_entries
-from kudu_storage._native.rows.mvcc cimport snapshot_applied, snapshot_may_apply_from, snapshot_may_lack_up_to
+from kudu_storage._native.rows.mvcc cimport snapshot_applied
 from kudu_storage._native.rows.layout cimport column_of_id
 from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET
 from kudu_storage._native.scans.unpacked_block cimport unpacked_offset
@@ -157,8 +157,8 @@ cdef class DeltaFinder:
         cdef bytes leaf_rows            # kept: another thread that loads them too replaces the object's own
         cdef const uint32_t* rows
         cdef Py_ssize_t low = 0, high, middle, count
-        if self.has_stats and not (snapshot_may_lack_up_to(snapshot, self.highest) if self.undo
-                                   else snapshot_may_apply_from(snapshot, self.lowest)):
+        if self.has_stats and (snapshot_applied(snapshot, self.highest) if self.undo
+                               else not snapshot_applied(snapshot, self.lowest)):
             return 0
         if self.leaf_rows is None:
             if not waits:
