@@ -19,7 +19,7 @@ from consensus.transport import Endpoint, wire
 from consensus.transport.configs import change_from, config_from, record_config
 from consensus.transport.names import Names
 from consensus.transport.service import SERVICE
-from kudu_storage._native.messages.consensus_ops import fixed64_field, log_body, log_runs, ops_field, split_request
+from kudu_storage._native.messages.consensus_ops import fixed64_field, ops_field, split_request
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, BadFrame, InvalidArgument, RequestRefused
 from kudu_storage.protos import message_class
@@ -47,11 +47,11 @@ def parse_all(data: bytes) -> None:
     """Each parser on the same bytes."""
     for parse in (lambda: wire.decode_update(data, NAMES), lambda: wire.decode_update_response(data, B, 1),
                   lambda: wire.decode_vote_request(data, NAMES), lambda: wire.decode_vote_response(data, B, ASKED),
-                  lambda: fixed64_field(data, wire.TIME_FLOOR_FIELD), lambda: log_runs(data)):
+                  lambda: fixed64_field(data, wire.TIME_FLOOR_FIELD)):
         with contextlib.suppress(BadFrame):
             parse()     # type: ignore[no-untyped-call]
     with contextlib.suppress(BadFormat, InvalidArgument):
-        assert len(log_body([data], 5, 9)) > len(ops_field([data], 5, 9))
+        assert ops_field([data], 5, 9)
 
 
 def consistent(data: bytes) -> None:
@@ -68,7 +68,6 @@ def consistent(data: bytes) -> None:
     for one, other in pairwise(runs):
         assert one[2] + 1 == other[1] and 1 <= one[0] <= other[0]
     ops = ops_field([body], first, last)
-    assert log_body([body], first, last) == body
     assert split_request(rest + ops)[1:3] == (body, runs)
 
 

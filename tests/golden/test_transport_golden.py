@@ -14,7 +14,7 @@ from consensus.raft.messages import Kind, UpdateRequest, UpdateResponse, VoteReq
 from consensus.raft.refusals import UpdateError
 from consensus.transport import configs, wire
 from consensus.transport.names import Names
-from kudu_storage._native.messages.consensus_ops import log_body, ops_field
+from kudu_storage._native.messages.consensus_ops import ops_field, split_request
 from kudu_storage._native.wal.entry import parse_batch
 from kudu_storage.protos import message_class
 
@@ -81,7 +81,7 @@ def test_operations_of_a_real_leader_keep_their_bytes(call: tuple[bytes, bytes])
     assert payload.last_timestamp == max(op.timestamp for op in ops)
     first, last = message.runs[0].first, message.runs[-1].last
     assert (first, last) == (ops[0].id.index, ops[-1].id.index)
-    assert log_body([payload.body], first, last) == payload.body
+    assert split_request(ops_field([payload.body], first, last))[1] == payload.body
     assert ops_field([payload.body], first, last) in call[0]
 
 

@@ -14,7 +14,7 @@ from consensus.raft.inputs import LogDurable, SendFailed, Sent, Start, Tick
 from consensus.raft.messages import Kind, Message, Run, UpdateRequest
 from consensus.raft.state import Recovered
 from consensus.transport import Endpoint, IncomingCall, LogBatches, Operations
-from kudu_storage._native.messages.consensus_ops import log_body, log_runs
+from kudu_storage._native.messages.consensus_ops import ops_field, split_request
 from kudu_storage.protos import message_class
 
 OPS_PER_REQUEST_MAX = 50
@@ -106,7 +106,8 @@ class MemoryReplica:
             self.ops.append(made.SerializeToString())
             return
         assert isinstance(effect.payload, Operations)
-        self.ops += [log_body([effect.payload.body], index, index) for index in range(first, last + 1)]
+        self.ops += [split_request(ops_field([effect.payload.body], index, index))[1]
+                     for index in range(first, last + 1)]
         for run in effect.runs:
             if run.config is not None:
                 for peer in run.config.peers:
@@ -116,8 +117,8 @@ class MemoryReplica:
         r = effect.request
         first = r.preceding.index + 1
         parts = self.ops[first - 1:min(effect.last, first + OPS_PER_REQUEST_MAX - 1)]
-        runs = tuple([Run(term, start, end, Kind(kind), size)
-                      for term, start, end, kind, size, _ in log_runs(b"".join(parts))[0]])
+        _, _, found, _ = split_request(ops_field(parts, first, first + len(parts) - 1))
+        runs = tuple([Run(term, start, end, Kind(kind), size) for term, start, end, kind, size, _ in found])
         self.transport.send(effect.to, UpdateRequest(
             r.leader_id, r.term, r.preceding, r.committed_index, runs, r.all_replicated_index, r.safe_time,
             r.time_floor, r.last_index, r.seq, LogBatches(parts)))

@@ -6,14 +6,7 @@ from typing import Any
 import pytest
 from consensus_wire import CHANGE_CONFIG, NO_OP, WRITE, batch, config_record, request
 
-from kudu_storage._native.messages.consensus_ops import (
-    fixed64_field,
-    log_body,
-    log_runs,
-    ops_field,
-    prepare_ops,
-    split_request,
-)
+from kudu_storage._native.messages.consensus_ops import fixed64_field, ops_field, prepare_ops, split_request
 from kudu_storage.errors import BadFormat, BadFrame, FrameTooLarge, InvalidArgument
 from kudu_storage.protos import message_class
 
@@ -38,7 +31,7 @@ def test_any_range_of_any_batches_can_be_taken(first: int) -> None:
         wanted = OPS[first - 1:last]
         assert list(parsed(request().SerializeToString() + ops_field(parts, first, last)).ops) == list(
             request(wanted).ops)
-        assert log_body(parts, first, last) == batch(wanted)
+        assert split_request(ops_field(parts, first, last))[1] == batch(wanted)
 
 
 def test_a_missing_operation_is_an_error_and_never_left_out() -> None:
@@ -52,14 +45,14 @@ def test_a_missing_operation_is_an_error_and_never_left_out() -> None:
 
 def test_operations_are_prepared_as_far_as_they_fit() -> None:
     part = batch(OPS, commits=[1])
-    sizes = [run[4] for op in OPS for run in log_runs(batch([op]))[0]]
+    sizes = [len(batch([op])) for op in OPS]
     for first in range(1, 8):
         for last in range(first, 8):
             for room in (0, sizes[first - 1], sum(sizes[first - 1:last]) - 1, sum(sizes[first - 1:last]), 1 << 30):
                 ops, runs, is_all = prepare_ops(part, first, last, room)
                 end = runs[-1][2]
                 assert ops == ops_field([part], first, end)
-                assert runs == log_runs(log_body([part], first, end))[0]
+                assert runs == split_request(ops)[2]
                 assert is_all == (end == last)
                 taken = sum(sizes[first - 1:end])
                 assert (taken <= room or end == first) and (is_all or taken + sizes[end] > room)
@@ -108,7 +101,6 @@ def test_a_request_is_separated_into_fields_and_log_entries() -> None:
     assert [run[:4] for run in runs] == [(1, 1, 1, 1), (1, 2, 3, 0), (1, 4, 4, 5), (2, 5, 5, 1), (2, 6, 7, 0)]
     assert [run[5] for run in runs] == [None, None, RECORD, None, None]
     assert sum(run[4] for run in runs) == len(body)
-    assert log_runs(body) == (runs, timestamp)
 
 
 def test_operations_may_stand_anywhere_among_the_fields() -> None:

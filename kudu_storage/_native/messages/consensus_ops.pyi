@@ -19,9 +19,6 @@ def ops_field(parts: Iterable[_Part], first: int, last: int) -> bytes:
     Raises InvalidArgument if one is missing, BadFormat for bytes that are no batch.
     """
 
-def log_body(parts: Iterable[_Part], first: int, last: int) -> bytes:
-    """The same operations as a LogEntryBatchPB, which LogWriter.append_entries takes."""
-
 def prepare_ops(part: _Part, first: int, last: int, bytes_max: int) -> tuple[bytes, list[_Run], bool]:
     """What a part has of operations `first` to `last`, as ConsensusRequestPB.ops; what they are; whether that is all.
 
@@ -35,9 +32,6 @@ def split_request(data: Buffer) -> tuple[bytes, bytes, list[_Run], int]:
 
     Raises BadFrame: bytes that are no message, operations that cannot be parsed or do not follow each other.
     """
-
-def log_runs(body: Buffer) -> tuple[list[_Run], int]:
-    """What operations a LogEntryBatchPB without COMMITs has, and their highest timestamp. Raises BadFrame."""
 
 def fixed64_field(data: Buffer, number: int) -> int:
     """The last fixed64 field of this number in a message; 0: there is none. Raises BadFrame."""

@@ -82,8 +82,7 @@ cdef struct Range:
     int64_t first               # wanted
     int64_t last
     int64_t next                # the next index that must come
-    size_t bytes                # of what was found, in the form that is made
-    bint wire                   # ops of a request; else entries of a batch
+    size_t bytes                # of what was found, as ops of a request
     uint8_t* out                # NULL: measure
     uint8_t* end                # of the memory that was measured
 
@@ -102,15 +101,13 @@ cdef int _walk(Cursor* batch, Range* found) noexcept nogil:
         if entry.index != found.next:
             return -2
         found.next += 1
-        size = _wire_bytes(entry.message.size) if found.wire else _log_bytes(entry.message.size)
+        size = _wire_bytes(entry.message.size)
         if found.out == NULL:
             found.bytes += size
         elif size > <size_t> (found.end - found.out):
             return -3
-        elif found.wire:
-            found.out = _put_wire(found.out, entry.message.data, entry.message.size)
         else:
-            found.out = _put_log(found.out, entry.message.data, entry.message.size)
+            found.out = _put_wire(found.out, entry.message.data, entry.message.size)
     return 0
 
 
@@ -143,7 +140,8 @@ cdef int _walk_part(object part, Range* found) except -4:
     return status
 
 
-cdef object _cut(object parts, int64_t first, int64_t last, bint wire):
+def ops_field(parts, int64_t first, int64_t last):
+    """See consensus_ops.pyi."""
     cdef Range found
     cdef bytes made
     cdef int turn, status
@@ -153,7 +151,6 @@ cdef object _cut(object parts, int64_t first, int64_t last, bint wire):
     made = None
     found.first = first
     found.last = last
-    found.wire = wire
     found.bytes = 0
     found.out = NULL
     for turn in range(2):
@@ -177,16 +174,6 @@ cdef object _cut(object parts, int64_t first, int64_t last, bint wire):
     if found.out != found.end:
         raise InvalidArgument("the log's bytes changed while they were read")
     return made
-
-
-def ops_field(parts, int64_t first, int64_t last):
-    """See consensus_ops.pyi."""
-    return _cut(parts, first, last, True)
-
-
-def log_body(parts, int64_t first, int64_t last):
-    """See consensus_ops.pyi."""
-    return _cut(parts, first, last, False)
 
 
 # -- from the log, for a peer that is behind ---------------------------------------------------------------------------
@@ -316,7 +303,6 @@ cdef tuple _prepared(const Batches* batches, int64_t first, int64_t last, size_t
         ops = PyBytes_FromStringAndSize(NULL, <Py_ssize_t> listed.wire_bytes)
         found.first = found.next = first
         found.last = listed.next - 1
-        found.wire = True
         found.bytes = 0
         found.out = <uint8_t*> PyBytes_AS_STRING(ops)
         found.end = found.out + listed.wire_bytes
@@ -500,18 +486,6 @@ def split_request(data):
         PyBuffer_Release(&view)
     runs = _runs_of(<const uint8_t*> PyBytes_AS_STRING(body), sizes.body, &timestamp)
     return rest, body, runs, timestamp
-
-
-def log_runs(body):
-    """See consensus_ops.pyi."""
-    cdef Py_buffer view
-    cdef uint64_t timestamp = 0
-    PyObject_GetBuffer(body, &view, PyBUF_SIMPLE)
-    try:
-        runs = _runs_of(<const uint8_t*> view.buf, <size_t> view.len, &timestamp)
-    finally:
-        PyBuffer_Release(&view)
-    return runs, timestamp
 
 
 def fixed64_field(data, int number):
