@@ -23,6 +23,7 @@ from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.statuses import error_of
 from kudu_storage.client.cluster.writing import Refused
 from kudu_storage.common.row_codec import RowOp
+from kudu_storage.common.row_values import UNSET
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import enum_name, message_class
@@ -102,7 +103,7 @@ class Stage:
         """Through the client, which tries until it knows the outcome. The rows that were refused."""
         batch = RowBatch(table.info.client_schema)
         for kind, row in operations:
-            batch.add_named(kind, row)
+            batch.add(kind, [row.get(name, UNSET) for name in batch.client_schema.names])
         written = await self.client.cluster.writer.write(table.info, batch, Deadline(self.patience_s))
         if written.lost:
             raise Broken(f"a write to {table.name} failed: {written.lost[0].error}")

@@ -41,7 +41,7 @@ def test_golden_segment_has_the_known_counts(name: str) -> None:
 def test_replaced_operations_show_as_steps_back() -> None:
     with open_segment(golden("replaced-ops")) as segment:
         tally = count(segment)
-    assert tally.backward_jumps == 1 and tally.forward_jumps == 0
+    assert tally.backward_jumps == 1 and tally.jumps == ()
     assert tally.last_replicate == OpId(3, 23)
 
 

@@ -150,7 +150,7 @@ def test_tally_remembers_jumps_forward_and_counts_steps_back() -> None:
     tally = tally_of(first, batch(replicate(1, 5)), batch(replicate(2, 3), replicate(2, 4)), batch(replicate(2, 8)))
     assert [(before, after) for before, after, _ in tally.jumps] == [(1, 5), (4, 8)]
     assert tally.jumps[0][2] == 16 + len(first)
-    assert (tally.forward_jumps, tally.backward_jumps) == (2, 1)
+    assert tally.backward_jumps == 1
 
 
 def test_malformed_batch_stops_the_tally_with_its_offset_and_is_not_counted() -> None:

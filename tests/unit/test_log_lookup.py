@@ -199,7 +199,7 @@ def test_places_refuse_what_does_not_fit(tmp_path: Path) -> None:
     assert (known.find(5), known.find(4), known.covers(9), known.covers(10), len(known)) == (None, None, True, False, 1)
     with pytest.raises(InvalidArgument, match="already"):
         known.add(places(9, 9, bytes(24)))
-    known.drop_from(9)
+    known.drop_below(10)
     assert len(known) == 0
 
 

@@ -9,6 +9,7 @@ from kudu_storage.client.cluster.writing import Refused
 from kudu_storage.client.refused_rows import refused_rows
 from kudu_storage.common.partition import PartitionSchema
 from kudu_storage.common.row_codec import RowOp
+from kudu_storage.common.row_values import UNSET
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import RowExists, RowInvalid, RowNotFound
@@ -38,6 +39,6 @@ def test_each_refused_row_is_named_by_its_key(op: RowOp) -> None:
 def test_a_row_without_a_whole_key_has_none() -> None:
     info = table(key("n", "INT32"), key("auto_incrementing_id", "INT64", auto_incrementing=True))
     batch = RowBatch(info.client_schema)
-    batch.add_named(RowOp.INSERT, {"n": 5, "v": "x"})
+    batch.add(RowOp.INSERT, [{"n": 5, "v": "x"}.get(name, UNSET) for name in info.client_schema.names])
     (error,) = refused_rows(info, batch, [Refused(0, 4, "no")], RowOp.INSERT)
     assert error.key is None and str(error) == "insert: no"

@@ -165,16 +165,6 @@ cdef class RowStores:
     def __len__(self):
         return self.count
 
-    def find_key(self, bytes key not None, *, bint live_only=True):
-        """(rowset id, row) of an encoded key, or None; for tests and people."""
-        cdef const uint8_t* data = <const uint8_t*> PyBytes_AS_STRING(key)
-        cdef size_t size = PyBytes_GET_SIZE(key)
-        cdef int64_t row = -1
-        cdef StorePlace* place
-        with nogil:
-            self.find(data, size, city_hash64(data, size), live_only, &place, &row)
-        return None if place == NULL else ((<RowStore> place.store).rowset_id, row)
-
 
 def _first_key(RowStore store not None):
     return store.finder.min_key, store.rowset_id

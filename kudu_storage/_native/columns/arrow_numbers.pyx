@@ -16,8 +16,6 @@ cdef extern from * nogil:
     bint kudu_multiply(kudu_i128 a, kudu_i128 b, kudu_i128* out) noexcept
 
 cdef enum:
-    DOUBLE_DIGITS = 15          # decimal digits that come back the same (DBL_DIG, FLT_DIG)
-    FLOAT_DIGITS = 6
     DOUBLE_BITS = 53
     FLOAT_BITS = 24
 

@@ -42,7 +42,6 @@ cdef enum RowFault:
     ROW_AUTO_INCREMENT = 4
     ROW_NOTHING_SET = 5
     ROW_DELETE_WITH_VALUES = 6
-    ROW_IMMUTABLE_SET = 7           # only where the row exists
 
 cdef struct DecodedRow:
     int32_t op

@@ -37,7 +37,6 @@ cdef struct Write:
 cdef class RowBatch:
     cdef object schema                  # the client's, without ids
     cdef list described                 # its columns
-    cdef dict positions                 # by name
     cdef BatchColumn* columns
     cdef int32_t column_count
     cdef int32_t key_count

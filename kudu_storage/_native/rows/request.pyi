@@ -1,4 +1,4 @@
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from kudu_storage._native.wal.writer import Append, LogWriter
 from kudu_storage.common.schema import Schema
@@ -26,8 +26,6 @@ class RowBatch:
 
         Raises InvalidArgument naming the column; then nothing was added.
         """
-    def add_named(self, op: int, cells: Mapping[str, object]) -> None:
-        """As add(), by the columns' names."""
     def replicate(self, tablet_id: bytes, schema: bytes, term: int, index: int, timestamp: int) -> bytes:
         """A kudu.consensus.ReplicateMsg with all operations. `schema`: the client's SchemaPB, serialised."""
     def append_to(self, log: LogWriter, tablet_id: bytes, schema: bytes, term: int, index: int,

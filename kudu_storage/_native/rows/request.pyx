@@ -81,7 +81,6 @@ cdef class RowBatch:
         self.schema = schema
         self.described = list(schema)
         self.python_types = [PYTHON_TYPES[c.type.name] for c in schema]
-        self.positions = {c.name: n for n, c in enumerate(schema)}
         self.column_count = <int32_t> len(schema)
         self.key_count = schema.key_column_count
         self.bitmap_bytes = <size_t> (self.column_count + 7) // 8
@@ -109,7 +108,7 @@ cdef class RowBatch:
             raise MemoryError()
         memcpy(copy.columns, self.columns, <size_t> self.column_count * sizeof(BatchColumn))
         copy.schema, copy.described = self.schema, self.described
-        copy.python_types, copy.positions = self.python_types, self.positions
+        copy.python_types = self.python_types
         copy.column_count, copy.key_count = self.column_count, self.key_count
         copy.bitmap_bytes, copy.has_nullable = self.bitmap_bytes, self.has_nullable
         return copy
@@ -233,15 +232,6 @@ cdef class RowBatch:
 
     def add(self, int32_t op, cells not None):
         self._add(op, cells)
-
-    def add_named(self, int32_t op, cells not None):
-        cdef list values = [_UNSET] * self.column_count
-        for name, value in cells.items():
-            position = self.positions.get(name)
-            if position is None:
-                raise InvalidArgument(f"no column named {name!r}", advice=f"one of {', '.join(self.positions)}")
-            values[position] = value
-        self._add(op, values)
 
     def mark(self):
         return self.count, <Py_ssize_t> self.rows.size, <Py_ssize_t> self.indirect.size

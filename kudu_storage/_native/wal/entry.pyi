@@ -21,8 +21,8 @@ class EntryTally:
     """What a run of batches holds.
 
     first_replicate, last_replicate: in file order. jumps: up to 100 of (index before, index after, file offset of the
-    batch) where a REPLICATE's index is more than one above the REPLICATE before it, one a batch; forward_jumps counts
-    all of them, backward_jumps the REPLICATEs that replace older ones. batch_sizes: largest size of the bucket
+    batch) where a REPLICATE's index is more than one above the REPLICATE before it, one a batch. backward_jumps
+    counts the REPLICATEs that replace older ones. batch_sizes: largest size of the bucket
     (2**n - 1 bytes after decompression) to number of batches.
     """
 
@@ -69,8 +69,6 @@ class EntryTally:
     def max_timestamp(self) -> int | None: ...
     @property
     def backward_jumps(self) -> int: ...
-    @property
-    def forward_jumps(self) -> int: ...
     @property
     def jumps(self) -> tuple[tuple[int, int, int], ...]: ...
 

@@ -205,7 +205,6 @@ cdef struct Counts:
     uint64_t min_timestamp
     uint64_t max_timestamp
     int64_t backward                  # REPLICATEs whose index is not above the one before
-    int64_t forward                   # REPLICATEs whose index is more than one above the one before
 
 
 cdef class EntryTally:
@@ -291,7 +290,6 @@ cdef class EntryTally:
                 if not jumped:
                     from_index[0] = counts.last_index
                     to_index[0] = entry.index
-                counts.forward += 1
                 jumped = 1
             counts.replicates += 1
             counts.ops[entry.op_type] += 1
@@ -400,10 +398,6 @@ cdef class EntryTally:
     @property
     def backward_jumps(self):
         return self.counts.backward
-
-    @property
-    def forward_jumps(self):
-        return self.counts.forward
 
     @property
     def jumps(self):

@@ -248,9 +248,6 @@ cdef class Places:
         _registered.append(weakref.ref(places))
         _keep_bounds(places)
 
-    def drop_from(self, int64_t index):
-        self.segments = [p for p in self.segments if (<SegmentPlaces> p).last < index]
-
     def drop_below(self, int64_t index):
         self.segments = [p for p in self.segments if (<SegmentPlaces> p).last >= index]
 

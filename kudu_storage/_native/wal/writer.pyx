@@ -54,7 +54,6 @@ cdef extern from "Python.h":
         PyObject** ob_item
 
 cdef enum:
-    NOOP_FIELD = 999
     WAIT_SLICE_US = 100000          # how long a wait may hold up Ctrl-C
     FOREVER_S = 1000000000          # timeouts above it are none
     SHORT_BYTES_MAX = 16 << 10      # is copied to the kernel before another thread would be awake
