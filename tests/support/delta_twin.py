@@ -4,7 +4,7 @@ Shares nothing with the native code. A change is (row, timestamp, type, {column 
 """
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 Cell = bytes | None

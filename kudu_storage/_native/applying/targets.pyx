@@ -4,7 +4,6 @@ from libc.stddef cimport size_t
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.stdlib cimport calloc, free
 
-from kudu_storage._native.cfile.bloom cimport city_hash64
 from kudu_storage._native.deltas.memstore cimport DeltaMemStore
 from kudu_storage._native.scans.key_ranges cimport KeyRange, ranges_end, ranges_link, ranges_reach
 from kudu_storage._native.scans.rowset cimport KeyFinder

@@ -4,7 +4,7 @@ RecordingDisk performs every call on real files and keeps a list of what was don
 at any point may have left: bytes not synced dropped or torn, names not synced undone. It can also fail the k-th call.
 """
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.errno cimport EINTR, EIO, ENOSPC, errno
 from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcpy, memset, strlen

@@ -1,5 +1,5 @@
 """The few POSIX calls that several native modules need."""
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport int64_t
 
 cdef extern from "<pthread.h>" nogil:
     ctypedef struct pthread_mutex_t:

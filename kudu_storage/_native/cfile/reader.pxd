@@ -3,7 +3,7 @@
 A CFileReader is immutable after prepare_*() and shared by threads; each column of a scan has a ColumnCursor of its own.
 """
 from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from kudu_storage._native.cfile.binary_block cimport PlainBlock
 from kudu_storage._native.cfile.block_cache cimport BlockCache, CachedBlock

@@ -15,16 +15,14 @@ Errors carry the path and the offset in it.
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.errno cimport EINTR, EIO, errno
-from libc.stdlib cimport calloc, free, malloc, realloc
-from libc.string cimport memcmp, memcpy, memset
+from libc.string cimport memcpy, memset
 
-from kudu_storage._native.cfile.binary_block cimport plain_free, plain_open, prefix_next, prefix_seek
+from kudu_storage._native.cfile.binary_block cimport plain_free, plain_open
 from kudu_storage._native.cfile.block_cache cimport cached_block_new, cached_block_release, next_file_id
 from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_append_fixed32, buffer_free, buffer_reserve
 from kudu_storage._native.cfile.block cimport (
-    BLOCK_PADDING_BYTES, DICT_CODES, ENCODING_BIT_SHUFFLE, ENCODING_DICT, ENCODING_PLAIN, ENCODING_PREFIX, ENCODING_RLE,
-    column_reserve, decoder_free, decoder_init, decoder_mean_bytes, decoder_open, decoder_read, decoder_read_codes,
-    decoder_value,
+    DICT_CODES, ENCODING_BIT_SHUFFLE, ENCODING_DICT, ENCODING_PLAIN, ENCODING_PREFIX, ENCODING_RLE, column_reserve,
+    decoder_free, decoder_init, decoder_mean_bytes, decoder_open, decoder_read, decoder_read_codes, decoder_value,
 )
 from kudu_storage._native.cfile.index cimport (
     IndexNode, compare_bytes, flat_append, flat_at_or_before, flat_free, flat_key, flat_pointer, node_entry, node_open,
@@ -46,7 +44,7 @@ from kudu_storage.common.limits import (
 )
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import (
-    BadChecksum, BadFormat, DiskError, ForeignFile, InvalidArgument, LimitExceeded, NewerVersion, NotFound, Truncated,
+    BadChecksum, BadFormat, DiskError, ForeignFile, InvalidArgument, LimitExceeded, NewerVersion, Truncated,
     Unsupported,
 )
 

@@ -12,7 +12,6 @@ Source: common/columnar_serialization.cc, tserver/tablet_service.cc. Per column,
 """
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
-from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy, memset
 
 from kudu_storage._native.columns.block cimport (

@@ -7,13 +7,13 @@
      needs no column cut off, is handed on as it is.
 """
 from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy
 
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free, buffer_reserve
 from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
+    KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
     block_release,
 )
 from kudu_storage._native.base.bits cimport bit_is_set

@@ -9,7 +9,7 @@ from libc.string cimport memcpy, memset
 
 from kudu_storage._native.cfile.block cimport column_reserve
 from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, ColumnBlock, block_append_bytes, block_init_column, block_new, block_release,
+    KIND_FIXED, ColumnBlock, block_append_bytes, block_init_column, block_new, block_release,
 )
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
 from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free, buffer_room
@@ -20,7 +20,7 @@ from kudu_storage._native.deltas.change_list cimport (
 from kudu_storage._native.deltas.memstore cimport DeltaMemStore
 from kudu_storage._native.rows.mvcc cimport SnapshotInfo, snapshot_applied
 from kudu_storage._native.base.bits cimport bit_is_set
-from kudu_storage._native.rows.layout cimport ColumnLayout, LayoutInfo, column_of_id
+from kudu_storage._native.rows.layout cimport ColumnLayout, column_of_id
 
 from kudu_storage._native.rows.layout import with_deleted_column
 from kudu_storage.errors import InternalError, InvalidArgument

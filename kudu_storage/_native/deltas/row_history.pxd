@@ -6,7 +6,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, uint8_t, uint32_t, uint64_t
 
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.deltas.change_list cimport DeltaCells, DeltaFault
+from kudu_storage._native.deltas.change_list cimport DeltaCells
 from kudu_storage._native.rows.layout cimport RowLayout
 
 cdef enum HistoryFault:

@@ -4,7 +4,7 @@ The owner of the bytes must outlive the cursor. Every read compares with `end` f
 the failure value and leaves the cursor where it was. Source of the wire rules: protobuf's encoding specification.
 """
 from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 cdef struct Slice:

@@ -9,7 +9,6 @@ from kudu_storage._native.columns.block cimport (
     KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
     block_release, block_reserve_bytes,
 )
-from kudu_storage._native.encoding.cursor cimport Slice
 from kudu_storage._native.rows.mvcc cimport Snapshot, SnapshotInfo, snapshot_applied
 from kudu_storage._native.base.posix cimport (
     pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_unlock,

@@ -10,8 +10,7 @@ from kudu_storage._native.columns.block cimport (
 )
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
 from kudu_storage._native.deltas.change_list cimport (
-    CHANGE_DELETE, CHANGE_REINSERT, DELTA_BAD_CELL, DELTA_FINE, DELTA_NULL_FORBIDDEN, DELTA_WRONG_WIDTH, ChangeCell,
-    change_next, change_open,
+    CHANGE_DELETE, CHANGE_REINSERT, DELTA_BAD_CELL, DELTA_FINE, ChangeCell, change_next, change_open,
 )
 from kudu_storage._native.deltas.row_history cimport HISTORY_FINE
 from kudu_storage._native.rows.layout cimport ColumnLayout, column_of_id

@@ -14,7 +14,7 @@ from kudu_storage._native.encoding.reals cimport nearest_double, nearest_float
 from kudu_storage._native.encoding.utf8 cimport characters_of
 from kudu_storage._native.row_files.fields cimport FIELD_ESCAPED, FIELD_QUOTED, FIELD_SIZE, Field
 from kudu_storage._native.row_files.moments cimport (
-    MOMENT_CALENDAR, MOMENT_FINE, MOMENT_NONE, MOMENT_READ, MOMENT_SHORT_YEAR, MOMENT_UNDECIDED, Moment, MomentFault, read_moment,
+    MOMENT_CALENDAR, MOMENT_FINE, MOMENT_READ, MOMENT_SHORT_YEAR, MOMENT_UNDECIDED, Moment, MomentFault, read_moment,
     signs_of_date,
 )
 from kudu_storage._native.row_files.numerals cimport (

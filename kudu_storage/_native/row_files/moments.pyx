@@ -74,7 +74,7 @@ cdef inline MomentFault put_days(int32_t year, int32_t month, int32_t day, Momen
 
 cdef int32_t month_named(Place* place) noexcept nogil:
     """Jan, January, JAN. with what is read of it; 0: none."""
-    cdef size_t size = 0, i, rest
+    cdef size_t size = 0, rest
     cdef int32_t month
     cdef const char* end = _MONTH_ENDS
     cdef uint8_t[12] word

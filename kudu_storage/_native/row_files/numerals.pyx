@@ -4,9 +4,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, uint8_t, uint32_t, uint64_t
 from libc.stdio cimport snprintf
 from libc.stdlib cimport strtod, strtof
-from libc.string cimport memcpy
 
-from kudu_storage._native.columns.arrow_numbers cimport kudu_u128
 from kudu_storage._native.encoding.reals cimport nearest_double, nearest_float
 
 cdef enum:

@@ -2,22 +2,22 @@
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memmove, memset
 
 from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free, buffer_reserve
-from kudu_storage._native.columns.arrow_numbers cimport kudu_i128
 from kudu_storage._native.columns.block cimport (
     KIND_BINARY, KIND_FIXED, ColumnBlock, block_init_unset, block_new, block_release,
 )
 from kudu_storage._native.encoding.utf8 cimport ascii_run, is_utf8, utf8_step
 from kudu_storage._native.row_files.cells cimport (
-    CELL_CALENDAR, CELL_CUT, CELL_DIGITS, CELL_ESCAPE, CELL_FINE, CELL_FRACTION, CELL_LONG, CELL_MARK, CELL_MEMORY, CELL_NULL,
-    CELL_NUMBER, CELL_ORDER, CELL_OTHER, CELL_PUT, CELL_RANGE, CELL_SHORT_YEAR, CELL_SKIPPED, CELL_TIME_OF_DAY, CELL_TWICE,
-    CELL_EMPTY, CELL_WORD, EMPTY_IS_MISSING, EMPTY_IS_NULL, EMPTY_IS_TEXT, FORM_BASE64, FORM_BOOL, FORM_BYTES, FORM_DATE, FORM_DECIMAL,
-    FORM_DOUBLE, FORM_FLOAT, FORM_HEX, FORM_INTEGER, FORM_TEXT, FORM_TIME, PIECE_SKIPPED, PIECE_TWICE, PIECE_USUAL, SIGN_EPOCH_UNSURE,
-    SIGN_MICROS, SIGN_NULL_WORD, SIGN_QUOTED_EMPTY, SIGN_VALUE, CellFault, CellForm, CellPlan, Words, ZonePiece, drop_cells, put_cells, signs_of_field,
+    CELL_CALENDAR, CELL_CUT, CELL_DIGITS, CELL_ESCAPE, CELL_FINE, CELL_FRACTION, CELL_LONG, CELL_MARK, CELL_MEMORY,
+    CELL_NULL, CELL_NUMBER, CELL_ORDER, CELL_OTHER, CELL_PUT, CELL_RANGE, CELL_SHORT_YEAR, CELL_SKIPPED,
+    CELL_TIME_OF_DAY, CELL_TWICE, CELL_EMPTY, CELL_WORD, EMPTY_IS_MISSING, EMPTY_IS_NULL, EMPTY_IS_TEXT, FORM_BASE64,
+    FORM_BOOL, FORM_BYTES, FORM_DATE, FORM_DECIMAL, FORM_DOUBLE, FORM_FLOAT, FORM_HEX, FORM_INTEGER, FORM_TEXT,
+    FORM_TIME, PIECE_SKIPPED, PIECE_TWICE, PIECE_USUAL, SIGN_EPOCH_UNSURE, SIGN_MICROS, SIGN_NULL_WORD,
+    SIGN_QUOTED_EMPTY, SIGN_VALUE, CellFault, CellPlan, Words, ZonePiece, drop_cells, put_cells, signs_of_field,
 )
 from kudu_storage._native.row_files.fields cimport FIELD_SIZE, Field
 from kudu_storage._native.row_files.moments cimport (
@@ -347,7 +347,7 @@ cdef class TextRows:
 
     # -- what rows tell about their columns ------------------------------------------------------------------------
     def weigh(self, known):
-        cdef int32_t i, row, column = 0
+        cdef int32_t i, row
         cdef uint32_t found = 0, all_known
         cdef const Field* field
         cdef bytes text

@@ -9,7 +9,7 @@ from kudu_storage._native.rows.layout cimport RowLayout
 from kudu_storage._native.rows.decoded_row cimport RowScratch, encode_key
 
 from kudu_storage.common.plain_values import fitting_value
-from kudu_storage.errors import InvalidArgument, LimitExceeded
+from kudu_storage.errors import InvalidArgument
 
 cdef extern from "Python.h":
     long long PyLong_AsLongLongAndOverflow(object number, int* overflow) except? -1

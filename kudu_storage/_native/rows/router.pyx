@@ -17,7 +17,7 @@ from kudu_storage._native.base.bits cimport bit_is_set
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free
 from kudu_storage._native.columns.kudu_buffer cimport WireBuffer
 from kudu_storage._native.rows.partition_key cimport append_key_cell, compare_key, murmur2_64
-from kudu_storage._native.rows.request cimport BatchColumn, RowBatch
+from kudu_storage._native.rows.request cimport RowBatch
 
 from kudu_storage.errors import InternalError, InvalidArgument, LimitExceeded
 

@@ -5,8 +5,6 @@
  P2  No thread waits for the disk with the GIL: where a block is not in memory, it is let go of.
  P3  What a call uses is its own: a finder is taken from `idle` and put back, so that two threads never share one.
 """
-from libc.string cimport memset
-
 from kudu_storage._native.cfile.block_cache cimport cached_block_release
 from kudu_storage._native.cfile.index cimport BlockPointer, flat_pointer
 from kudu_storage._native.cfile.reader cimport ColumnCursor
@@ -19,7 +17,7 @@ from kudu_storage._native.rows.layout cimport ColumnLayout
 from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET
 from kudu_storage._native.scans.rowset cimport KEY_WAITS, check_column_file
 from kudu_storage._native.scans.unpacked_block cimport (
-    block_of_row, is_cached, unpacked_cell, unpacked_find, unpacked_of, unpacked_open,
+    block_of_row, unpacked_cell, unpacked_find, unpacked_of, unpacked_open,
 )
 
 from kudu_storage.errors import BadFormat, CorruptionError

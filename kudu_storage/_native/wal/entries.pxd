@@ -3,7 +3,6 @@
 A payload is never copied before a reader asks for bytes: an entry keeps alive what holds it (a batch of the cache, a chunk
 that the segment reader returned, the bytes that a lookup read).
 """
-from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
 
 from kudu_storage._native.encoding.cursor cimport Cursor

@@ -7,7 +7,7 @@ cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, Py_buffer, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.stddef cimport size_t
-from libc.stdint cimport INT64_MAX, int32_t, int64_t, uint8_t, uint64_t
+from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
 
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_left, cursor_of
 from kudu_storage._native.wal.entry cimport ENTRY_COMMIT, ENTRY_REPLICATE, OP_CHANGE_CONFIG, OP_NO_OP, LogEntry, next_entry
