@@ -84,11 +84,9 @@ cdef inline size_t ordered_varint_size(uint8_t first) noexcept nogil:
 
 
 cdef class CFileWriter:
-    def __init__(self, BlockSink sink not None, column_type, *, bint nullable=False, int encoding=ENCODING_AUTO,
-                 int compression=0, block_bytes=0, bint positional_index=True, bint value_index=False,
-                 bint shorten_keys=True, bint delta_keys=False, bint key_metadata=False):
-        if self.sink is not None:
-            raise InvalidArgument("a writer writes one file", path=sink.name)
+    def __cinit__(self, BlockSink sink not None, column_type, *, bint nullable=False, int encoding=ENCODING_AUTO,
+                  int compression=0, block_bytes=0, bint positional_index=True, bint value_index=False,
+                  bint shorten_keys=True, bint delta_keys=False, bint key_metadata=False):
         if not isinstance(column_type, ColumnType) or compression not in (0, CODEC_NONE, CODEC_SNAPPY, CODEC_LZ4,
                                                                           CODEC_ZLIB):
             raise InvalidArgument(f"a column file of {column_type!r} with codec {compression}", path=sink.name)
@@ -546,9 +544,9 @@ cdef int append_tree(ByteBuffer* out, uint8_t tag, const BlockPointer* root) noe
 
 # -- bloom files -------------------------------------------------------------------------------------------------------
 cdef class BloomWriter:
-    def __init__(self, BlockSink sink not None, *, int block_bytes=BLOOM_BYTES, double false_positives=0.0001):
+    def __cinit__(self, BlockSink sink not None, *, int block_bytes=BLOOM_BYTES, double false_positives=0.0001):
         cdef double natural = 0.69314718055994530942
-        if not 16 <= block_bytes <= 1 << 20 or not 0 < false_positives < 1 or self.writer is not None:
+        if not 16 <= block_bytes <= 1 << 20 or not 0 < false_positives < 1:
             raise InvalidArgument(f"bloom blocks of {block_bytes} bytes with {false_positives} false positives")
         self.writer = CFileWriter(sink, _types.BY_NAME["BINARY"], encoding=ENCODING_PLAIN, positional_index=False,
                                   value_index=True)

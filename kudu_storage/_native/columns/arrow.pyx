@@ -395,7 +395,7 @@ cdef class ArrowStream:
     cdef readonly object schema
     cdef bint exported
 
-    def __init__(self, schema, blocks, *, bint strings_as_binary=False):
+    def __cinit__(self, schema, blocks, *, bint strings_as_binary=False):
         self.schema = schema
         self.state = _StreamState(schema, blocks, strings_as_binary)
         self.exported = False

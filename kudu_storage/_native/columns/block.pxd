@@ -51,6 +51,8 @@ cdef class ColumnBlock:
     cdef readonly object schema
 
     @staticmethod
+    cdef ColumnBlock blank()        # the caller sets `buffers` and `schema` before Python sees the block
+    @staticmethod
     cdef ColumnBlock wrap(BlockBuffers* buffers, object schema)   # takes over the caller's reference
 
 # A Python value as the cell it is stored as; InvalidArgument names column and row. An integer's width is for the caller.

@@ -31,6 +31,7 @@ cdef enum:
 # What a cell is in Python; see to_tuples.
 Value = int | float | bool | str | bytes | decimal.Decimal | datetime.date | datetime.datetime | None
 
+cdef object _MAKER = object()       # only ColumnBlock.blank() can pass it
 _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _EPOCH_DAY = datetime.date(1970, 1, 1).toordinal()
 _MICROSECOND = datetime.timedelta(microseconds=1)
@@ -367,20 +368,23 @@ cdef int check_layout(const BlockBuffers* block, object schema) except -1:
 
 cdef class ColumnBlock:
 
-    def __cinit__(self):
-        self.buffers = NULL
-
-    def __init__(self):
-        raise TypeError("blocks come from scans and ColumnBlock.from_tuples")
+    def __cinit__(self, maker=None):
+        # Checked here and not in __init__, which __new__ does not call: every method relies on `buffers`.
+        if maker is not _MAKER:
+            raise TypeError("blocks come from scans and ColumnBlock.from_tuples")
 
     def __dealloc__(self):
         block_release(self.buffers)
         self.buffers = NULL
 
     @staticmethod
+    cdef ColumnBlock blank():
+        return ColumnBlock.__new__(ColumnBlock, _MAKER)
+
+    @staticmethod
     cdef ColumnBlock wrap(BlockBuffers* buffers, object schema):
         """Takes over the reference, also when it raises. NULL, what block_new gives without memory, is a MemoryError."""
-        cdef ColumnBlock block = ColumnBlock.__new__(ColumnBlock)
+        cdef ColumnBlock block = ColumnBlock.blank()
         block.buffers = buffers
         block.schema = schema
         if buffers == NULL:
@@ -395,7 +399,7 @@ cdef class ColumnBlock:
         cdef BlockBuffers* buffers
         cdef list all_rows = list(rows)
         cdef int32_t column_count = <int32_t> len(schema)
-        cdef ColumnBlock block = ColumnBlock.__new__(ColumnBlock)
+        cdef ColumnBlock block = ColumnBlock.blank()
         buffers = block.buffers = block_new(column_count, len(all_rows))
         if buffers == NULL:
             raise MemoryError("no memory for a block")
@@ -471,7 +475,7 @@ def restored(schema, int64_t row_count, columns):
     """The block that __reduce__ took apart. Raises BadFormat where the parts do not fit each other."""
     cdef int32_t i
     cdef BlockBuffers* buffers
-    cdef ColumnBlock block = ColumnBlock.__new__(ColumnBlock)
+    cdef ColumnBlock block = ColumnBlock.blank()
     if len(columns) != len(schema) or row_count < 0:
         raise BadFormat(f"a block of {row_count} rows and {len(columns)} columns for {len(schema)}")
     buffers = block.buffers = block_new(<int32_t> len(schema), row_count)

@@ -32,7 +32,7 @@ cdef class Gatherer:
     def __del__(self):
         # A finalizer in Python would swallow the Ctrl-C that comes while it runs: this one runs none as a rule.
         cdef long count = self.count
-        for batch, _ in self._sealed:
+        for batch, _ in self._sealed or ():     # None if __cinit__ refused its arguments
             count += batch.count
         if count and os.getpid() == self._pid:
             self._tell(count)

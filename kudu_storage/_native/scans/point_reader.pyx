@@ -336,7 +336,7 @@ cdef class BlockReader(PointReader):
         return self._find(stores, &snapshot.info, key, True)
 
     cdef object _row(self, const FoundCell* cells, StoredRows rows, uint64_t row):
-        cdef ColumnBlock made = ColumnBlock.__new__(ColumnBlock)
+        cdef ColumnBlock made = ColumnBlock.blank()
         cdef BlockBuffers* block = block_new(<int32_t> len(self.places), 1)
         cdef FoundCell cell
         cdef CellOwner owner
