@@ -232,7 +232,7 @@ LOG = [
     Mutation("W5", "segments are collected newest first", "kudu_storage/wal/collection.py", "            for sequence in plan.remove:\n",
              "            for sequence in reversed(plan.remove):\n", "", "tests/crash/test_log_crash.py tests/crash/test_log_faults.py", "stack"),
     Mutation("W6", "what a full disk took of a group stays in the file", _LOG,
-             "    if core.ops.truncate(core.disk, core.fd, core.offset) < 0:\n        return -EIO\n", "", "",
+             "    if cut_segment(core, core.offset) < 0:\n        return -EIO\n", "", "",
              "tests/crash/test_log_faults.py", "stack"),
     Mutation("W6", "a full disk in a later piece of a group leaves the first ones", _LOG, "        group.is_begun = True\n", "        group.is_begun = first == 0 and end == group.count\n", "",
              "tests/unit/test_log_groups.py", ""),

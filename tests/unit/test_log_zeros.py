@@ -2,20 +2,24 @@
 from __future__ import annotations
 
 import errno
+import os
 import random
+import time
 
 import pytest
 
 from kudu_storage import Log
 from kudu_storage._native.base.disk import RecordingDisk
-from kudu_storage.errors import LogPoisoned
+from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.errors import LogPoisoned, NoSpace
+from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
 
 KIB = 1024
 SMALL_GROUPS_MIN = 16
 
 
 def zero_writes(disk):
-    return [size for kind, *_, size, data in disk.calls() if kind == "write" and data == bytes(size)]
+    return [size for kind, *_, size, data in disk.calls() if kind == "write" and size and data == bytes(size)]
 
 
 def payloads_in(path):
@@ -58,3 +62,34 @@ def test_a_disk_that_fails_at_the_zeros_poisons_the_log(tmp_path):
     with pytest.raises(LogPoisoned, match="a write failed"), about_to_write_zeros(tmp_path, errno.EIO) as log:
         log.append(b"late").wait()
     assert payloads_in(tmp_path) == [b"early"] * (SMALL_GROUPS_MIN - 1)
+
+
+def test_zeros_that_a_full_disk_cut_off_are_written_again(tmp_path):
+    disk = RecordingDisk()
+    with Log.open(tmp_path, create=True, disk=disk) as log:
+        for _ in range(SMALL_GROUPS_MIN):
+            log.append(b"early").wait()
+        assert len(zero_writes(disk)) == 1
+        disk.fail("write", 1, errno.ENOSPC)
+        with pytest.raises(NoSpace):
+            log.append(b"refused").wait()
+        log.append(b"late").wait()
+        assert len(zero_writes(disk)) == 2
+    assert payloads_in(tmp_path) == [b"early"] * SMALL_GROUPS_MIN + [b"late"]
+
+
+def test_zeros_that_an_idle_log_cut_off_are_written_again(tmp_path):
+    disk, dice = RecordingDisk(), random.Random(1)
+    before, after = SegmentHeader(b"a" * 32, 1, schema_fields(OPAQUE_SCHEMA, 0)).parts()
+    writer = LogWriter(str(tmp_path), header_before=before, header_after=after, idle_s=0.2, disk=disk)
+    for size in [130 * KIB] + [10] * SMALL_GROUPS_MIN:      # zeros up to 256 KiB
+        writer.append_many([dice.randbytes(size)]).wait()
+    deadline = time.monotonic() + 60
+    while (tmp_path / "wal-000000001").stat().st_size > 200 * KIB:
+        assert time.monotonic() < deadline, "the idle log keeps its space"
+        os.sched_yield()
+    earlier = len(zero_writes(disk))
+    for _ in range(10):                                     # past the cut, and not as far as 256 KiB
+        writer.append_many([dice.randbytes(8 * KIB)]).wait()
+    writer.close()
+    assert len(zero_writes(disk)) > earlier

@@ -42,8 +42,8 @@ from kudu_storage._native.wal.cuts cimport voids_add, voids_release
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
 from kudu_storage._native.wal.index_writer cimport index_batch, index_drop, index_flush
 from kudu_storage._native.wal.segment_files cimport (
-    FIRST_ALLOCATION, OUT_OF_MEMORY, PATH_BYTES, header_bytes, is_no_space, is_own_folder, is_unlinked, make_segment,
-    of_sync, segment_name, write_all, zero_ahead,
+    FIRST_ALLOCATION, OUT_OF_MEMORY, PATH_BYTES, cut_segment, header_bytes, is_no_space, is_own_folder, is_unlinked,
+    make_segment, of_sync, segment_name, write_all, zero_ahead,
 )
 from kudu_storage._native.wal.state cimport (
     AHEAD_NONE, BOUND_COUNT, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, FIRST_BOUND_US, Durations, core_retain,
@@ -185,9 +185,8 @@ cdef int _sync(LogCore* core) noexcept nogil:
 
 cdef int _cut_back(LogCore* core) noexcept nogil:
     """Nothing behind the last whole entry stays, nor comes back after a crash: who waited was told so (K4). 0 or -EIO."""
-    if core.ops.truncate(core.disk, core.fd, core.offset) < 0:
+    if cut_segment(core, core.offset) < 0:
         return -EIO
-    core.allocated = core.offset
     return -EIO if _sync(core) < 0 else 0
 
 
@@ -214,7 +213,7 @@ cdef int _write_footer(LogCore* core) noexcept nogil:
     part.iov_len = <size_t> (out - footer)
     status = write_all(core, core.fd, &part, 1, <int64_t> part.iov_len, core.offset)
     if status == 0:
-        status = core.ops.truncate(core.disk, core.fd, core.offset + (out - footer))
+        status = cut_segment(core, core.offset + (out - footer))
     return <int> status
 
 
@@ -806,8 +805,7 @@ cdef void _rest(LogCore* core) noexcept nogil:
             if core.allocated > keep:
                 core.pumping = True
                 pthread_mutex_unlock(&core.mutex)
-                if core.ops.truncate(core.disk, core.fd, keep) == 0:
-                    core.allocated = keep
+                cut_segment(core, keep)         # if it fails the space stays allocated, which does no harm
                 pthread_mutex_lock(&core.mutex)
                 core.pumping = False
                 _let_others_pump(core)

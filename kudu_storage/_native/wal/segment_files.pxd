@@ -35,3 +35,5 @@ cdef int make_segment(LogCore* core, int64_t sequence) noexcept nogil
 # was ever written, and each sync of a first write has that to write too. Zeros behind those bytes spare the next groups this.
 # 0 or -errno; no space for zeros is no failure.
 cdef int zero_ahead(LogCore* core, int64_t size) noexcept nogil
+# The pumper shortens the open segment only with this, so that `allocated` and `zeroed` never lie behind its end. 0 or -errno.
+cdef int cut_segment(LogCore* core, int64_t size) noexcept nogil

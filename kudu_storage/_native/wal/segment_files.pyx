@@ -89,6 +89,14 @@ cdef int zero_ahead(LogCore* core, int64_t size) noexcept nogil:
     return 0 if is_no_space(status) else <int> status
 
 
+cdef int cut_segment(LogCore* core, int64_t size) noexcept nogil:
+    cdef int status = core.ops.truncate(core.disk, core.fd, size)
+    if status == 0:
+        core.allocated = size
+        core.zeroed = min(core.zeroed, size)
+    return status
+
+
 # -- whose folder it is ------------------------------------------------------------------------------------------------
 cdef bint is_own_folder(const LogCore* core) noexcept nogil:
     cdef char name[PATH_BYTES]
