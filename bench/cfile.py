@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.cfile.block_sink import BlockSink
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
@@ -77,7 +78,7 @@ def main() -> None:
         length = os.fstat(fd).st_size
 
         def scan(reader: CFileReader, rows: int = given.rows) -> None:
-            cursor = reader.cursor()
+            cursor = ColumnCursor(reader)
             for first in range(0, rows, BATCH):
                 cursor.read_block(first, min(BATCH, rows - first))
 

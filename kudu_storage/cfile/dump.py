@@ -4,6 +4,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage.common.cell_text import debug_text
 from kudu_storage.common.schema import ColumnSchema
@@ -18,7 +19,7 @@ def value_texts(reader: CFileReader) -> Iterator[str]:
     """One text for each row, "NULL" for nulls; bytes that are not UTF-8 are surrogate escapes. Decimals have no scale
     here."""
     column = ColumnSchema("value", reader.type, nullable=True)
-    cursor = reader.cursor()
+    cursor = ColumnCursor(reader)
     for first in range(0, reader.num_values, _BATCH_ROWS):
         block = cursor.read_block(first, min(_BATCH_ROWS, reader.num_values - first))
         for row in range(len(block)):

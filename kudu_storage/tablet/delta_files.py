@@ -10,7 +10,8 @@ from __future__ import annotations
 from bisect import bisect_left
 from itertools import pairwise
 
-from kudu_storage._native.cfile.reader import CFileReader, ColumnCursor
+from kudu_storage._native.cfile.cursor import ColumnCursor
+from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.deltas.change_list import DeltaRun, DeltaStats, decode_mvarint
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.rowset import read_delta_leaf
@@ -89,7 +90,7 @@ class DeltaWindow:
 
     def __init__(self, file: DeltaFile) -> None:
         self._file = file
-        self._cursor = file.reader.cursor()
+        self._cursor = ColumnCursor(file.reader)
         self._runs: dict[int, DeltaRun] = {}
 
     def runs(self, first: int, end: int) -> list[DeltaRun]:

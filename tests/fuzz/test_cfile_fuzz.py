@@ -15,6 +15,7 @@ from blocks import one_column
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.columns.predicates import ColumnTests
 from kudu_storage._native.deltas.apply import DeltaApplier
@@ -35,7 +36,7 @@ def exercise(data: bytes) -> None:
     """All ways to read."""
     source = cfiles.memory_source(data)
     reader = CFileReader(source.fd, 0, len(data), owner=source.owner)
-    cursor = reader.cursor()
+    cursor = ColumnCursor(reader)
     count = min(reader.num_values, ROWS_MAX)
     with suppress(KuduStorageError):
         cursor.read_block(0, count)

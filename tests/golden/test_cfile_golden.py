@@ -13,6 +13,7 @@ import cfiles
 import pytest
 
 from kudu_storage._native.cfile.block_sink import BlockSink
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import CFileWriter
 from kudu_storage._native.scans.bloom_reader import BloomReader
@@ -77,7 +78,7 @@ def written_again(reader: CFileReader, sink: BlockSink) -> None:
         writer = CFileWriter(sink, reader.type, nullable=reader.is_nullable, encoding=cfiles.ENCODINGS[reader.encoding],
                              compression=cfiles.COMPRESSIONS[reader.compression], value_index=reader.has_value_index,
                              key_metadata=reader.has_value_index, block_bytes=1024 if few else 0)
-    writer.append_block(reader.cursor().read_block())
+    writer.append_block(ColumnCursor(reader).read_block())
     writer.finish()
 
 
@@ -124,7 +125,7 @@ def test_damage_is_reported_with_path_and_offset() -> None:
     data = bytearray(golden("int32-bitshuffle-none"))
     data[20] ^= 1
     with pytest.raises(BadChecksum) as caught:
-        opened(bytes(data)).cursor().read_block()
+        ColumnCursor(opened(bytes(data))).read_block()
     assert (caught.value.path, caught.value.offset) == ("memory", 16)
 
 
@@ -165,7 +166,7 @@ def test_types_and_encodings_that_do_not_go_together_are_refused() -> None:
 def test_a_row_count_that_lies_is_refused(rows: int) -> None:
     data = with_footer(golden("int32-bitshuffle-none"), num_values=rows)
     with pytest.raises(CorruptionError):
-        opened(data).cursor().read_block(0, min(rows, 1))
+        ColumnCursor(opened(data)).read_block(0, min(rows, 1))
         opened(data).block_rows()
         raise AssertionError("read")
 

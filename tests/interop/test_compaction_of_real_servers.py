@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from fixtures import fixtures_root
 
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.columns.row_checksum import checksum
 from kudu_storage._native.deltas.apply import DeltaApplier
 from kudu_storage._native.deltas.change_list import DeltaRun
@@ -85,7 +86,7 @@ def sum_at(metadata: TabletMetadata, blocks: BlockManager, layout: RowLayout, at
     total = 0
     for rowset in metadata.message.rowsets:
         files = RowSetFiles(blocks, rowset)
-        undos, redos = ([DeltaRun.decode(files.file(i).cursor().read_block(), undo=undo, rows=files.row_count)
+        undos, redos = ([DeltaRun.decode(ColumnCursor(files.file(i)).read_block(), undo=undo, rows=files.row_count)
                          for i in ids] for undo, ids in ((True, files.undo_ids), (False, files.redo_ids)))
         base = BaseRows(layout, [files.column(column.id) for column in layout.schema], files.row_count)
         first = 0

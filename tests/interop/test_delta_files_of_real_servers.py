@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 from fixtures import fixtures_root
 
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.row_checksum import checksum
 from kudu_storage._native.deltas.apply import DeltaApplier
@@ -89,7 +90,8 @@ def snapshots_of(shared: Path | None) -> list[tuple[str, int, int]]:
 def base_column(server: StoredServer, rowset: Any, column: ColumnSchema, rows: int) -> list[Any]:
     files = {c.column_id: c.block for c in rowset.columns}
     if column.id in files:
-        return [row[0] for row in server.column_file(files[column.id]).cursor().read_block(column=column).to_tuples()]
+        block = ColumnCursor(server.column_file(files[column.id])).read_block(column=column)
+        return [row[0] for row in block.to_tuples()]
     default = column.read_default
     if default is None:
         return [None] * rows
@@ -102,7 +104,8 @@ def base_column(server: StoredServer, rowset: Any, column: ColumnSchema, rows: i
 
 
 def deltas(server: StoredServer, files: Any, undo: bool, rows: int) -> list[DeltaRun]:
-    return [DeltaRun.decode(server.column_file(f.block).cursor().read_block(), undo=undo, rows=rows) for f in files]
+    return [DeltaRun.decode(ColumnCursor(server.column_file(f.block)).read_block(), undo=undo, rows=rows)
+            for f in files]
 
 
 def parts_of(schema: Schema, rows: list[tuple[Any, ...]]) -> Iterator[tuple[int, ColumnBlock]]:
@@ -138,7 +141,7 @@ def test_counted_statistics_are_those_of_the_footers(stored: StoredServer) -> No
                 for file in files:
                     reader = stored.column_file(file.block)
                     told = DeltaStats.from_pb(stats_class.FromString(reader.metadata["deltafilestats"]))
-                    found = DeltaRun.decode(reader.cursor().read_block(), undo=undo).stats
+                    found = DeltaRun.decode(ColumnCursor(reader).read_block(), undo=undo).stats
                     assert (found.delete_count, found.reinsert_count, found.update_counts) \
                         == (told.delete_count, told.reinsert_count, told.update_counts)
                     assert (found.min_timestamp, found.max_timestamp) == (told.min_timestamp, told.max_timestamp)

@@ -29,6 +29,7 @@ from fixtures import fixtures_root
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.cfile.block_sink import BlockSink
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
@@ -386,7 +387,7 @@ def cells_of(block: ColumnBlock) -> list[bytes | None]:
 
 
 def all_cells(reader: CFileReader) -> list[bytes | None]:
-    return cells_of(reader.cursor().read_block())
+    return cells_of(ColumnCursor(reader).read_block())
 
 
 def city_hash64(data: bytes) -> int:

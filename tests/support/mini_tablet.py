@@ -18,6 +18,7 @@ from blocks import column
 from memrows import OPS, MemRows
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.deltas.change_list import DeltaRun, encode_change
 from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.memrowset.memrowset import RowScan
@@ -74,13 +75,13 @@ def read_rowset(files: RowSetFiles, schema: Schema, applied: twin.Applied, memor
     columns = []
     for described in schema:
         reader = files.column(described.id)
-        block = reader.cursor().read_block(column=described) if reader is not None else None
+        block = ColumnCursor(reader).read_block(column=described) if reader is not None else None
         columns.append([described.read_default] * count if block is None else
                        [block.cells(i)[0] for i in range(count)])
     base = [{schema.columns[i].id: cell for i, cell in enumerate(row)} for row in zip(*columns, strict=True)]
 
     def changes(block_id: int, undo: bool) -> Any:
-        return DeltaRun.decode(files.file(block_id).cursor().read_block(), undo=undo, rows=count).to_list()
+        return DeltaRun.decode(ColumnCursor(files.file(block_id)).read_block(), undo=undo, rows=count).to_list()
 
     redos = [changes(block_id, False) for block_id in files.redo_ids]
     if memory is not None:

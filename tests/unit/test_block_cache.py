@@ -8,6 +8,7 @@ import pytest
 from blocks import one_column
 
 from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage.cfile.block_source import BlockSource, open_column_file
 from kudu_storage.errors import BadChecksum, InvalidArgument
@@ -35,7 +36,7 @@ def test_it_never_holds_more_than_its_capacity() -> None:
     cache = BlockCache(50_000)
     reader = reader_with(cache)
     for first in range(0, ROWS, 100):
-        reader.cursor().read_block(first, 100)
+        ColumnCursor(reader).read_block(first, 100)
         assert cache.stats()["bytes"] <= 50_000
         cache.check()
     assert cache.stats()["evicted"] > 0
@@ -45,12 +46,12 @@ def test_a_scan_does_not_push_out_what_is_read_again_and_again() -> None:
     cache = BlockCache(60_000)
     reader = reader_with(cache)
     for _ in range(3):
-        reader.cursor().read_block(0, 2000)
+        ColumnCursor(reader).read_block(0, 2000)
     hot = cache.stats()
     cfiles.all_cells(reader)
     before = cache.stats()
     assert before["evicted"] > hot["evicted"]
-    reader.cursor().read_block(0, 2000)
+    ColumnCursor(reader).read_block(0, 2000)
     assert cache.stats()["misses"] == before["misses"]
     cache.check()
 
@@ -89,7 +90,7 @@ def test_damage_is_never_cached() -> None:
     reader = reader_with(cache, bytes(damaged))
     for _ in range(2):
         with pytest.raises(BadChecksum):
-            reader.cursor().read_block(0, 1)
+            ColumnCursor(reader).read_block(0, 1)
 
 
 def test_threads_share_a_reader_and_a_small_cache() -> None:
@@ -99,7 +100,7 @@ def test_threads_share_a_reader_and_a_small_cache() -> None:
     wrong: list[int] = []
 
     def scan(start: int) -> None:
-        cursor = reader.cursor()
+        cursor = ColumnCursor(reader)
         for first in [*range(start, ROWS, 997), *range(0, start, 997)]:
             count = min(600, ROWS - first)
             if cfiles.cells_of(cursor.read_block(first, count)) != expected[first:first + count]:

@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 
 from kudu_storage._native.base.disk import Disk, RecordingDisk
 from kudu_storage._native.cfile.block_sink import BlockSink
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import BloomWriter, CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
@@ -58,7 +59,7 @@ def test_any_column_comes_back_and_the_twin_reads_it(kind: str, data: st.DataObj
     reader = opened(file)
     assert cfiles.read_slowly(file) == expected
     assert cfiles.all_cells(reader) == expected
-    cursor = reader.cursor()
+    cursor = ColumnCursor(reader)
     for _ in range(4):
         first = data.draw(st.integers(0, len(expected)))
         end = data.draw(st.integers(first, len(expected)))
@@ -74,7 +75,7 @@ def test_selected_rows_are_those_of_the_whole(kind: str, encoding: int, nullable
                          for _ in range(9000)]
     block = one_column(kind, *sorted(values) if encoding == 2 and not nullable else values, nullable=nullable)
     expected = cfiles.cells_of(block)
-    cursor = opened(cfiles.written_column(block, encoding=encoding, block_bytes=2048)).cursor()
+    cursor = ColumnCursor(opened(cfiles.written_column(block, encoding=encoding, block_bytes=2048)))
     for density in (0.01, 0.5, 0.99):
         bits = [source.random() < density for _ in range(8000)]
         runs = [list(rows) for bit, rows in itertools.groupby(range(8000), bits.__getitem__) if bit]
@@ -112,7 +113,7 @@ def test_a_full_dictionary_goes_over_to_plain_blocks_and_stays() -> None:
     file = cfiles.written_column(one_column("STRING", *values), encoding=5, block_bytes=4096)
     reader = opened(file)
     assert cfiles.all_cells(reader) == [value.encode() for value in values] == cfiles.read_slowly(file)
-    cursor = reader.cursor()
+    cursor = ColumnCursor(reader)
     coded = cursor.codewords(0, len(values))
     assert 3000 <= len(coded) < 3500        # as far as blocks hold codewords
     assert [reader.dictionary_values()[code or 0] for code in coded] == [v.encode() for v in values[:len(coded)]]
@@ -161,7 +162,7 @@ def test_integer_keys_are_found_by_their_encoded_form(kind: str, encoding: int) 
     def encoded(key: int) -> bytes:
         return (key + 2 ** (8 * width - 1)).to_bytes(width, "big")
 
-    cursor = reader.cursor()
+    cursor = ColumnCursor(reader)
     for key in {*keys[::7], *(source.randrange(-half, half) for _ in range(300)), keys[0], keys[-1]}:
         row = bisect.bisect_left(keys, key)
         assert cursor.find(encoded(key)) == (row, row < len(keys) and keys[row] == key)
@@ -175,7 +176,7 @@ def test_byte_keys_are_found(keys: set[bytes], probes: list[bytes], encoding: in
     ordered = sorted(keys)
     block = one_column("BINARY", *ordered, nullable=False)
     reader = opened(cfiles.written_column(block, encoding=encoding, block_bytes=block_bytes, value_index=True))
-    cursor = reader.cursor()
+    cursor = ColumnCursor(reader)
     for probe in [*probes, *ordered]:
         row = bisect.bisect_left(ordered, probe)
         assert cursor.find(probe) == (row, row < len(ordered) and ordered[row] == probe)
@@ -201,7 +202,7 @@ def test_blocks_stay_below_what_servers_expand_whatever_the_schema_asks_for() ->
     reader = opened(file)
     rows = reader.block_rows()
     assert len(rows) == 2 and reader.num_values == 300
-    assert reader.cursor().read_block(299, 1).cells(0) == [values[299]]
+    assert ColumnCursor(reader).read_block(299, 1).cells(0) == [values[299]]
 
 
 def test_an_index_of_many_nodes_has_levels_and_finds_every_block() -> None:
@@ -213,7 +214,7 @@ def test_an_index_of_many_nodes_has_levels_and_finds_every_block() -> None:
     root = cfiles.footer_of(file).validx_info.root_block
     assert not cfiles.node_entries(cfiles.body_of(file, root, 1))[0]        # the root is no leaf
     reader = opened(file)
-    cursor = reader.cursor()
+    cursor = ColumnCursor(reader)
     for row in range(0, len(keys), 191):
         assert cursor.find(keys[row]) == (row, True)
         assert cfiles.cells_of(cursor.read_block(row, 1)) == [keys[row]]
@@ -272,7 +273,7 @@ def test_a_file_lies_at_its_offset_and_nothing_before_it_changes() -> None:
         length = writer.finish()
         assert os.pread(fd, 4096, 0) == b"\xaa" * 4096
         reader = CFileReader(fd, 4096, length)
-        assert cfiles.cells_of(reader.cursor().read_block(99_999, 1)) == [(99_999).to_bytes(4, "little")]
+        assert cfiles.cells_of(ColumnCursor(reader).read_block(99_999, 1)) == [(99_999).to_bytes(4, "little")]
     finally:
         os.close(fd)
 

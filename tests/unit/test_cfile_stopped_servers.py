@@ -9,6 +9,7 @@ import cfiles
 import pytest
 
 from kudu_storage._native.cfile.block_sink import BlockSink
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import BloomWriter, CFileWriter
 from kudu_storage._native.scans.bloom_reader import BloomReader
@@ -35,7 +36,7 @@ def test_every_cell_equals_the_slow_twins(data_root: Path) -> None:
         expected = cfiles.read_slowly(block.read())
         assert reader.num_values == len(expected)
         if expected:
-            cells = reader.cursor().read_block()
+            cells = ColumnCursor(reader).read_block()
             assert [cells.cells(row)[0] for row in range(len(cells))] == expected, block
 
 
@@ -45,7 +46,7 @@ def test_min_and_max_keys_are_the_first_and_last_row(data_root: Path) -> None:
         reader = open_column_file(cfiles.source_of(block.path, block.offset, block.length))
         if "min_key" not in reader.metadata:
             continue
-        cursor = reader.cursor()
+        cursor = ColumnCursor(reader)
         assert cursor.find(reader.metadata["min_key"]) == (0, True)
         assert cursor.find(reader.metadata["max_key"]) == (reader.num_values - 1, True)
         assert cursor.find(reader.metadata["max_key"] + b"\0") == (reader.num_values, False)
@@ -64,7 +65,7 @@ def written_again(reader: CFileReader, sink: BlockSink) -> None:
         writer = CFileWriter(sink, reader.type, nullable=reader.is_nullable, encoding=cfiles.ENCODINGS[reader.encoding],
                              compression=cfiles.COMPRESSIONS[reader.compression], value_index=reader.has_value_index,
                              key_metadata=reader.has_value_index, block_bytes=1024 if few else 0)
-    writer.append_block(reader.cursor().read_block())
+    writer.append_block(ColumnCursor(reader).read_block())
     writer.finish()
 
 

@@ -13,6 +13,7 @@ from delta_rows import SCHEMA
 from effort import tries
 from mini_tablet import COMPOSITE, MiniTablet, key_of, random_write, read_rowset, some_cells
 
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.deltas.change_list import encode_change
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.bloom_reader import BloomReader
@@ -291,7 +292,7 @@ def test_every_key_is_found_in_the_bloom_filter_and_the_key_index(schema: Schema
         index = files.file(rowset.adhoc_index_block.id) if schema.key_column_count > 1 else files.column(0)
         assert index is not None
         assert (index.metadata["min_key"], index.metadata["max_key"]) == (keys[0], keys[-1])
-        cursor = index.cursor()
+        cursor = ColumnCursor(index)
         for row, key in enumerate(keys):
             assert bloom.probe(key)
             assert cursor.find(key) == (row, True)

@@ -15,7 +15,8 @@ from blocks import column, one_column
 from racing import together
 
 from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.cfile.reader import CFileReader, ColumnCursor
+from kudu_storage._native.cfile.cursor import ColumnCursor
+from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.deltas.change_list import DeltaCells, DeltaRun, encode_change
 from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.rows.layout import RowLayout

@@ -1,8 +1,5 @@
-from collections.abc import Iterable
 
 from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import ColumnSchema
 from kudu_storage.common.types import ColumnType
 
 ENCODINGS: dict[int, str]
@@ -51,19 +48,3 @@ class CFileReader:
     def block_pointers(self) -> list[tuple[int, int]]: ...
     def index_keys(self) -> list[bytes]: ...
     def dictionary_values(self) -> list[bytes]: ...
-    def cursor(self) -> ColumnCursor: ...
-
-class ColumnCursor:
-    """A position in one column file, for one thread at a time."""
-
-    reader: CFileReader
-    def __init__(self, reader: CFileReader) -> None: ...
-    def read_block(self, first: int = 0, count: int | None = None, *,
-                   column: ColumnSchema | None = None) -> ColumnBlock:
-        """Rows first .. first + count (all) as a block of one column. `column` names it and gives a decimal's scale."""
-    def read_block_ranges(self, ranges: Iterable[tuple[int, int]], *,
-                          column: ColumnSchema | None = None) -> ColumnBlock:
-        """The rows of several ranges (first, end), one behind the other."""
-    def find(self, key: bytes) -> tuple[int, bool]:
-        """(first row whose encoded key is >= `key`, whether it is equal)."""
-    def codewords(self, first: int, count: int) -> list[int | None]: ...

@@ -2,7 +2,7 @@
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint32_t, uint64_t
 
-from kudu_storage._native.cfile.reader cimport ColumnCursor
+from kudu_storage._native.cfile.cursor cimport ColumnCursor
 from kudu_storage._native.columns.block cimport BlockBuffers
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer
 from kudu_storage._native.deltas.change_list cimport Delta, DeltaFault

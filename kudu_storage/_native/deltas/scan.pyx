@@ -90,7 +90,7 @@ cdef class FileDeltas(DeltaScan):
         if self.cursor is not None or not reader.has_values or not reader.type.is_binary:
             raise InvalidArgument("no delta file, or a scan used twice", path=reader.name)
         reader.prepare_keys()
-        self.cursor = reader.cursor()
+        self.cursor = ColumnCursor(reader)
         self.row_count = row_count
         self.undo = undo
 

@@ -4,7 +4,8 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy, memset
 
 from kudu_storage._native.deltas.change_list cimport check_cell
-from kudu_storage._native.cfile.reader cimport CFileReader, ColumnCursor
+from kudu_storage._native.cfile.cursor cimport ColumnCursor
+from kudu_storage._native.cfile.reader cimport CFileReader
 from kudu_storage._native.columns.block cimport (
     KIND_BINARY, KIND_FIXED, ColumnBlock, block_append_bytes, block_init_column, block_new, block_release,
 )
@@ -54,7 +55,7 @@ cdef class BaseRows:
                 raise BadFormat(f"column {column.name!r} has {reader.row_count} cells of {reader.type.name}, its rowset "
                                 f"{row_count} rows and the schema {column.type.name}", path=reader.name)
             reader.prepare_rows()
-            self.cursors.append(reader.cursor())
+            self.cursors.append(ColumnCursor(reader))
         self.raw = <void**> calloc(len(self.cursors) + 1, sizeof(void*))
         if self.raw == NULL:
             raise MemoryError()

@@ -8,12 +8,10 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_release
 from kudu_storage._native.cfile.bloom cimport BloomBits, bloom_may_contain, bloom_open, city_hash64
 from kudu_storage._native.cfile.index cimport BlockPointer, flat_pointer
+from kudu_storage._native.cfile.reader cimport FAIL_FORMAT
 from kudu_storage._native.scans.unpacked_block cimport flat_at_or_before_again, is_cached
 
 from kudu_storage.errors import BadFormat
-
-cdef enum:
-    FAIL_FORMAT = 2             # cfile_reader.pyx
 
 
 cdef class BloomReader:

@@ -7,7 +7,7 @@
 """
 from kudu_storage._native.cfile.block_cache cimport cached_block_release
 from kudu_storage._native.cfile.index cimport BlockPointer, flat_pointer
-from kudu_storage._native.cfile.reader cimport ColumnCursor
+from kudu_storage._native.cfile.cursor cimport ColumnCursor
 from kudu_storage._native.columns.block cimport (
     KIND_BINARY, KIND_FIXED, ColumnBuffers, block_init_column, block_new, block_release,
 )

@@ -9,6 +9,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
+from kudu_storage._native.cfile.cursor cimport ColumnCursor
 from kudu_storage._native.deltas.change_list cimport check_cell
 from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_new, cached_block_release
 from kudu_storage._native.cfile.index cimport flat_pointer
@@ -188,7 +189,7 @@ cdef class DeltaFinder:
         if block == NULL:
             if not waits:
                 raise BlockingIOError()
-            block = _keep(self.reader, offset, self.file.decode(self.reader.cursor(), leaf))
+            block = _keep(self.reader, offset, self.file.decode(ColumnCursor(self.reader), leaf))
         deltas = _deltas_of(block)
         count = high = (<const DeltaBlock*> block.data).count
         while low < high:

@@ -5,7 +5,8 @@ from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
 
 from kudu_storage._native.cfile.block_cache cimport CachedBlock
 from kudu_storage._native.scans.bloom_reader cimport BloomReader, HeldBloom
-from kudu_storage._native.cfile.reader cimport CFileReader, ColumnCursor
+from kudu_storage._native.cfile.cursor cimport ColumnCursor
+from kudu_storage._native.cfile.reader cimport CFileReader
 from kudu_storage._native.columns.block cimport BlockBuffers
 from kudu_storage._native.deltas.apply cimport DeltaApplier
 

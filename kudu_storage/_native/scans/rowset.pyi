@@ -1,6 +1,7 @@
 from collections.abc import Sequence
 
-from kudu_storage._native.cfile.reader import CFileReader, ColumnCursor
+from kudu_storage._native.cfile.cursor import ColumnCursor
+from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.predicates import ColumnTests
 from kudu_storage._native.deltas.apply import DeltaApplier

@@ -2,7 +2,7 @@
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
 
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.cfile.reader cimport ColumnCursor
+from kudu_storage._native.cfile.cursor cimport ColumnCursor
 from kudu_storage._native.columns.predicates cimport ColumnTests
 from kudu_storage._native.deltas.apply cimport CellUpdate
 from kudu_storage._native.rows.layout cimport ColumnLayout, RowLayout

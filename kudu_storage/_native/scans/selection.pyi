@@ -1,4 +1,4 @@
-from kudu_storage._native.cfile.reader import ColumnCursor
+from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.columns.predicates import ColumnTests
 from kudu_storage._native.rows.layout import RowLayout
 

@@ -12,7 +12,8 @@ from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from kudu_storage._native.cfile.block_cache cimport CachedBlock
 from kudu_storage._native.cfile.block cimport Dictionary
 from kudu_storage._native.cfile.index cimport BlockPointer, FlatIndex, compare_bytes, flat_at_or_before, flat_key
-from kudu_storage._native.cfile.reader cimport CFileReader, ColumnCursor
+from kudu_storage._native.cfile.cursor cimport ColumnCursor
+from kudu_storage._native.cfile.reader cimport CFileReader
 from kudu_storage._native.rows.row_cells cimport FoundCell
 
 cdef struct UnpackedBlock:
