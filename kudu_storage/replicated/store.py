@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.memrowset.memrowset import RowScan
+from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.tablet_files import WRITE_RESULTS
 from kudu_storage.copies.held_files import FileHolder, HeldFiles

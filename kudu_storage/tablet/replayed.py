@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from kudu_storage._native.columns.merge import BlockMerge
 from kudu_storage._native.columns.row_checksum import checksum
-from kudu_storage._native.memrowset.memrowset import RowScan
+from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.schema import Schema

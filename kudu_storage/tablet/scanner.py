@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Literal, NoReturn
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.memrowset.memrowset import RowScan
+from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout, with_deleted_column
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.arguments import bounded, items, seconds

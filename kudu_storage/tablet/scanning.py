@@ -19,7 +19,8 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.filter import BlockFilter
 from kudu_storage._native.columns.merge import BlockMerge
 from kudu_storage._native.columns.predicates import ColumnTests
-from kudu_storage._native.memrowset.memrowset import MemRowSet, RowScan
+from kudu_storage._native.memrowset.memrowset import MemRowSet
+from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout, with_deleted_column
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.schema import ColumnSchema, Schema

@@ -21,7 +21,7 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.deltas.change_list import DeltaRun, encode_change
 from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.memrowset.memrowset import RowScan
+from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rewrites.memrowset_flush import MissedChanges
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot

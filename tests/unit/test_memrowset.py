@@ -16,7 +16,8 @@ from memrows import MemRows
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.deltas.apply import DeltaApplier
 from kudu_storage._native.deltas.change_list import DeltaCells, DeltaRun
-from kudu_storage._native.memrowset.memrowset import MemRowSet, RowScan
+from kudu_storage._native.memrowset.memrowset import MemRowSet
+from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rewrites.memrowset_flush import FlushScan, MissedChanges
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot

@@ -21,11 +21,12 @@ Objects in the arena, all little-endian, 8-byte aligned:
 """
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
-from libc.string cimport memcpy
+from libc.string cimport memcmp, memcpy
 
-from kudu_storage._native.base.arena cimport Arena
+from kudu_storage._native.base.arena cimport Arena, arena_at
+from kudu_storage._native.base.bits cimport bit_is_set
 from kudu_storage._native.base.posix cimport pthread_mutex_t
-from kudu_storage._native.rows.layout cimport LayoutInfo
+from kudu_storage._native.rows.layout cimport ColumnLayout, LayoutInfo
 from kudu_storage._native.rows.decoded_row cimport DecodedRow
 
 cdef enum:
@@ -130,10 +131,8 @@ cdef class MemRowSet:
     cdef void note_log_index(self, int64_t index) noexcept nogil
     cdef int start_cursor(self, RowCursor* cursor, bytes lower, bytes upper) except -1
 
-# True: the cursor stands at a row, rows[slot]; step by adding to `slot`. False: at the end.
-cdef bint cursor_at_row(RowCursor* cursor) noexcept nogil
-# A stored row's cell, or NULL for a NULL.
-cdef const uint8_t* stored_cell(const LayoutInfo* layout, const uint8_t* row, int32_t column, uint32_t* size) noexcept nogil
+# cursor_at_row() for a cursor that has passed all rows that it copied.
+cdef bint cursor_next_leaf(RowCursor* cursor) noexcept nogil
 
 
 cdef inline size_t key_size_of(const RowHeader* row) noexcept nogil:
@@ -152,3 +151,39 @@ cdef inline const uint8_t* key_of(const RowHeader* row) noexcept nogil:
 cdef inline const uint8_t* stored_row_of(const RowHeader* row) noexcept nogil:
     """What a row was inserted as; nothing for a ghost."""
     return key_of(row) + key_size_of(row)
+
+
+cdef inline const uint8_t* stored_cell(const LayoutInfo* layout, const uint8_t* row, int32_t column,
+                                       uint32_t* size) noexcept nogil:
+    """A stored row's cell, or NULL for a NULL."""
+    cdef const ColumnLayout* info = &layout.columns[column]
+    cdef uint32_t offset
+    if layout.bitmap_bytes and bit_is_set(row, column):
+        return NULL
+    if info.width:
+        size[0] = info.width
+        return row + info.row_offset
+    memcpy(&offset, row + info.row_offset, 4)
+    memcpy(size, row + info.row_offset + 4, 4)
+    return row + offset
+
+
+cdef inline int compare_rows(const Arena* arena, const Arena* other_arena, bint key_in_prefix, uint64_t prefix,
+                             uint32_t ref, uint64_t other_prefix, uint32_t other_ref) noexcept nogil:
+    """Order of two rows' keys, each given by its prefix and its reference in its arena."""
+    cdef const RowHeader* x
+    cdef const RowHeader* y
+    cdef int order
+    if prefix != other_prefix:
+        return -1 if prefix < other_prefix else 1
+    if key_in_prefix:
+        return 0
+    x = <const RowHeader*> arena_at(arena, ref)
+    y = <const RowHeader*> arena_at(other_arena, other_ref)
+    order = memcmp(key_of(x), key_of(y), min(key_size_of(x), key_size_of(y)))
+    return order if order else <int> key_size_of(x) - <int> key_size_of(y)
+
+
+cdef inline bint cursor_at_row(RowCursor* cursor) noexcept nogil:
+    """True: the cursor stands at a row, rows[slot]; step by adding to `slot`. False: at the end."""
+    return cursor.slot < cursor.count or cursor_next_leaf(cursor)
