@@ -1,8 +1,4 @@
-"""Python's handle on a log's writing half: encoding entries, tokens, waiting. The work is in core.pyx.
-
-User entries are NO_OP REPLICATEs whose payload travels in NoOpRequestPB.payload_for_tests (field 1; present, even if empty, it
-marks a user's entry), so that real tools print them and a real server replays them as nothing. An entry is encoded once, here.
-"""
+"""Python's handle on a log's writing half: batches, tokens, waiting. The work is in core.pyx."""
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_CheckExact, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.exc cimport PyErr_CheckSignals
@@ -18,12 +14,13 @@ from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
 from kudu_storage._native.base.disk cimport Disk
 from kudu_storage._native.base.thread_pool cimport fork_generation
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_NO_OP, LogEntry, next_entry
+from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, LogEntry, next_entry
 from kudu_storage._native.wal.batch cimport (
     BATCH_SLACK_BYTES, ENTRY_HEADER_BYTES, Batch, Epoch, batch_new, batch_release, epoch_release,
 )
 from kudu_storage._native.wal.cache cimport cache_evict_to, cache_find, cache_init
 from kudu_storage._native.wal.entries cimport CachedBatch
+from kudu_storage._native.wal.envelope cimport ENVELOPE_BYTES_MAX, Envelope, make_envelope, put_entry
 from kudu_storage._native.wal.ahead cimport ahead_prepare
 from kudu_storage._native.wal.core cimport (
     APPEND_FULL, APPEND_MUCH, APPEND_OK, APPEND_POISONED, TOKEN_CLOSED, TOKEN_DONE, TOKEN_NO_SPACE, TOKEN_PENDING,
@@ -38,7 +35,7 @@ from kudu_storage._native.base.payload cimport payload_bytes, payload_list
 from kudu_storage._native.base.posix cimport (
     coarse_realtime_us, monotonic_us, pthread_cond_signal, pthread_cond_wait, pthread_mutex_lock, pthread_mutex_unlock,
 )
-from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_fixed64, put_varint, varint_size
+from kudu_storage._native.encoding.protobuf_writer cimport put_varint, varint_size
 
 from kudu_storage._native.encoding import codec as _codec
 from kudu_storage._native.encoding import lz4 as _lz4
@@ -59,67 +56,7 @@ cdef enum:
     SHORT_BYTES_MAX = 16 << 10      # is copied to the kernel before another thread would be awake
 
 cdef size_t BATCH_BYTES_MAX = ENTRY_BATCH_BYTES_MAX
-
-
-# -- encoding ----------------------------------------------------------------------------------------------------------
-# LogEntryBatchPB { entry: LogEntryPB { type: REPLICATE, replicate: ReplicateMsg {
-#     id { term, index } timestamp op_type: NO_OP noop_request { payload } } } }
-cdef inline size_t _id_size(int64_t term, int64_t index) noexcept nogil:
-    return 2 + varint_size(<uint64_t> term) + varint_size(<uint64_t> index)
-
-
-cdef enum:
-    ENVELOPE_BYTES_MAX = 64     # 1 + 5 + 2 + 1 + 5 + 2 + 11 + 11 + 9 + 2 + 2 + 5 + 1 + 5 = 62; a whole copy's width
-assert <int> ENVELOPE_BYTES_MAX <= <int> BATCH_SLACK_BYTES
-
-# What stands before a payload, for all entries of a batch whose payloads and indexes have the same sizes. Only the index
-# differs between them. Entries are many and envelopes longer than some payloads: made once, copied, patched.
-cdef struct Envelope:
-    size_t payload_bytes        # that it is made for
-    int64_t index_end           # and for indexes below this
-    size_t bytes
-    size_t index_at
-    uint8_t text[ENVELOPE_BYTES_MAX]
-
-
-cdef void _make_envelope(Envelope* envelope, int64_t term, int64_t index, uint64_t timestamp, size_t size) noexcept nogil:
-    cdef size_t id_size = _id_size(term, index)
-    cdef size_t noop = 1 + varint_size(size) + size
-    cdef size_t message = 2 + id_size + 9 + 2 + 2 + varint_size(noop) + noop
-    cdef uint8_t* out = envelope.text
-    out[0] = 0x0A                                           # entry
-    out = put_varint(out + 1, 2 + 1 + varint_size(message) + message)
-    out[0] = 0x08                                           # type
-    out[1] = ENTRY_REPLICATE
-    out[2] = 0x12                                           # replicate
-    out = put_varint(out + 3, message)
-    out[0] = 0x0A                                           # id
-    out[1] = <uint8_t> id_size
-    out[2] = 0x08
-    out = put_varint(out + 3, <uint64_t> term)
-    out[0] = 0x10
-    envelope.index_at = <size_t> (out + 1 - envelope.text)
-    out = put_varint(out + 1, <uint64_t> index)
-    out[0] = 0x11                                           # timestamp
-    out = put_fixed64(out + 1, timestamp)
-    out[0] = 0x20                                           # op_type
-    out[1] = OP_NO_OP
-    out[2] = 0xBA                                           # noop_request = 999, wire type 2
-    out[3] = 0x3E
-    out = put_varint(out + 4, noop)
-    out[0] = 0x0A                                           # payload_for_tests
-    out = put_varint(out + 1, size)
-    envelope.bytes = <size_t> (out - envelope.text)
-    envelope.payload_bytes = size
-    # Indexes are below 2^63: nine groups of seven bits.
-    envelope.index_end = INT64_MAX if varint_size(<uint64_t> index) == 9 else (<int64_t> 1) << (7 * varint_size(<uint64_t> index))
-
-
-cdef inline uint8_t* _put_entry(uint8_t* out, const Envelope* envelope, int64_t index, const uint8_t* payload) noexcept nogil:
-    """Writes ENVELOPE_BYTES_MAX at first, whatever the envelope's size: a copy of constant length is some instructions."""
-    memcpy(out, envelope.text, ENVELOPE_BYTES_MAX)
-    put_varint(out + envelope.index_at, <uint64_t> index)
-    return put_bytes(out + envelope.bytes, payload, envelope.payload_bytes)
+assert <int> ENVELOPE_BYTES_MAX <= <int> BATCH_SLACK_BYTES      # put_entry() may write behind the last entry
 
 
 # -- tokens ------------------------------------------------------------------------------------------------------------
@@ -370,7 +307,7 @@ cdef class LogWriter:
         for i in range(count):
             size = <size_t> PyBytes_GET_SIZE(<object> payloads[i])
             if index + i >= envelope.index_end or size != envelope.payload_bytes:
-                _make_envelope(&envelope, term, index + i, timestamp, size)
+                make_envelope(&envelope, term, index + i, timestamp, size)
             body += envelope.bytes + size
         self._check_size(body)
         batch = batch_new(body)
@@ -383,8 +320,8 @@ cdef class LogWriter:
         for i in range(count):
             size = <size_t> PyBytes_GET_SIZE(<object> payloads[i])
             if index + i >= envelope.index_end or size != envelope.payload_bytes:
-                _make_envelope(&envelope, term, index + i, timestamp, size)
-            out = _put_entry(out, &envelope, index + i, <const uint8_t*> PyBytes_AS_STRING(<object> payloads[i]))
+                make_envelope(&envelope, term, index + i, timestamp, size)
+            out = put_entry(out, &envelope, index + i, <const uint8_t*> PyBytes_AS_STRING(<object> payloads[i]))
         batch.first_index = index
         batch.term = term
         batch.count = <int32_t> count
