@@ -207,5 +207,11 @@ class Schema:
         return len(self.columns)
 
 
+def with_deleted_column(schema: Schema, name: str) -> Schema:
+    """The schema of a diff scan's rows: those of `schema`, without ids since the new column has none, and a BOOL."""
+    columns = tuple(replace(c, id=None) for c in schema)
+    return Schema((*columns, ColumnSchema(name, types.BY_NAME["BOOL"])))
+
+
 def _without_key(column: ColumnSchema) -> ColumnSchema:
     return replace(column, is_key=False)

@@ -19,12 +19,12 @@ from typing import Any, Literal, NoReturn
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.memrowset.row_scan import RowScan
-from kudu_storage._native.rows.layout import RowLayout, with_deleted_column
+from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.arguments import bounded, items, seconds
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.keys import decode_key
-from kudu_storage.common.schema import Schema
+from kudu_storage.common.schema import Schema, with_deleted_column
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, WrongType
 from kudu_storage.table.predicates import Predicates, predicates_in
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame

@@ -21,9 +21,9 @@ from kudu_storage._native.columns.merge import BlockMerge
 from kudu_storage._native.columns.predicates import ColumnTests
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.memrowset.row_scan import RowScan
-from kudu_storage._native.rows.layout import RowLayout, with_deleted_column
+from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.common.schema import ColumnSchema, Schema, with_deleted_column
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.table.predicates import Predicate, key_points, key_range, only_key
 from kudu_storage.tablet.disk_rowset import BATCH_ROWS, DiskRowSet
