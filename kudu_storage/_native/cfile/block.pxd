@@ -1,4 +1,4 @@
-"""One data block of a column file, opened and read row by row range into column buffers. See cfile_block.pyx."""
+"""One data block of a column file, opened and read row by row range into column buffers. See block.pyx."""
 from libc.stddef cimport size_t
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 

@@ -23,7 +23,7 @@ from kudu_storage.errors import InternalError, InvalidArgument
 cdef int64_t _last_file_id = 0
 
 cdef enum:
-    PADDING = 16                # cfile_block.pxd: BLOCK_PADDING_BYTES
+    PADDING = 16                # block.pxd: BLOCK_PADDING_BYTES
     BUCKETS_MIN = 1024
     BYTES_PER_BUCKET = 32768    # a block is usually larger
 

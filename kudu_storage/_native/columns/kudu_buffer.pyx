@@ -1,4 +1,4 @@
-"""See wire_buffer.pxd. Knows blocks and their schemas; opens nothing. One thread a buffer while it is written."""
+"""See kudu_buffer.pxd. Knows blocks and their schemas; opens nothing. One thread a buffer while it is written."""
 from cpython.buffer cimport PyBuffer_FillInfo
 from libc.stdlib cimport calloc, free
 

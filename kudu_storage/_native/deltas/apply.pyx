@@ -1,4 +1,4 @@
-"""See delta_apply.pxd.
+"""See apply.pxd.
 
 Knows deltas, snapshots and columns; nothing of files. Invariants, in docs/tablet.md: V1 to V6. Besides:
  L1  updates[c] holds at most one entry a row, rows ascending, rows of the batch only.

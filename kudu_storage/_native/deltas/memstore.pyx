@@ -1,4 +1,4 @@
-"""See delta_memstore.pxd.
+"""See memstore.pxd.
 
 Invariants:
  T1  A chain is ordered by timestamp; among equal ones the later arrival is newer.

@@ -1,4 +1,4 @@
-"""Deltas of several stores as one ordered run, read piece by piece: what compactions read. See delta_scan.pyx."""
+"""Deltas of several stores as one ordered run, read piece by piece: what compactions read. See scan.pyx."""
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint32_t, uint64_t
 

@@ -1,4 +1,4 @@
-"""See delta_scan.pxd.
+"""See scan.pxd.
 
 X1  A scan's deltas are in the order of its kind, over pieces too, and name only rows that the rowset has.
 X2  The bytes of a delta that was peeked at stay until release(): a row's deltas may lie in several pieces.

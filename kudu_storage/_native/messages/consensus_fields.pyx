@@ -20,7 +20,7 @@ cdef enum:
     WIRE_VARINT = 0
     WIRE_FIXED64 = 1
     WIRE_BYTES = 2
-    TIME_FLOOR = 2001           # wire.py: what Kudu has no field for
+    TIME_FLOOR = 2001           # consensus/transport/wire.py: what Kudu has no field for
     # ConsensusRequestPB
     TABLET_ID = 1
     CALLER_UUID = 2

@@ -1,4 +1,4 @@
-"""See row_ops.pxd."""
+"""See decoded_row.pxd."""
 from libc.stdint cimport INT64_MAX
 from libc.stdlib cimport calloc, free, realloc
 from libc.string cimport memcpy, memset

@@ -1,4 +1,4 @@
-"""See row_layout.pxd."""
+"""See layout.pxd."""
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdlib cimport calloc, free
 

@@ -5,4 +5,4 @@ from libc.stdint cimport uint8_t, uint32_t
 cdef struct FoundCell:
     const uint8_t* data
     uint32_t size
-    uint32_t state              # CELL_* of row_ops
+    uint32_t state              # CELL_* of decoded_row.pxd

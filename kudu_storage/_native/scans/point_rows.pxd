@@ -1,4 +1,4 @@
-"""One flushed rowset, for reads of single rows by key. See stored_rows.pyx."""
+"""One flushed rowset, for reads of single rows by key. See point_rows.pyx."""
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
 

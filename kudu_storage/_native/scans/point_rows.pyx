@@ -1,4 +1,4 @@
-"""See stored_rows.pxd.
+"""See point_rows.pxd.
 
  P1  What is found is what a scan of the row would show (RowSetReader): the same files under the same checks, and V1 to V5 of
      docs/tablet.md.

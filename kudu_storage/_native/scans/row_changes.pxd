@@ -1,4 +1,4 @@
-"""The deltas of one flushed row, from its rowset's files and stores in memory. See row_deltas.pyx."""
+"""The deltas of one flushed row, from its rowset's files and stores in memory. See row_changes.pyx."""
 from libc.stdint cimport uint32_t, uint64_t
 
 from kudu_storage._native.cfile.reader cimport CFileReader

@@ -1,4 +1,4 @@
-"""See row_deltas.pxd. What DeltaApplier does for a batch, for one row; V1 to V5 of docs/tablet.md hold here as well.
+"""See row_changes.pxd. What DeltaApplier does for a batch, for one row; V1 to V5 of docs/tablet.md hold here as well.
 
  R1  A block of a delta file is decoded and checked whole, by DeltaFile, before a row is looked for in it. Its deltas are then
      kept in the block cache, with their bytes, in file order.

@@ -1,4 +1,4 @@
-"""Reading one flushed rowset: finding a key's row, and batches of rows as they are at a snapshot. See rowset_scan.pyx."""
+"""Reading one flushed rowset: finding a key's row, and batches of rows as they are at a snapshot. See rowset.pyx."""
 from cpython.object cimport PyObject
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t

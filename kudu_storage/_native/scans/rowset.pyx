@@ -1,4 +1,4 @@
-"""See rowset_scan.pxd.
+"""See rowset.pxd.
 
 Knows column files, deltas and layouts; neither blocks nor superblocks. Python runs a few times a batch and column here,
 never per row. Invariants:

@@ -1,4 +1,4 @@
-"""Which rows of one rowset pass the tests of one column, by what is stored. See row_selection.pyx."""
+"""Which rows of one rowset pass the tests of one column, by what is stored. See selection.pyx."""
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
 
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer

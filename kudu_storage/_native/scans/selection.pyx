@@ -1,4 +1,4 @@
-"""See row_selection.pxd. Knows column files and tests; neither rowsets nor snapshots.
+"""See selection.pxd. Knows column files and tests; neither rowsets nor snapshots.
 
  P1  A block of which no row is left is not opened.
  P2  A dictionary entry is judged once for each file; codewords are then looked up, and not even read where all entries
