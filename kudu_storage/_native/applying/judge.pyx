@@ -1,4 +1,4 @@
-"""The judge of judge.pxd, callable from Python: for tests, and for people who want to see a row judged."""
+"""The judge of judge.pxd, callable from Python: for tests, and to see by hand how a row is judged."""
 
 OUTCOMES = {
     "failed": OUTCOME_FAILED, "nothing": OUTCOME_NOTHING, "mutated": OUTCOME_MUTATED, "flushed": OUTCOME_FLUSHED,

@@ -1,4 +1,4 @@
-"""The seam between those who write files and the file system: one table of file calls, real or recording.
+"""The seam between code that writes files and the file system: one table of file calls, real or recording.
 
 All writes, syncs and renames of the log and of the block stores go through a DiskOps, so that tests can fail the k-th call and compute what a crash
 would have left. Calls return 0, a descriptor or a count, or -errno; they become exceptions on the caller's thread only.

@@ -34,7 +34,7 @@ cdef struct Held:
     Held* next
     Held** link             # what points to this; NULL: it was never opened
 
-cdef pthread_mutex_t _mutex     # the last one taken; held by who forks
+cdef pthread_mutex_t _mutex     # the last one taken; the thread that forks holds it
 cdef Held* _first = NULL        # under the mutex
 
 

@@ -44,8 +44,8 @@ cdef class StepLock:
         """
         Args:
             what: is done under the lock, for the error: "a write to the tablet".
-            held_long: who waits for it is at the beginning of a step, and a handler's exception may end that: the wait
-                is a window (`interruptible`).
+            held_long: a thread that waits for it is at the beginning of a step, and a handler's exception may end
+                that: the wait is a window (`interruptible`).
         """
         self._lock = PyThread_allocate_lock()
         if self._lock == NULL:

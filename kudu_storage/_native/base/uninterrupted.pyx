@@ -15,8 +15,8 @@ SystemExit, a soft time limit) comes out there. A change of files and memory tha
  U3  Handlers stay as others see them before and after: the same object, the same flags of sigaction().
  U4  Blocks may be nested; the outermost counts. In other threads they do nothing: no handler runs there.
  U5  A window (`interruptible`) lets handlers run at once, and what was noted before. It counts where it is directly
-     within the outermost block, or within the outermost of another window: who calls a step from a step of its own
-     wants it whole, its waits too.
+     within the outermost block, or within the outermost of another window: a step that calls another step
+     needs that one whole, its waits too.
  U6  What a handler calls from within a window has blocks of its own.
 
 Waits for disks and other threads belong outside, or into windows: Ctrl-C does not end what is inside.

@@ -1,4 +1,4 @@
-"""Rows held column by column; the layout and who owns what are in block.pxd.
+"""Rows held column by column; the layout and the rules of ownership are in block.pxd.
 
 Knows the column types and nothing of tablets, logs or files. Invariants:
  B1  Buffers are written only while one reference exists; a ColumnBlock's buffers never change.

@@ -1,6 +1,6 @@
 """Updates between replicas without their operations, and the answers, as most of them are. See consensus_fields.pyi.
 
-What is not as most are (errors, fields of other versions, a field twice, damage) gives None, and consensus/transport/wire.py
+An unusual message (errors, fields of other versions, a field twice, damage) gives None, and consensus/transport/wire.py
 goes on with it: protobuf reads it, and names what is wrong. So nothing here may take what that would refuse.
 
     ConsensusRequestPB     1 tablet_id  3 caller_uuid... see the enum     ConsensusResponsePB   1 responder_uuid

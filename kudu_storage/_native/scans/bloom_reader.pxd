@@ -5,7 +5,7 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from kudu_storage._native.cfile.block_cache cimport CachedBlock
 from kudu_storage._native.cfile.reader cimport CFileReader
 
-# The filter asked last, for who asks for keys in order. Zeros at first; its owner releases `block`.
+# The filter asked last, kept by a caller that asks for keys in order. Zeros at first; its owner releases `block`.
 cdef struct HeldBloom:
     CachedBlock* block
     int64_t index

@@ -34,7 +34,7 @@ cdef class KeyFinder:
     cdef uint64_t near                      # a row in `keys`
     # The row, or KEY_ABSENT: the rowset has no such key. `key_hash`: city_hash64 of the key.
     cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2 nogil
-    # The same for who has the GIL: KEY_WAITS where that would have to read a file.
+    # The same for a caller that holds the GIL: KEY_WAITS where that would have to read a file.
     cdef int64_t find_at_once(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2 nogil
     cdef int64_t _find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits) except -2 nogil
     cdef int64_t _find_in_index(self, const uint8_t* key, size_t size, bint waits) except -2 nogil

@@ -2,9 +2,9 @@
 
 An unpacked block is a CachedBlock of its own beside the one it was made from, so the block cache bounds it:
     UnpackedBlock | values, codewords or offsets | byte strings | validity        pointers lead into the same allocation
-A block is unpacked when it is asked for while its body is in the cache, so at the second visit: who reads more than the cache
-holds does not pay for rows that no reader wants. Prefix-encoded blocks, and those too large, are not unpacked: a ColumnCursor
-finds single rows in them.
+A block is unpacked when it is asked for while its body is in the cache, so at the second visit: a caller that reads more than
+the cache holds does not pay for rows that it never asks for.
+Prefix-encoded blocks, and those too large, are not unpacked: a ColumnCursor finds single rows in them.
 """
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
@@ -57,7 +57,7 @@ cdef inline const UnpackedBlock* unpacked_of(const CachedBlock* block) noexcept 
 
 cdef inline int64_t flat_at_or_before_again(const FlatIndex* flat, const uint8_t* key, size_t size,
                                             int64_t last) noexcept nogil:
-    """As flat_at_or_before(), for who asks for keys in order; `last`: what it said before, or -1."""
+    """As flat_at_or_before(), for a caller that asks for keys in order; `last`: what it said before, or -1."""
     cdef const uint8_t* other
     cdef size_t other_size
     if last >= 0:

@@ -53,7 +53,7 @@ cdef void ahead_make(LogCore* core, bint gives_way) noexcept nogil:
 
 
 cdef void _remove(LogCore* core) noexcept nogil:
-    """Of who made it AHEAD_BUSY. Call with the mutex held; it is free while the disk is at work."""
+    """Only the thread that set AHEAD_BUSY calls this, with the mutex held; that is free while the disk is at work."""
     pthread_mutex_unlock(&core.mutex)
     _remove_file(core)
     pthread_mutex_lock(&core.mutex)

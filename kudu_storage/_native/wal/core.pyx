@@ -184,7 +184,7 @@ cdef int _sync(LogCore* core) noexcept nogil:
 
 
 cdef int _cut_back(LogCore* core) noexcept nogil:
-    """Nothing behind the last whole entry stays, nor comes back after a crash: who waited was told so (K4). 0 or -EIO."""
+    """Nothing behind the last whole entry stays, nor comes back after a crash: its waiters were told so (K4). 0 or -EIO."""
     if cut_segment(core, core.offset) < 0:
         return -EIO
     return -EIO if _sync(core) < 0 else 0
@@ -302,7 +302,7 @@ cdef struct Group:
     int count
     int64_t bytes                           # in the file
     bint is_begun                           # some of it may be in the file
-    Batch* batches[GROUP_BATCHES_MAX]       # the last one's `next` is written by who appends meanwhile
+    Batch* batches[GROUP_BATCHES_MAX]       # an appending thread may write the last one's `next` meanwhile
     iovec parts[GROUP_BATCHES_MAX]
     int64_t sizes[GROUP_BATCHES_MAX]        # of each entry in the file
 
@@ -607,7 +607,7 @@ cdef void core_forget(LogCore* core, int fd) noexcept nogil:
 
 
 cdef void _announce(LogCore* core) noexcept nogil:
-    """Wake those who wait. Call with the mutex held."""
+    """Wake the waiting threads. Call with the mutex held."""
     cdef uint64_t one = 1
     if core.listeners != NULL:
         _drop_listeners(core, True, -1)

@@ -317,7 +317,7 @@ cdef class EntryIterator:
         return True
 
     cdef object hole(self, int64_t found):
-        """The error: the next operation that counts is `found`. Who calls again makes the source look again."""
+        """The error: the next operation that counts is `found`. A further call makes the source look again."""
         cdef object chunk = self.chunk, offset = None
         if self.made is not None:
             chunk = (<Entry> PyList_GET_ITEM(self.made, self.made_next - 1)).owner

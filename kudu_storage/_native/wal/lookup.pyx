@@ -2,7 +2,7 @@
 
 For each closed segment that was asked for there is an open file and four bytes an operation. Invariants:
  L1  A place is a hint. What is found there is returned only if header and body pass their checksums and the batch holds the
-     operation; everything else is None, and who looks properly then finds the words for what is wrong.
+     operation; everything else is None, and the caller then reads the segment, which says what is wrong.
  L2  Nothing is allocated by a length from disk before it was compared with what the file holds and with the limit.
  L3  At most OPEN_MAX files and MEMORY_MAX bytes of places in the process.
 May not touch: segments that are written, policy. What is in the page cache is read with the GIL held (letting go of it costs as
@@ -59,7 +59,7 @@ cdef enum:
     MEMORY_MAX = 32 << 20
 
 cdef uint64_t LENGTH_MAX = _BATCH_BYTES_MAX
-cdef uint64_t _clock = 0            # counts lookups, to tell who was not used for longest
+cdef uint64_t _clock = 0            # counts lookups, to tell which places were not used for longest
 cdef list _registered = []          # weak references to all SegmentPlaces that belong to a log
 
 

@@ -1,7 +1,7 @@
 """The state of one log's writing half, which core, ahead, index_writer and segment_files work on.
 
 A LogCore is a C struct with counted references, because the pool's threads work on it without the GIL and may outlive the
-Python object by a moment. Who touches what:
+Python object by a moment. Its fields are guarded as follows:
     under `mutex`       the queue, the indexes, the epoch, the cache, the flags
     by the one pumper   everything under "segment" and "index chunk"; `pumping` says that there is one
     `ahead`             the next segment; the thread that sets AHEAD_BUSY may use the rest of it without the mutex
@@ -33,9 +33,9 @@ cdef enum AheadState:
 cdef struct Ahead:
     # under the mutex
     AheadState state
-    bint unwanted               # AHEAD_BUSY: who is at work removes it
+    bint unwanted               # AHEAD_BUSY: the thread that makes the segment removes it
     int64_t tried_sequence      # it is made once a segment: what failed, or was not needed, is not tried again
-    # under the mutex, or of who made it AHEAD_BUSY
+    # under the mutex, or owned by the thread that set AHEAD_BUSY
     int fd                      # -1: no file
     int64_t sequence
     int64_t allocated
@@ -87,7 +87,7 @@ cdef struct LogCore:
     bint pumping
     bint scheduled                  # in the pool's list, or a pool thread has it
     bint urgent                     # a caller waits: do not linger
-    int64_t eager_serial            # what is queued behind it may wait for company (lazy)
+    int64_t eager_serial            # batches after it are lazy: they are written with later ones, or on hurry()
     bint closing
     bint closed                     # nothing is written any more
     int sync_waiters

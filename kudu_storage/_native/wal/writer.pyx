@@ -314,7 +314,7 @@ cdef class LogWriter:
         if batch == NULL:
             raise MemoryError()
         out = batch.bytes + ENTRY_HEADER_BYTES
-        # The envelope is the last entry's now; where all are alike it is everybody's.
+        # The envelope is the last entry's now; where all are alike it fits every entry.
         if varint_size(<uint64_t> index) != varint_size(<uint64_t> (index + count - 1)):
             envelope.index_end = 0
         for i in range(count):
@@ -366,7 +366,7 @@ cdef class LogWriter:
                     if not 0 < first <= next_index or (first < next_index and not replace):
                         raise BadFormat(f"an entry has index {first}, the next one is {next_index}")
                     # What an operation replaces may be of a later term than itself. So may have been what a full disk
-                    # took back, whose term new entries would get; who replaces knows the terms himself.
+                    # took back, whose term new entries would get; a caller that replaces checks the terms itself.
                     term = 0 if first < next_index else self.core.last_term if replace else self.core.term
                 if entry.index != first + count:
                     raise BadFormat(f"an entry has index {entry.index}, the next one is {first + count}")
