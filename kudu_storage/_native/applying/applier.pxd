@@ -1,22 +1,21 @@
 """Applies writes in log order, to a MemRowSet or to the delta stores of flushed rowsets. New writes, writes of a log that is
 replayed, and writes that a leader sent all go this way.
 
- A1  Operations come in index order, each once, from one thread at a time; readers may run beside it (M5 of
-     memrowset.pxd).
+ A1  Operations come in index order, each once, from one thread at a time; readers may run beside it (memrowset.M5).
  A2  judge.pxd decides what becomes of a row.
  A3  A write without a COMMIT gets one: `commit` has its results. What a COMMIT says already is believed: the row is in the
      store that it names, and what names flushed stores alone is passed over. Nothing is written down then.
  A4  A row is live in one place at most. Without a COMMIT it is looked for in the MemRowSet, then in the one that is being
      flushed, then in the rowsets (key range, bloom filter, key index). A key that is live nowhere is inserted into the
      MemRowSet.
- A5  Changes of a row that is being copied to a new rowset go to both places, and its result names both (C6 of
-     docs/tablet.md): the frozen MemRowSet's once it has heirs, those of rowsets that are `inherited`.
+ A5  Changes of a row that is being copied to a new rowset go to both places, and its result names both
+     (docs/tablet.C6): the frozen MemRowSet's once it has heirs, those of rowsets that are `inherited`.
  A6  Limits of sizes are for new writes, which each replica judges by its own, as in Kudu. A write that a log has with its
      COMMIT was taken by a server with limits that no file tells.
  A7  A log that is not synced can lose a COMMIT, and the operations behind it, although rows were flushed since. A row that a
      rowset with newer changes has is as that operation left it, or newer: it is not applied again.
  A8  Where the rowsets are not at hand (`is_log_alone`), all rows are those of the MemRowSet. A key that is not there is then
-     unknown if operations before the log are missing (J3 of judge.pxd).
+     unknown if operations before the log are missing (judge.J3).
 """
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint32_t, uint64_t

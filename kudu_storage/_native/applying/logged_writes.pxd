@@ -23,9 +23,9 @@ cdef class LoggedWrites:
     cdef readonly Applier applier
     cdef ClientSchemas schemas
     cdef Slice wanted_schema        # points into the request
-    cdef uint32_t cell_bytes_max    # A6 of applier.pxd; 0: there is no limit, for either
+    cdef uint32_t cell_bytes_max    # applier.A6; 0: there is no limit, for either
     cdef size_t key_bytes_max
-    cdef int64_t found_until        # A7 of applier.pxd: the last index that the log had when the tablet was opened
+    cdef int64_t found_until        # applier.A7: the last index that the log had when the tablet was opened
 
     # Applies a WriteRequestPB. The caller sets what `write` says of index, time and COMMIT.
     cdef int apply(self, Slice request, WriteOperation* write) except APPLY_RAISED nogil

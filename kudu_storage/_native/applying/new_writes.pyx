@@ -1,5 +1,5 @@
 """Writes that no log had before: batches of a tablet's own sessions, on their way to an Applier. The sizes of their rows are
-limited (A6 of applier.pxd). One thread at a time.
+limited (applier.A6). One thread at a time.
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.stddef cimport size_t

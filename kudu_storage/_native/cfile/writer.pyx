@@ -3,10 +3,10 @@
 Order in the file: header, data blocks with full index nodes between them, the rest of the positional index, of the
 value index, the dictionary, the footer. After an error the writer refuses further use: its block is garbage for the
 store to drop.
- W1  Each block's ordinal is the number of cells before it.
- W2  Value index keys never go down; a shortened key is above the last key of the block before and not above its own
+ O1  Each block's ordinal is the number of cells before it.
+ O2  Value index keys never go down; a shortened key is above the last key of the block before and not above its own
      block's.
- W3  A compressed block is stored raw when its codec saves less than a tenth.
+ O3  A compressed block is stored raw when its codec saves less than a tenth.
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.errno cimport ENOMEM

@@ -1,6 +1,6 @@
 """See lookup.pxd.
 
- L1  Beside the writer, as a scan (M5 of memrowset.pxd): the tree is only read through a cursor, rows and versions never
+ L1  Beside the writer, as a scan (memrowset.M5): the tree is only read through a cursor, rows and versions never
      change.
  L2  Newest version first; for each cell the first that is applied and sets it wins (_resolve in memrowset.pyx says the same).
 """

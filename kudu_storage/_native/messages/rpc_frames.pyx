@@ -1,5 +1,6 @@
 # cython: boundscheck=True, nonecheck=True
-"""Frames of krpc: cut out of received memory, and put together. The format and F1 to F5 are in rpc/framing.py.
+"""Frames of krpc: cut out of received memory, and put together. The format is in rpc/framing.py; framing.F1 to
+framing.F5 hold here.
 
 A header that is not as writers write it (unknown or doubled fields, damage) or that tells of an error gives None, and
 rpc/framing.py reads it by protobuf and names its fault. So nothing here may take a header that it would refuse.
@@ -257,7 +258,7 @@ cdef class FrameReader:
         return False
 
     cdef int _make_room(self, Py_ssize_t size) except -1:
-        """See that the frame of `size` bytes at `start` can go on to be received (F1, F2)."""
+        """See that the frame of `size` bytes at `start` can go on to be received (framing.F1, framing.F2)."""
         cdef Py_ssize_t pending = self.end - self.start, room = self.capacity - self.end
         cdef bytearray buffer
         cdef bint is_free

@@ -1,7 +1,7 @@
 """Arrow streams as row operations: no Python per row. The producer's buffers are read in place and never changed.
 
- R1  An array is released before the next one is asked for, and the stream when this object goes.
- R2  A value that does not fit is an error of its row; nothing of that row is in the batch.
+ A1  An array is released before the next one is asked for, and the stream when this object goes.
+ A2  A value that does not fit is an error of its row; nothing of that row is in the batch.
 What fits what: arrow_plans. How cells are read: arrow_cells.
 """
 from cpython.bytes cimport PyBytes_FromStringAndSize

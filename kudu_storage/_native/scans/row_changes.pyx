@@ -1,8 +1,8 @@
-"""See row_changes.pxd. What DeltaApplier does for a batch, for one row; V1 to V5 of docs/tablet.md hold here as well.
+"""See row_changes.pxd. What DeltaApplier does for a batch, for one row; docs/tablet.V1 to docs/tablet.V5 hold here too.
 
- R1  A block of a delta file is decoded and checked whole, by DeltaFile, before a row is looked for in it. Its deltas are then
+ D1  A block of a delta file is decoded and checked whole, by DeltaFile, before a row is looked for in it. Its deltas are then
      kept in the block cache, with their bytes, in file order.
- R2  A file is passed over only where its footer's statistics say that none of its deltas could matter.
+ D2  A file is passed over only where its footer's statistics say that none of its deltas could matter.
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stddef cimport size_t

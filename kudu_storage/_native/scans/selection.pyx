@@ -2,7 +2,7 @@
 
  P1  A block of which no row is left is not opened.
  P2  A dictionary entry is judged once for each file; codewords are then looked up, and not even read where all entries
-     pass or none does. The decoder has compared each codeword with the dictionary's count (D3 of block.pyx).
+     pass or none does. The decoder has compared each codeword with the dictionary's count (cfile/block.D3).
  P3  A cell that a delta changes is judged by its new value alone.
 """
 from libc.stddef cimport size_t
