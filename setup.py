@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import ClassVar
 
 from Cython import __version__ as cython_version
-from Cython.Build import cythonize
+from Cython.Compiler.Main import main as cython_main
 from setuptools import Command, Extension, setup
 from setuptools.command.build import build
 from setuptools.command.build_ext import build_ext
@@ -27,52 +27,63 @@ ROOT = Path(__file__).parent
 DEBUG = os.environ.get("KUDU_STORAGE_DEBUG") == "1"
 SANITIZE = os.environ.get("KUDU_STORAGE_SANITIZE", "")
 GENERATED = Path(os.environ.get("KUDU_STORAGE_CYTHON_DIR", "build/cython"))
+PROCESSOR_COUNT = len(os.sched_getaffinity(0))
 # Cython's own support code is compiled once, into this module, instead of into each.
 SHARED = "kudu_storage._native._cython"
+SHARED_SOURCE = Path(*SHARED.split("."))
 # Cython marks the code that runs once, at import. Optimising it takes a seventh of the compiler's time.
 COLD = ("CYTHON_SMALL_CODE", '__attribute__((cold, optimize("O0")))')
 CIMPORT = re.compile(r"^\s*from\s+((?:kudu_storage|consensus)[\w.]*)\s+cimport\s+(\w*)", re.MULTILINE)
+DIRECTIVES = {
+    "language_level": 3,
+    "boundscheck": DEBUG,
+    "wraparound": False,
+    "cdivision": True,
+    "initializedcheck": DEBUG,
+    "auto_pickle": False,       # it takes a pointer to bytes for text, and the copy then points to freed memory
+    "embedsignature": True,
+    "freethreading_compatible": False,
+}
+# Both are about the helpers that Cython writes into each module, not about our code. Where they do not match, as they
+# may not with another Cython, the build only takes longer.
+# Inlining the helpers at each of their many calls takes a seventh of the compiler's time. It still inlines small ones.
+INLINE_HELPER = re.compile(r"^static CYTHON_INLINE (?=[^(\n]*\b__Pyx)", re.MULTILINE)
+# These run at import or after an error. Optimising them takes another twelfth.
+COLD_HELPER = re.compile(
+    r"^static (?:CYTHON_UNUSED )?(?=[^(\n]*\b__[Pp]yx_+(?:AddTraceback|CreateCodeObjectForTraceback|\w+_code_objects?"
+    r"|PyCode_New|GetBuiltinName|Import\w*|check_binary_version|[GS]etVtable|MergeVtables|PyType_Ready|ExportFunction"
+    r"|ApiExport\w*|FetchCommon\w*|Raise[A-Z]\w*|WriteUnraisable|Coroutine_Throw|NonPyLong\w*|CyFunction_init)\()",
+    re.MULTILINE)
 
 
-def extensions() -> list[Extension]:
-    compile_args = ["-Og", "-g1", "-UNDEBUG"] if DEBUG else ["-O3", "-g0", "-fno-plt"]
-    compile_args += ["-fvisibility=hidden", "-Wno-unreachable-code", "-Wno-attributes"]
-    link_args: list[str] = []
+def compiler_flags() -> list[str]:
+    # -O2 would save an eighth of the compiler's time, and cost scans, flushes and replays up to a tenth of their speed.
+    flags = ["-Og", "-g1", "-UNDEBUG"] if DEBUG else ["-O3", "-g0", "-fno-plt"]
+    flags += ["-fvisibility=hidden", "-Wno-unreachable-code", "-Wno-attributes"]
     if SANITIZE:
         # Instrumented code takes more than twice as long to compile with -O1.
-        compile_args += ["-g1", "-Og", "-fno-omit-frame-pointer", f"-fsanitize={SANITIZE}"]
+        flags += ["-g1", "-Og", "-fno-omit-frame-pointer", f"-fsanitize={SANITIZE}"]
         if "undefined" in SANITIZE:
-            compile_args += ["-fno-sanitize-recover=undefined"]
-        link_args += [f"-fsanitize={SANITIZE}"]
-    # The largest come first, so that no processor is left alone with one of them at the end.
-    sources = sorted((path for package in ("kudu_storage", "consensus") for path in (ROOT / package).rglob("*.pyx")),
-                     key=lambda source: (-source.stat().st_size, source))
-    return [
-        Extension(
-            ".".join(source.relative_to(ROOT).with_suffix("").parts),
-            [str(source.relative_to(ROOT))],
-            include_dirs=["kudu_storage/_native/base", "kudu_storage/_native/cfile"],
-            # Headers only: the C is written anew when a cimport changed.
-            depends=[str(p.relative_to(ROOT)) for p in sorted((ROOT / "kudu_storage/_native").rglob("*.h"))],
-            extra_compile_args=compile_args,
-            extra_link_args=link_args,
-            define_macros=[("KUDU_STORAGE_DEBUG", "1" if DEBUG else "0"), COLD],
-        )
-        for source in (ROOT.joinpath(*SHARED.split(".")).with_suffix(".c"), *sources)
-    ]
+            flags += ["-fno-sanitize-recover=undefined"]
+    return flags
 
 
-def directives() -> dict[str, object]:
-    return {
-        "language_level": 3,
-        "boundscheck": DEBUG,
-        "wraparound": False,
-        "cdivision": True,
-        "initializedcheck": DEBUG,
-        "auto_pickle": False,       # it takes a pointer to bytes for text, and the copy then points to freed memory
-        "embedsignature": True,
-        "freethreading_compatible": False,
-    }
+def extension(source: Path) -> Extension:
+    """source: from the root."""
+    return Extension(
+        ".".join(source.with_suffix("").parts),
+        [str(GENERATED / source.with_suffix(".c"))],
+        include_dirs=["kudu_storage/_native/base", "kudu_storage/_native/cfile"],
+        depends=headers(),      # no .pxd: the C is written anew when a cimport changed
+        extra_compile_args=compiler_flags(),
+        extra_link_args=[f"-fsanitize={SANITIZE}"] if SANITIZE else [],
+        define_macros=[("KUDU_STORAGE_DEBUG", "1" if DEBUG else "0"), COLD],
+    )
+
+
+@cache
+def headers() -> list[str]:
+    return sorted(str(path.relative_to(ROOT)) for path in (ROOT / "kudu_storage/_native").rglob("*.h"))
 
 
 class BuildDescriptors(Command):
@@ -117,11 +128,24 @@ class BuildDescriptors(Command):
 
 
 class BuildExt(build_ext):
-    """Compile as many modules at a time as there are processors."""
+    """Compile as many modules at a time as there are processors, and Python's headers once for all of them."""
 
     def finalize_options(self) -> None:
         super().finalize_options()
-        self.parallel = self.parallel or os.cpu_count()
+        self.parallel = self.parallel or PROCESSOR_COUNT
+
+    def build_extensions(self) -> None:
+        header = Path(self.build_temp) / "python_api.h"
+        header.parent.mkdir(parents=True, exist_ok=True)
+        header.write_text("#define PY_SSIZE_T_CLEAN\n#include <Python.h>\n")
+        precompiled = header.with_suffix(".h.gch")
+        precompiled.unlink(missing_ok=True)
+        # A compiler that cannot precompile the header reads it as text.
+        subprocess.run([*self.compiler.compiler_so, *(f"-I{folder}" for folder in self.include_dirs), *compiler_flags(),
+                        "-x", "c-header", header, "-o", precompiled], check=False)
+        for module in self.extensions:
+            module.extra_compile_args = [*compiler_flags(), "-include", str(header)]
+        super().build_extensions()
 
 
 class BuildPy(build_py):
@@ -155,33 +179,59 @@ def last_change(source: Path) -> float:
     return max(path.stat().st_mtime for path in seen)
 
 
+def translate(sources: list[Path]) -> None:
+    """Write the C of modules, as the command `cython` does. Raises SystemExit for an error in a source."""
+    gc.set_threshold(200_000)       # else Cython spends a fifth of its time on walks through its syntax trees
+    options = [f"-X{name}={value}" for name, value in DIRECTIVES.items()]
+    for source in sources:
+        target = GENERATED / source.with_suffix(".c")
+        target.parent.mkdir(parents=True, exist_ok=True)
+        if source == SHARED_SOURCE:
+            subprocess.run([sys.executable, "-m", "cython", *options, f"--generate-shared={target}"], check=True)
+        else:
+            sys.argv = ["cython", *options, f"--shared={SHARED}", "-o", str(target), str(source)]
+            cython_main(command_line=1)
+            code = INLINE_HELPER.sub("static CYTHON_UNUSED ", target.read_text("latin-1"))
+            target.write_text(COLD_HELPER.sub("static CYTHON_UNUSED CYTHON_SMALL_CODE ", code), "latin-1")
+
+
+def translate_side_by_side(sources: list[Path]) -> None:
+    # A pool would have to pickle translate(), which it cannot find in a file that pip runs by exec().
+    workers = [multiprocessing.get_context("fork").Process(target=translate, args=(sources[first::PROCESSOR_COUNT],))
+               for first in range(min(PROCESSOR_COUNT, len(sources)))]
+    for worker in workers:
+        worker.start()
+    for worker in workers:
+        worker.join()
+    if any(worker.exitcode for worker in workers):
+        raise SystemExit("Cython could not translate a module; its message stands above")
+
+
+def is_translated(source: Path) -> bool:
+    target = GENERATED / source.with_suffix(".c")
+    return target.exists() and (source == SHARED_SOURCE or target.stat().st_mtime > last_change(ROOT / source))
+
+
 def native_modules() -> list[Extension]:
     """With the C of each module. What an earlier build left is taken while it fits.
 
-    cythonize() would make all of it anew in each installation by pip, whose copy of Cython is as new as that.
+    cythonize() would make all of it anew in each installation by pip, whose copy of Cython is as new as that, and it
+    spends four seconds of one processor on the search for cimported files.
     """
-    all_modules, wanted = extensions(), f"{cython_version} {directives()} {SHARED}"
+    # The largest come first, so that no processor is left alone with one of them at the end.
+    found = sorted((path for package in ("kudu_storage", "consensus") for path in (ROOT / package).rglob("*.pyx")),
+                   key=lambda source: (-source.stat().st_size, source))
+    sources = [SHARED_SOURCE, *(path.relative_to(ROOT) for path in found)]
     made_by = GENERATED / "made-by"
+    wanted = f"{cython_version} {DIRECTIVES} {SHARED} {COLD_HELPER.pattern}"
     fits = made_by.exists() and made_by.read_text() == wanted
-    left = []
-    for module in all_modules:
-        source = ROOT / module.sources[0]
-        generated = (GENERATED / module.sources[0]).with_suffix(".c")
-        if fits and generated.exists() and (module.name == SHARED or generated.stat().st_mtime > last_change(source)):
-            module.sources = [str(generated)]
-        else:
-            left.append(module)
-    (GENERATED / SHARED.replace(".", "/")).parent.mkdir(parents=True, exist_ok=True)
-    gc.set_threshold(200_000)       # else Cython spends a fifth of its time on walks through its syntax trees
-    made = {module.name: module for module in cythonize(
-        left, build_dir=str(GENERATED), compiler_directives=directives(), nthreads=os.cpu_count() or 1, force=True,
-        shared_utility_qualified_name=SHARED)}
+    if not fits:
+        made_by.unlink(missing_ok=True)
+    translate_side_by_side([source for source in sources if not (fits and is_translated(source))])
     made_by.write_text(wanted)
-    return [made.get(module.name, module) for module in all_modules]
+    return [extension(source) for source in sources]
 
 
-# Cython's workers would run this file again with the start method that newer Pythons have.
-multiprocessing.set_start_method("fork", force=True)
 setup(
     ext_modules=native_modules(),
     cmdclass={"build_descriptors": BuildDescriptors, "build_ext": BuildExt, "build_py": BuildPy},
