@@ -1,9 +1,9 @@
 # cython: boundscheck=True, nonecheck=True
-"""Frames of krpc: cut out of received memory, and put together. The format is in rpc/framing.py; framing.F1 to
+"""Frames of krpc: cut out of received memory, and put together. The format is in rpc/core/framing.py; framing.F1 to
 framing.F5 hold here.
 
 A header that is not as writers write it (unknown or doubled fields, damage) or that tells of an error gives None, and
-rpc/framing.py reads it by protobuf and names its fault. So nothing here may take a header that it would refuse.
+rpc/core/framing.py reads it by protobuf and names its fault. So nothing here may take a header that it would refuse.
 """
 cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_CheckBuffer, PyObject_GetBuffer
