@@ -17,8 +17,8 @@ from typing import Any, Final, TypeVar
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.wal.cuts import Voids
 from kudu_storage._native.wal.entries import Entry
+from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
@@ -139,7 +139,8 @@ class Log(ReadableLog, LogAppender):
             header = SegmentHeader(
                 recovered.tablet_id or (tablet_id or secrets.token_hex(16)).encode(), options.codec,
                 recovered.schema if schema is None and recovered.schema is not None else given_schema)
-            return cls(folder, options, header, recovered, _make_writer(folder, options, header, recovered, Voids()))
+            writer = _make_writer(folder, options, header, recovered, Truncations())
+            return cls(folder, options, header, recovered, writer)
         except BaseException:
             if folder is not None:
                 folder.close()
@@ -419,14 +420,14 @@ class Log(ReadableLog, LogAppender):
                 return
             with self._whole_step():
                 # Record the cut before and after it: a reader that starts in between must notice the second record.
-                self._reading.voids.add(index)
+                self._reading.truncations.add(index)
                 try:
                     self._cut(index)
                 except BaseException as error:
                     self._go_on_after(error)
                     raise
                 finally:
-                    self._reading.voids.add(index)
+                    self._reading.truncations.add(index)
 
     def _cut(self, index: int) -> None:
         self._writer.close()
@@ -465,7 +466,7 @@ class Log(ReadableLog, LogAppender):
 
     def _replace_writer(self) -> None:
         end = dataclasses.replace(self._recovered, last_timestamp=int(self._writer.last_timestamp))
-        writer = _make_writer(self._folder, self._options, self._header, end, self._reading.voids,
+        writer = _make_writer(self._folder, self._options, self._header, end, self._reading.truncations,
                               int(self._writer.term))
         self._finalizer.detach()
         self._writer = self._reading.writer = writer
@@ -517,8 +518,8 @@ def _begun_behind(begin: OpId | None, path: str, recovered: Recovered) -> Recove
     return recovered
 
 
-def _make_writer(folder: LogFolder, options: LogOptions, header: SegmentHeader, recovered: Recovered, voids: Voids,
-                 term: int = 1) -> LogWriter:
+def _make_writer(folder: LogFolder, options: LogOptions, header: SegmentHeader, recovered: Recovered,
+                 truncations: Truncations, term: int = 1) -> LogWriter:
     """A writer that goes on where the files end, in a segment of its own."""
     before, after = header.parts()
     last = recovered.last
@@ -527,7 +528,7 @@ def _make_writer(folder: LogFolder, options: LogOptions, header: SegmentHeader, 
         interval_s=options.interval_s, segment_bytes=options.segment_bytes, queued_bytes_max=options.queued_bytes_max,
         cache_bytes_max=options.cache_bytes_max, sequence=recovered.sequence, term=max(last.term, term),
         last_term=last.term, next_index=last.index + 1, last_timestamp=recovered.last_timestamp, lock=folder.identity,
-        voids=voids, disk=folder.disk)
+        truncations=truncations, disk=folder.disk)
     writer.folder_lock = folder.lock
     return writer
 

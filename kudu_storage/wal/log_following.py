@@ -36,7 +36,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         self._from_index = from_index
         self._timeout = seconds_of(timeout)
         self._index = 0                         # of the next entry; 0: not begun
-        self._voids = 0                         # cuts and replacements that this follower knows of
+        self._truncations = 0                         # cuts and replacements that this follower knows of
         self._now: Iterator[Entry] | None = None        # entries that are there
         self._part: deque[Entry] = deque()      # the same, for an event loop
         self._busy = False                      # a task awaits the next one
@@ -52,19 +52,19 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
     # -- both ----------------------------------------------------------------------------------------------------------
     def _begin(self, log: Log) -> None:
         log._require_open()
-        self._voids = log._reading.voids.count      # earlier cuts: what becomes void from here on is noticed
+        self._truncations = log._reading.truncations.count      # so far: later ones are noticed
         self._index = log._start(self._from_index, log._writer.written_index)
 
     def _is_there(self, log: Log) -> bool:
         """Whether the next entry is acknowledged. Raises NotYetWritten when those given are void, LogClosed."""
-        self._voids = log._reading.check_follows(self._index, self._voids)
+        self._truncations = log._reading.check_follows(self._index, self._truncations)
         if self._index > log._writer.written_index:
             return False
         log._require_open()                     # closed with entries that this follower has not seen: it is told
         return True
 
     def _entries(self, log: Log, max_bytes: int | None = None) -> Iterator[Entry]:
-        source = log._reading.source(log._view, self._voids)
+        source = log._reading.source(log._view, self._truncations)
         return EntryIterator(source, self._index, log._writer.written_index, max_bytes)
 
     def _require_to_come(self, log: Log, error: Collected | NotYetWritten) -> None:
@@ -72,7 +72,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
 
         What was not written when it was read may be by now.
         """
-        self._voids = log._reading.check_follows(self._index, self._voids)
+        self._truncations = log._reading.check_follows(self._index, self._truncations)
         if isinstance(error, Collected) and self._index <= log._writer.written_index:
             raise error
 
@@ -143,7 +143,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
                 if log is None:
                     raise StopAsyncIteration
                 if self._part:
-                    if log._reading.voids.count == self._voids:
+                    if log._reading.truncations.count == self._truncations:
                         entry = self._part.popleft()
                         self._index = entry.index + 1
                         return entry

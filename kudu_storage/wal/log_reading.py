@@ -77,8 +77,8 @@ class LogReading:
         self._index = IndexReader(path)
         self._replaced = ReplacedOperations()
         # Cuts and replacements. Readers begun before one must not go on behind it.
-        self.voids = writer.voids
-        self._places = Places(self.voids)
+        self.truncations = writer.truncations
+        self._places = Places(self.truncations)
         self.find = self._places.find
 
     # -- what happens to the files -------------------------------------------------------------------------------------
@@ -90,7 +90,7 @@ class LogReading:
         Raises:
             NotYetWritten: what the follower was given is void.
         """
-        count, stayed = self.voids.since(count)
+        count, stayed = self.truncations.since(count)
         if stayed < index - 1:
             raise NotYetWritten(f"operations above index {stayed} were truncated or replaced after they were read",
                                 path=self.path, advice="read from there again")
@@ -107,16 +107,16 @@ class LogReading:
             self._index.invalidate()
             self._places.clear()
             self._replaced.forget()
-            self.voids.forget_replaced()
+            self.truncations.forget_replaced()
 
     def close(self) -> None:
         self._index.close()
         self._places.clear()
 
     # -- reading -------------------------------------------------------------------------------------------------------
-    def source(self, view: View, void_count: int | None = None) -> Source:
-        """void_count: that of a follower, which must not go on in another history wherever it begins."""
-        return Source(self, view, void_count)
+    def source(self, view: View, truncation_count: int | None = None) -> Source:
+        """truncation_count: that of a follower, which must not go on in another history wherever it begins."""
+        return Source(self, view, truncation_count)
 
     def batch_source(self, view: View) -> Source:
         """For log_batches, which passes operations on as they were logged: an Entry has only a part of that."""
@@ -204,7 +204,7 @@ class LogReading:
         if owner is None or owner[0].is_open:
             return False
         facts, below = owner
-        first, last, below = facts.first_index, facts.last_index, min(below, self.voids.replaced_from)
+        first, last, below = facts.first_index, facts.last_index, min(below, self.truncations.replaced_from)
         if first is None or last is None or min(last, below - 1) < index:
             return False
         last = min(last, below - 1)
@@ -260,11 +260,11 @@ class Source:
     sift: takes what still counts out of a chunk of a segment that replaces some of its own operations.
     """
 
-    def __init__(self, reading: LogReading, view: View, void_count: int | None = None,
+    def __init__(self, reading: LogReading, view: View, truncation_count: int | None = None,
                  sift: Callable[[BatchChunk, int, int, Cuts], Any] = chunk_entries) -> None:
         self._sift = sift
         self._reading = reading
-        self.voids = reading.voids
+        self.truncations = reading.truncations
         self._view = view               # refers to the log, which stays while it is read
         self._place: Place | None = None
         self._read: Place | None = None         # the last one that was read to its end (its file is closed)
@@ -272,32 +272,32 @@ class Source:
         self._chunk_bytes = CHUNK_BYTES
         self._asked = -1
         # The first index that was asked for; 0: of a follower, which was given what was before.
-        self._begin = -1 if void_count is None else 0
-        self.void_count = reading.voids.count if void_count is None else void_count
+        self._begin = -1 if truncation_count is None else 0
+        self.truncation_count = reading.truncations.count if truncation_count is None else truncation_count
 
     def __call__(self, index: int) -> Part:
         """The next part, which holds `index`. Raises Collected, NotYetWritten, CorruptionError, DiskError."""
         if self._begin < 0:
             self._begin = index
         while True:
-            if self.voids.count != self.void_count:
+            if self.truncations.count != self.truncation_count:
                 self._look_again_at(index)
             try:
                 part = self._next(index)
             except (KuduStorageError, OSError):
-                if self.voids.count == self.void_count:
+                if self.truncations.count == self.truncation_count:
                     raise
                 continue                # it fell over the cut
             # Asked after the part was found: a cut that it does not know of, it does not show either.
-            if self.voids.count == self.void_count:
+            if self.truncations.count == self.truncation_count:
                 return part
 
     def _look_again_at(self, index: int) -> None:
         """After a cut: what was found so far may be from before it. Raises NotYetWritten."""
         if index > self._begin:
-            self.void_count = self._reading.check_follows(index, self.void_count)
+            self.truncation_count = self._reading.check_follows(index, self.truncation_count)
         else:
-            self.void_count = self._reading.voids.count
+            self.truncation_count = self._reading.truncations.count
         self.close()
         self._asked = -1
 

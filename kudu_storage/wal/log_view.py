@@ -13,8 +13,8 @@ import threading
 from collections.abc import Iterator
 from typing import Any, Final
 
-from kudu_storage._native.wal.cuts import Voids
 from kudu_storage._native.wal.entries import Entry, EntryIterator
+from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.errors import (
@@ -45,7 +45,7 @@ class _NoWriter:
     """What reading asks of a writer, where there is none: it has no cache, and replaces nothing in a fixed view."""
 
     def __init__(self) -> None:
-        self.voids = Voids()
+        self.truncations = Truncations()
 
     def cached(self, index: int) -> None:
         return None

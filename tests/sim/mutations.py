@@ -259,7 +259,7 @@ LOG = [
              "tests/crash/test_log_crash.py tests/crash/test_log_recovery.py", "stack"),
     Mutation("reading", "replaced operations are read from disk", "kudu_storage/wal/log_batches.py", "min(last, below - 1)", "last", "",
              "tests/unit/test_replica_log_port.py", "stack"),
-    Mutation("reading", "readers are not told what a group replaced", _LOG, "            if batch.first_index <= last and core.voids != NULL:\n",
+    Mutation("reading", "readers are not told what a group replaced", _LOG, "            if batch.first_index <= last and core.truncations != NULL:\n",
              "            if False:\n", "", "tests/unit/test_log_replaced.py tests/unit/test_log_replacing.py", "stack"),
     Mutation("wal/core.K8", "a log that lost its folder makes a segment ahead in another's", _AHEAD, "_temporary_name(core, name) if is_own_folder(core) else -ESTALE", "_temporary_name(core, name)", "",
              "tests/unit/test_log_folder.py", ""),

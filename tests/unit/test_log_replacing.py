@@ -15,7 +15,7 @@ from typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage._native.base.disk import RecordingDisk
-from kudu_storage._native.wal.cuts import Voids
+from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, NoSpace, NotYetWritten, WaitTimeout
 from kudu_storage.wal import log_replaced
@@ -211,24 +211,24 @@ def test_readers_see_one_history_or_the_next_while_operations_are_replaced(tmp_p
 
 # -- the account of it -------------------------------------------------------------------------------------------------
 def test_cuts_are_told_to_those_who_began_before_them() -> None:
-    voids = Voids()
-    assert (voids.count, voids.since(0), voids.replaced_from) == (0, (0, NEVER), NEVER)
+    truncations = Truncations()
+    assert (truncations.count, truncations.since(0), truncations.replaced_from) == (0, (0, NEVER), NEVER)
     for stayed in (10, 30, 20):
-        voids.add(stayed)
-    assert [voids.since(n) for n in range(4)] == [(3, 10), (3, 20), (3, 20), (3, NEVER)]
-    assert voids.replaced_from == NEVER         # what is cut off is found by no place: these are forgotten as a whole
-    voids.add(5)
-    assert [voids.since(n)[1] for n in range(5)] == [5, 5, 5, 5, NEVER]
+        truncations.add(stayed)
+    assert [truncations.since(n) for n in range(4)] == [(3, 10), (3, 20), (3, 20), (3, NEVER)]
+    assert truncations.replaced_from == NEVER   # what is cut off is found by no place: these are forgotten as a whole
+    truncations.add(5)
+    assert [truncations.since(n)[1] for n in range(5)] == [5, 5, 5, 5, NEVER]
 
 
 def test_of_very_many_cuts_none_is_missed() -> None:
-    voids = Voids()
+    truncations = Truncations()
     for stayed in range(1, 1001):
-        voids.add(stayed)
+        truncations.add(stayed)
     for known in range(1000):
-        assert voids.since(known)[1] <= known + 1
-    assert [voids.since(known)[1] for known in range(950, 1000)] == list(range(951, 1001))
-    assert voids.since(1000) == (1000, NEVER)
+        assert truncations.since(known)[1] <= known + 1
+    assert [truncations.since(known)[1] for known in range(950, 1000)] == list(range(951, 1001))
+    assert truncations.since(1000) == (1000, NEVER)
 
 
 

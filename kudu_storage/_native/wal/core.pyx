@@ -38,7 +38,7 @@ from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_fixed3
 from kudu_storage._native.wal.ahead cimport ahead_drop, ahead_make, ahead_take, ahead_want, watch_idle
 from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, batch_memory, batch_release, epoch_release
 from kudu_storage._native.wal.cache cimport cache_clear, cache_drop_unwritten, cache_put, cache_trim
-from kudu_storage._native.wal.cuts cimport voids_add, voids_release
+from kudu_storage._native.wal.truncations cimport truncations_add, truncations_release
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
 from kudu_storage._native.wal.index_writer cimport index_batch, index_drop, index_flush
 from kudu_storage._native.wal.segment_files cimport (
@@ -79,7 +79,7 @@ cdef void core_release(LogCore* core) noexcept nogil:
     if core.ahead.fd >= 0:
         core.ops.close(core.disk, core.ahead.fd)
     _drop_listeners(core, False, -1)
-    voids_release(core.voids)
+    truncations_release(core.truncations)
     pthread_mutex_destroy(&core.mutex)
     pthread_cond_destroy(&core.progress)
     pthread_cond_destroy(&core.work)
@@ -540,8 +540,8 @@ cdef void _finish_group(LogCore* core, Group* group, bint synced) noexcept nogil
         core.queued_bytes -= batch_memory(batch)
         core.bytes_written += group.sizes[i]
         if batch.kind == ENTRY_REPLICATE:
-            if batch.first_index <= last and core.voids != NULL:
-                voids_add(core.voids, batch.first_index - 1, True)
+            if batch.first_index <= last and core.truncations != NULL:
+                truncations_add(core.truncations, batch.first_index - 1, True)
             last = batch.first_index + batch.count - 1
             core.written_term = batch.term
         serial = batch.serial

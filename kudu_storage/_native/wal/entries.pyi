@@ -51,8 +51,8 @@ class EntryIterator(Generic[_T]):
     index from which on later segments replace its operations; or entries that were looked through already. It raises
     when there is none. If it has a method missing(index, found, offset), operations follow each other without a gap:
     else what this returns is raised, where `found` (in the batch at this offset of the segment) stands for `index`.
-    If it has `voids`, and the `void_count` up to which it knows them, it is asked again before the next entry when
-    something was cut off or replaced.
+    If it has `truncations`, and the `truncation_count` up to which it knows them, it is asked again before the
+    next entry when something was cut off or replaced.
     """
 
     def __init__(self, source: Callable[[int], CachedBatch | tuple[BatchChunk, int] | list[Entry]], index: int,

@@ -13,7 +13,7 @@ from kudu_storage._native.base.atomics cimport kudu_load
 from kudu_storage._native.encoding.cursor cimport Field, cursor_left, cursor_of, read_field, read_varint
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_NO_OP, LogEntry, next_entry
 from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, batch_release
-from kudu_storage._native.wal.cuts cimport Voids
+from kudu_storage._native.wal.truncations cimport Truncations
 from kudu_storage._native.wal.segment cimport BatchChunk
 
 from kudu_storage.common.opid import OpId
@@ -204,8 +204,8 @@ cdef class EntryIterator:
 
     cdef object source
     cdef object missing         # of the source: the error of operations that should be there; None: jumps are no error
-    cdef Voids voids            # of the source: what was cut off or replaced; None: nothing ever is
-    cdef int64_t void_count     # the source's: what it gave does not count after another cut
+    cdef Truncations truncations            # of the source: what was cut off or replaced; None: nothing ever is
+    cdef int64_t truncation_count     # the source's: what it gave does not count after another cut
     cdef bint as_bytes
     cdef bint ended
     cdef bint asking            # the source, which may let other threads run
@@ -224,7 +224,7 @@ cdef class EntryIterator:
     def __init__(self, source, int64_t index, int64_t end, max_bytes=None, *, bint as_bytes=False):
         self.source = source
         self.missing = getattr(source, "missing", None)
-        self.voids = getattr(source, "voids", None)
+        self.truncations = getattr(source, "truncations", None)
         self.index = index
         self.end = end
         self.left = INT64_MAX if max_bytes is None else min(max(max_bytes, 0), INT64_MAX)
@@ -240,7 +240,8 @@ cdef class EntryIterator:
         cdef Entry entry
         while not self.ended:
             status = 1
-            if self.voids is not None and self.void_count != kudu_load(&self.voids.list.count) and self.index <= self.end:
+            if self.truncations is not None and self.truncation_count != kudu_load(&self.truncations.list.count) \
+                    and self.index <= self.end:
                 self.let_go()       # the source is asked again, and knows whether this reader may go on
             while cursor_left(&self.cursor):
                 status = take_entry(&self.cursor, &found)
@@ -298,8 +299,8 @@ cdef class EntryIterator:
         self.asking = True
         try:
             given = self.source(self.index)
-            if self.voids is not None:
-                self.void_count = self.source.void_count
+            if self.truncations is not None:
+                self.truncation_count = self.source.truncation_count
         finally:
             self.asking = False
         if isinstance(given, CachedBatch):
@@ -334,7 +335,7 @@ cdef class EntryIterator:
 
     cdef int end_now(self) except -1:
         self.ended = True
-        self.source = self.missing = self.voids = None
+        self.source = self.missing = self.truncations = None
         return self.let_go()
 
 

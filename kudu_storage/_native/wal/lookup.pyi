@@ -1,7 +1,7 @@
 from typing import final
 
-from kudu_storage._native.wal.cuts import Voids
 from kudu_storage._native.wal.entries import Entry
+from kudu_storage._native.wal.truncations import Truncations
 
 @final
 class SegmentPlaces:
@@ -28,9 +28,9 @@ class Places:
     """Those of a log's segments that were asked for. Their number and memory in the process are bounded: those that
     were not used for longest go. Any thread.
 
-    voids: operations that it says were replaced are not found here."""
+    truncations: operations that it says were replaced are not found here."""
 
-    def __new__(cls, voids: Voids | None = None) -> Places: ...
+    def __new__(cls, truncations: Truncations | None = None) -> Places: ...
     def find(self, index: int) -> Entry | None:
         """The operation; None: nothing is known of it here, or what is there is not it. Then look properly."""
     def covers(self, index: int) -> bool: ...

@@ -28,7 +28,7 @@ from kudu_storage._native.base.thread_pool cimport fork_generation
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
 from kudu_storage._native.wal.entries cimport Entry, Found, make_entry, take_entry
-from kudu_storage._native.wal.cuts cimport Voids
+from kudu_storage._native.wal.truncations cimport Truncations
 
 from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX as _BATCH_BYTES_MAX
 from kudu_storage.errors import InvalidArgument
@@ -197,12 +197,12 @@ cdef class SegmentPlaces:
 cdef class Places:
     cdef list segments              # by first operation; their operations do not overlap
     cdef int64_t fork_generation    # a child of a fork has no log
-    cdef Voids voids                # operations from voids.replaced_from on are not found here any more; None: all are
+    cdef Truncations truncations    # operations from its replaced_from on are not found here any more; None: all are
     cdef object __weakref__
 
-    def __cinit__(self, Voids voids=None):
+    def __cinit__(self, Truncations truncations=None):
         self.segments = []
-        self.voids = voids
+        self.truncations = truncations
         self.fork_generation = fork_generation()
 
     def __len__(self):
@@ -227,7 +227,7 @@ cdef class Places:
         cdef SegmentPlaces places = self.of(index)
         if places is None or self.fork_generation != fork_generation():
             return None
-        if self.voids is not None and index >= kudu_load(&self.voids.list.replaced_from):
+        if self.truncations is not None and index >= kudu_load(&self.truncations.list.replaced_from):
             return None
         _clock += 1
         places.used = _clock

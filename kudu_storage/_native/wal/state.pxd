@@ -16,7 +16,7 @@ from kudu_storage._native.base.posix cimport pthread_cond_t, pthread_mutex_t
 from kudu_storage._native.base.thread_pool cimport Job
 from kudu_storage._native.wal.batch cimport Batch, Epoch
 from kudu_storage._native.wal.cache cimport BatchCache
-from kudu_storage._native.wal.cuts cimport VoidList
+from kudu_storage._native.wal.truncations cimport TruncationList
 
 cdef enum Durability:
     DURABILITY_FSYNC = 0        # acknowledged when synced
@@ -75,7 +75,7 @@ cdef struct LogCore:
     int64_t segment_bytes
     int64_t idle_us                 # without a group for so long a log lets go of space
     bint zero_ahead                 # zeros are written ahead of small groups (DURABILITY_FSYNC)
-    VoidList* voids
+    TruncationList* truncations
     size_t queued_bytes_max
     int64_t fork_generation
     uint64_t lock_device            # of the folder's lock file, and its inode; 0: the writer's maker holds none

@@ -5,7 +5,7 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from kudu_storage._native.base.disk cimport Disk
 from kudu_storage._native.wal.batch cimport Batch, Epoch
-from kudu_storage._native.wal.cuts cimport Voids
+from kudu_storage._native.wal.truncations cimport Truncations
 from kudu_storage._native.wal.state cimport LogCore
 
 cdef class Append:
@@ -23,7 +23,7 @@ cdef class LogWriter:
     cdef LogCore* core
     cdef Disk disk
     cdef readonly str path
-    cdef readonly Voids voids       # what was cut off or replaced
+    cdef readonly Truncations truncations       # what was cut off or replaced
     cdef readonly object waiters    # what wait_async gives its futures to; set by the room above
     cdef public object folder_lock          # goes after this, which writes until it goes
     cdef public object waiter_factory       # makes them when the first token is awaited

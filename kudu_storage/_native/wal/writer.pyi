@@ -4,8 +4,8 @@ from typing import Any, final
 from typing_extensions import Buffer
 
 from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.wal.cuts import Voids
 from kudu_storage._native.wal.entries import CachedBatch
+from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import LogPoisoned
 
@@ -45,12 +45,12 @@ class LogWriter:
     @property
     def waiters(self) -> Any: ...
     @property
-    def voids(self) -> Voids: ...
+    def truncations(self) -> Truncations: ...
     def __init__(self, path: str, *, header_before: bytes, header_after: bytes, codec: int = 1, durability: int = 0,
                  interval_s: float = 0.05, segment_bytes: int = ..., queued_bytes_max: int = ...,
                  cache_bytes_max: int = ..., sequence: int = 0, term: int = 1, last_term: int = 0, next_index: int = 1,
                  last_timestamp: int = 0, idle_s: float = 5.0, zero_ahead: bool = True,
-                 lock: tuple[int, int] = (0, 0), voids: Voids | None = None,
+                 lock: tuple[int, int] = (0, 0), truncations: Truncations | None = None,
                  disk: Disk = ...) -> None: ...
     @property
     def path(self) -> str: ...

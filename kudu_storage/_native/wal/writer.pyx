@@ -30,7 +30,7 @@ from kudu_storage._native.wal.core cimport (
 from kudu_storage._native.wal.state cimport (
     AHEAD_BUSY, AHEAD_READY, BOUND_COUNT, DURABILITY_OS, Durability, Durations, Listener, LogCore,
 )
-from kudu_storage._native.wal.cuts cimport Voids, voids_retain
+from kudu_storage._native.wal.truncations cimport Truncations, truncations_retain
 from kudu_storage._native.base.payload cimport payload_bytes, payload_list
 from kudu_storage._native.base.posix cimport (
     coarse_realtime_us, monotonic_us, pthread_cond_signal, pthread_cond_wait, pthread_mutex_lock, pthread_mutex_unlock,
@@ -198,7 +198,7 @@ cdef class LogWriter:
         idle_s: without a group for so long, or up to twice that, the log lets go of space beyond 64 KiB.
         zero_ahead: write zeros ahead of small groups, for durability 0.
         lock: device and inode of the folder's lock file, if the caller holds it: the log notices when the folder is gone.
-        voids: where to tell what was replaced. Default: one of its own.
+        truncations: where to tell what was replaced. Default: one of its own.
         disk: the file system.
     """
 
@@ -206,7 +206,7 @@ cdef class LogWriter:
                   int durability=0, double interval_s=0.05, int64_t segment_bytes=8 << 20,
                   size_t queued_bytes_max=4 << 20, size_t cache_bytes_max=16 << 20, int64_t sequence=0, int64_t term=1,
                   int64_t last_term=0, int64_t next_index=1, uint64_t last_timestamp=0, double idle_s=5.0,
-                  bint zero_ahead=True, tuple lock=(0, 0), Voids voids=None, Disk disk not None=Disk()):
+                  bint zero_ahead=True, tuple lock=(0, 0), Truncations truncations=None, Disk disk not None=Disk()):
         cdef bytes encoded = path.encode("utf-8", "surrogateescape")
         self.path = path
         self.disk = disk
@@ -228,9 +228,9 @@ cdef class LogWriter:
         self.core.idle_us = max(<int64_t> (idle_s * 1e6), 1000)
         self.core.zero_ahead = zero_ahead
         self.core.lock_device, self.core.lock_inode = lock
-        self.voids = Voids() if voids is None else voids
-        voids_retain(self.voids.list)
-        self.core.voids = self.voids.list
+        self.truncations = Truncations() if truncations is None else truncations
+        truncations_retain(self.truncations.list)
+        self.core.truncations = self.truncations.list
         self.core.queued_bytes_max = queued_bytes_max
         self.core.sequence = sequence
         self.core.seen_sequence = sequence

@@ -1,4 +1,4 @@
-"""What was cut off a log or replaced in it. See cuts.pxd. Opens nothing, allocates nothing after it was made.
+"""What was cut off a log or replaced in it. See truncations.pxd. Opens nothing, allocates nothing after it was made.
 
 V1  `count` rises with each cut, and what a reader finds after it rose is of the log as the cut left it.
 V2  since(n) names an index at or below all that stayed in cuts after the first n. (Of many at rising indexes the oldest are
@@ -13,40 +13,40 @@ from kudu_storage._native.base.posix cimport (
 )
 
 
-cdef void voids_retain(VoidList* voids) noexcept nogil:
-    kudu_add(&voids.references, 1)
+cdef void truncations_retain(TruncationList* truncations) noexcept nogil:
+    kudu_add(&truncations.references, 1)
 
 
-cdef void voids_release(VoidList* voids) noexcept nogil:
-    if voids != NULL and kudu_add(&voids.references, -1) == 0:
-        pthread_mutex_destroy(&voids.mutex)
-        free(voids)
+cdef void truncations_release(TruncationList* truncations) noexcept nogil:
+    if truncations != NULL and kudu_add(&truncations.references, -1) == 0:
+        pthread_mutex_destroy(&truncations.mutex)
+        free(truncations)
 
 
-cdef void voids_add(VoidList* voids, int64_t stayed, bint replaced) noexcept nogil:
+cdef void truncations_add(TruncationList* truncations, int64_t stayed, bint replaced) noexcept nogil:
     cdef int i
-    pthread_mutex_lock(&voids.mutex)
-    while voids.held and voids.stayed[voids.held - 1] >= stayed:
-        voids.held -= 1
-    if voids.held == VOIDS_HELD:
+    pthread_mutex_lock(&truncations.mutex)
+    while truncations.held and truncations.stayed[truncations.held - 1] >= stayed:
+        truncations.held -= 1
+    if truncations.held == TRUNCATIONS_HELD:
         # The lower index with the later number stands for both (V2).
-        voids.numbers[0] = voids.numbers[1]
-        for i in range(2, VOIDS_HELD):
-            voids.numbers[i - 1] = voids.numbers[i]
-            voids.stayed[i - 1] = voids.stayed[i]
-        voids.held -= 1
-    voids.numbers[voids.held] = voids.count + 1
-    voids.stayed[voids.held] = stayed
-    voids.held += 1
-    if replaced and stayed + 1 < voids.replaced_from:
-        kudu_store(&voids.replaced_from, stayed + 1)
-    kudu_store(&voids.count, voids.count + 1)
-    pthread_mutex_unlock(&voids.mutex)
+        truncations.numbers[0] = truncations.numbers[1]
+        for i in range(2, TRUNCATIONS_HELD):
+            truncations.numbers[i - 1] = truncations.numbers[i]
+            truncations.stayed[i - 1] = truncations.stayed[i]
+        truncations.held -= 1
+    truncations.numbers[truncations.held] = truncations.count + 1
+    truncations.stayed[truncations.held] = stayed
+    truncations.held += 1
+    if replaced and stayed + 1 < truncations.replaced_from:
+        kudu_store(&truncations.replaced_from, stayed + 1)
+    kudu_store(&truncations.count, truncations.count + 1)
+    pthread_mutex_unlock(&truncations.mutex)
 
 
-cdef class Voids:
+cdef class Truncations:
     def __cinit__(self):
-        self.list = <VoidList*> calloc(1, sizeof(VoidList))
+        self.list = <TruncationList*> calloc(1, sizeof(TruncationList))
         if self.list == NULL:
             raise MemoryError()
         self.list.references = 1
@@ -54,7 +54,7 @@ cdef class Voids:
         pthread_mutex_init(&self.list.mutex, NULL)
 
     def __dealloc__(self):
-        voids_release(self.list)
+        truncations_release(self.list)
 
     @property
     def count(self):
@@ -65,7 +65,7 @@ cdef class Voids:
         return kudu_load(&self.list.replaced_from)
 
     def add(self, int64_t stayed):
-        voids_add(self.list, stayed, False)
+        truncations_add(self.list, stayed, False)
 
     def since(self, int64_t count):
         cdef int64_t now, stayed = INT64_MAX

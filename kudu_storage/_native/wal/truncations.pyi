@@ -1,4 +1,4 @@
-class Voids:
+class Truncations:
     """What was cut off a log, or replaced in it, since it was opened. Any thread."""
 
     @property

@@ -9,22 +9,22 @@ from libc.stdint cimport int64_t
 from kudu_storage._native.base.posix cimport pthread_mutex_t
 
 cdef enum:
-    VOIDS_HELD = 64
+    TRUNCATIONS_HELD = 64
 
-cdef struct VoidList:
+cdef struct TruncationList:
     int64_t references              # kudu_add
     pthread_mutex_t mutex
     int64_t count                   # written under the mutex; read by kudu_load, too
     int64_t replaced_from           # the lowest operation that was replaced, INT64_MAX: none; as `count`
     int held
-    int64_t numbers[VOIDS_HELD]     # only those behind which none cut deeper: rising, as `stayed`
-    int64_t stayed[VOIDS_HELD]
+    int64_t numbers[TRUNCATIONS_HELD]     # only those behind which none cut deeper: rising, as `stayed`
+    int64_t stayed[TRUNCATIONS_HELD]
 
-cdef void voids_retain(VoidList* voids) noexcept nogil
-cdef void voids_release(VoidList* voids) noexcept nogil
+cdef void truncations_retain(TruncationList* truncations) noexcept nogil
+cdef void truncations_release(TruncationList* truncations) noexcept nogil
 # Operations above `stayed` are void; `replaced`: by others that are in the log from this moment on.
-cdef void voids_add(VoidList* voids, int64_t stayed, bint replaced) noexcept nogil
+cdef void truncations_add(TruncationList* truncations, int64_t stayed, bint replaced) noexcept nogil
 
-cdef class Voids:
-    """Python's handle on a VoidList. Any thread."""
-    cdef VoidList* list
+cdef class Truncations:
+    """Python's handle on a TruncationList. Any thread."""
+    cdef TruncationList* list
