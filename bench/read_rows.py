@@ -16,7 +16,7 @@ import resource
 import statistics
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -24,6 +24,7 @@ from typing import Any
 import polars
 import pyarrow
 import pyarrow.csv
+from rounds import spread
 
 import kudu_storage.client as kudu
 from kudu_storage.common.schema import Schema
@@ -83,10 +84,6 @@ def ours(path: Path, schema: Schema) -> pyarrow.Table:
 def arrow(path: Path, threads: bool) -> pyarrow.Table:
     return pyarrow.csv.read_csv(path, read_options=pyarrow.csv.ReadOptions(use_threads=threads),
                                 convert_options=pyarrow.csv.ConvertOptions(column_types=ARROW))
-
-
-def spread(ratios: Sequence[float]) -> str:
-    return f"{statistics.median(ratios):6.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
 
 
 def compare(path: Path, rounds: int) -> None:

@@ -7,10 +7,9 @@ from __future__ import annotations
 import json
 import os
 import re
-import statistics
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -59,10 +58,6 @@ def clocked(work: Callable[[], object]) -> Took:
 def processor_seconds(pid: int) -> float:
     """Of another process, by its own clock: what clock_getcpuclockid() gives on Linux."""
     return time.clock_gettime(~pid << 3 | 2)
-
-
-def spread(values: Sequence[float]) -> str:
-    return f"{statistics.median(values):6.2f} ({min(values):.2f} to {max(values):.2f})"
 
 
 def load() -> str:

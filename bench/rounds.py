@@ -17,9 +17,10 @@ def print_rounds(title: str, rounds: Mapping[str, Sequence[Figures]]) -> None:
         columns = [[figures[name] for figures in side] for side in sides]
         if len(columns) == 2 and all(columns[1]):
             columns.append([first / second for first, second in zip(*columns, strict=True)])
-        print(f"  {name:48}", *(f"{_spread(values):26}" for values in columns), flush=True)
+        print(f"  {name:48}", *(f"{spread(values):26}" for values in columns), flush=True)
 
 
-def _spread(values: Sequence[float]) -> str:
-    form = ",.0f" if statistics.median(values) >= 50 else ".2f"
+def spread(values: Sequence[float]) -> str:
+    """Median, least and greatest."""
+    form = ",.0f" if statistics.median(values) >= 100 else ".2f"
     return f"{statistics.median(values):{form}} ({min(values):{form}} to {max(values):{form}})"

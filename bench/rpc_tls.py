@@ -18,6 +18,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+from rounds import spread
+
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from real_kudu import MIB, NO_MAINTENANCE, oracle, programs
 
@@ -109,10 +111,6 @@ async def measure(server: oracle.Server, floor: Floor, rounds: int) -> None:
     for name, times in opened.items():
         print(f"opening, {name:17} {statistics.median(times):.1f} ms (tenth to ninetieth percentile "
               f"{statistics.quantiles(times, n=10)[0]:.1f} to {statistics.quantiles(times, n=10)[8]:.1f})")
-
-
-def spread(values: tuple[float, ...]) -> str:
-    return f"{statistics.median(values):,.0f} ({min(values):,.0f} to {max(values):,.0f})"
 
 
 def main() -> None:

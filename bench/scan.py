@@ -28,6 +28,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from rounds import spread
+
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "support"))
 
 import oracle
@@ -189,10 +191,6 @@ def in_turn(what: str, parts: dict[str, Callable[[], Took]], rounds: int) -> Non
             pairs = list(zip(took[name], took["ours"], strict=True))
             print(f"  x {name:8} {spread([other.real_s / ours.real_s for other, ours in pairs])} clock"
                   f"   {spread([other.cpu_s / ours.cpu_s for other, ours in pairs])} processor")
-
-
-def spread(ratios: Sequence[float]) -> str:
-    return f"{statistics.median(ratios):6.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
 
 
 # -- the run -----------------------------------------------------------------------------------------------------------

@@ -19,7 +19,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from real_kudu import MIB, NO_MAINTENANCE, Took, load, oracle, programs, spread
+from real_kudu import MIB, NO_MAINTENANCE, Took, load, oracle, programs
+from rounds import spread
 
 from consensus.tablet_copy import TabletCopyService
 from kudu_storage import Tablet

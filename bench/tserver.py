@@ -28,7 +28,8 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from real_kudu import load, oracle, processor_seconds, programs, spread
+from real_kudu import load, oracle, processor_seconds, programs
+from rounds import spread
 
 import kudu_storage.client as kudu
 from kudu_storage.client.administration.membership import Membership

@@ -14,7 +14,6 @@ import argparse
 import ctypes
 import gc
 import os
-import statistics
 import tempfile
 import threading
 import time
@@ -25,6 +24,7 @@ from pathlib import Path
 
 import numpy
 import pyarrow
+from rounds import spread
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
@@ -241,10 +241,6 @@ def line(name: str, times: list[numpy.ndarray]) -> str:
 def own(times: numpy.ndarray, period_s: float) -> numpy.ndarray:
     """Each write's time without what the one before it ran over its period."""
     return times[1:] - numpy.maximum(times[:-1] - period_s, 0)
-
-
-def spread(ratios: list[float]) -> str:
-    return f"{statistics.median(ratios):5.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
 
 
 def report(found: dict[str, Times], rounds: int, period_s: float) -> None:

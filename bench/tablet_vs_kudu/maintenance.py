@@ -15,8 +15,9 @@ from pathlib import Path
 
 import oracle
 import pyarrow
-from real_kudu import FLUSH, MIB, Took, clocked, load, quiet, spread
+from real_kudu import FLUSH, MIB, Took, clocked, load, quiet
 from replicas import copied, file_bytes, logged, serving
+from rounds import spread
 from shapes import Shape, loadgen_keys, loadgen_schema, loadgen_table
 
 from kudu_storage import Tablet

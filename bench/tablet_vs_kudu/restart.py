@@ -11,8 +11,9 @@ from pathlib import Path
 
 import oracle
 from make_log import used_bytes
-from real_kudu import FLUSH, MIB, NO_MAINTENANCE, Took, clocked, load, quiet, spread
+from real_kudu import FLUSH, MIB, NO_MAINTENANCE, Took, clocked, load, quiet
 from replicas import copied, serving
+from rounds import spread
 
 from kudu_storage import Tablet
 

@@ -19,8 +19,9 @@ from pathlib import Path
 from typing import Any
 
 import oracle
-from real_kudu import FLUSH, NO_MAINTENANCE, Took, clocked, load, processor_seconds, quiet, spread
+from real_kudu import FLUSH, NO_MAINTENANCE, Took, clocked, load, processor_seconds, quiet
 from restart import COLUMNS, fill
+from rounds import spread
 from shapes import loadgen_keys, loadgen_schema, loadgen_table
 
 from kudu_storage import Tablet
