@@ -1,0 +1,65 @@
+"""The source files, and what each imports or cimports. Nothing of them is run."""
+from __future__ import annotations
+
+import ast
+import functools
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+PACKAGES = ("kudu_storage", "consensus")
+SOURCES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*")
+                 if path.suffix in {".py", ".pyx", ".pxd"})
+_CYTHON_IMPORT = re.compile(r"^[ ]*(?:from ([\w.]+) )?c?import (\([^)]*\)|[\w., \t]+$)", re.MULTILINE)
+
+
+def name_of(path: Path) -> str:
+    """For a test's id."""
+    return str(path.relative_to(ROOT))
+
+
+def module_of(path: Path) -> str:
+    """Its name; a package stands for its __init__.py, and a .pxd for the module that it declares."""
+    parts = path.relative_to(ROOT).with_suffix("").parts
+    return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
+
+
+MODULES = {module_of(path): path for path in SOURCES}
+
+
+@functools.cache
+def syntax_of(path: Path) -> ast.Module:
+    return ast.parse(path.read_text())
+
+
+@functools.cache
+def imports_of(path: Path, *, for_annotations: bool = True) -> frozenset[str]:
+    """Modules, ours and others, also those imported within functions."""
+    names = _of_python(syntax_of(path), for_annotations) if path.suffix == ".py" else _of_cython(path.read_text())
+    return frozenset(name if name in MODULES else module for module, name in names)
+
+
+def ours_of(path: Path, *, for_annotations: bool = True) -> set[str]:
+    return {name for name in imports_of(path, for_annotations=for_annotations) if name.split(".")[0] in PACKAGES}
+
+
+def _of_python(node: ast.AST, for_annotations: bool) -> Iterator[tuple[str, str]]:
+    """`from a import b` gives a and a.b, whatever b is."""
+    if isinstance(node, ast.Import):
+        yield from ((alias.name, alias.name) for alias in node.names)
+    elif isinstance(node, ast.ImportFrom):
+        assert node.level == 0, "imports are absolute"
+        yield from ((str(node.module), f"{node.module}.{alias.name}") for alias in node.names)
+    is_left_out = not for_annotations and isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING"
+    for child in node.orelse if is_left_out else ast.iter_child_nodes(node):
+        if not isinstance(child, ast.expr):
+            yield from _of_python(child, for_annotations)
+
+
+def _of_cython(text: str) -> Iterator[tuple[str, str]]:
+    code = re.sub(r'(?s:""".*?""")|#.*', "", text)
+    for module, listed in _CYTHON_IMPORT.findall(code):
+        assert not module.startswith("."), "imports are absolute"
+        for name in (item.split()[0] for item in listed.strip("()").split(",") if item.strip()):
+            yield (module, f"{module}.{name}") if module else (name, name)

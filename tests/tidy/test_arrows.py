@@ -1,0 +1,181 @@
+"""The rooms of docs/architecture.md are the folders, and imports and cimports go the way that it says."""
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Mapping
+from graphlib import CycleError, TopologicalSorter
+from pathlib import Path
+
+import pytest
+from tidy.sources import MODULES, PACKAGES, ROOT, SOURCES, imports_of, module_of, name_of, ours_of
+
+PAGE = (ROOT / "docs/architecture.md").read_text()
+OPEN_TO_ALL = {"errors", "common", "protos"}
+FRONT = ""      # a package's own __init__.py and __main__.py
+# Each room and the rooms of its package that it may import. consensus may import all of kudu_storage.
+ARROWS = {
+    "kudu_storage": {
+        "errors": "", "common": "", "protos": "", "_native": "",
+        "table": "_native",
+        "row_files": "_native table",
+        "fs": "_native",
+        "wal": "_native fs",
+        "cfile": "_native fs",
+        "tablet": "_native table fs cfile",
+        "copies": "_native fs wal tablet",
+        "replay": "_native table fs wal cfile tablet",
+        "bootstrap": "replay",
+        "embedded": "_native table fs wal cfile tablet copies replay",
+        "replicated": "_native fs wal tablet copies replay embedded",
+        "rpc": "_native",
+        "client": "_native table rpc",
+        "cli": "_native table row_files fs wal cfile tablet copies replay embedded rpc client",
+    },
+    "consensus": {
+        "raft": "",
+        "transport": "raft",
+        "replica": "raft transport",
+        "tablet_copy": "transport",
+        "tablet": "raft transport replica",
+        "security": "",
+        "server": "security raft transport replica tablet",
+        "pages": "raft transport replica tablet server",
+        "tserver": "security raft transport replica tablet_copy tablet server pages",
+        "master": "security raft transport tablet_copy tablet server tserver pages",
+        "local": "server master tserver",
+    },
+}
+# What consensus/ takes from native modules itself, as no disk or wire room has it. All else comes through those.
+NATIVE_IN_CONSENSUS = {
+    "base.crc32c": "checksums of snapshots and of what is copied",
+    "base.follow_ups": "work that a callback of the loop leaves for its own end",
+    "base.loop_time": "the loop's clock without a call of Python",
+    "messages.consensus_fields": "fields of requests between replicas",
+    "messages.consensus_ops": "operations in these requests, as slices",
+    "wal.entries": "entries that the state machine is given",
+    "wal.operations": "operations in a log's batches, as slices",
+    "wal.writer": "tokens of what is appended",
+}
+PURE = {"__future__", "bisect", "collections", "dataclasses", "enum", "typing", "cython", "libc.stdint", "libc.stdlib"}
+NETWORK = {"socket", "asyncio", "ssl", "http", "urllib"}
+
+
+def table_of(heading: str) -> list[list[str]]:
+    """The rows of the page's table whose first heading this is."""
+    lines = PAGE[PAGE.index(f"\n| {heading} |"):].strip().split("\n\n")[0].splitlines()
+    return [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines[2:]]
+
+
+# Package -> room -> what it opens, in the page's order.
+OPENS = {package: {room.strip("`/"): opens for room, opens, *_ in table_of(f"`{package}/`")} for package in PACKAGES}
+FLOOR_OF = {room: int(floor) for floor, rooms in table_of("floor") for room in re.findall(r"`(\w+)`", rooms)}
+
+
+def place_of(module: str) -> tuple[str, str]:
+    """Package and room."""
+    package, room, *_ = [*module.split("."), FRONT]
+    return package, FRONT if room == "__main__" else room
+
+
+def folders_in(folder: Path) -> set[str]:
+    return {path.parent.name for path in folder.glob("*/__init__.py")}
+
+
+def require_no_circle(graph: Mapping[str, set[str]]) -> None:
+    try:
+        TopologicalSorter({name: targets - {name} for name, targets in graph.items()}).prepare()
+    except CycleError as error:
+        pytest.fail("a circle of imports: " + " <- ".join(error.args[1]))
+
+
+@pytest.mark.parametrize("package", PACKAGES)
+def test_the_page_has_each_room_below_those_that_it_imports(package: str) -> None:
+    rooms = list(OPENS[package])
+    assert set(rooms) == folders_in(ROOT / package) - OPEN_TO_ALL == ARROWS[package].keys() - OPEN_TO_ALL
+    for place, room in enumerate(rooms):
+        assert set(ARROWS[package][room].split()) <= set(rooms[:place]), room
+
+
+def test_the_page_has_each_native_room_on_a_floor() -> None:
+    assert FLOOR_OF.keys() == folders_in(ROOT / "kudu_storage/_native")
+
+
+@pytest.mark.parametrize("path", SOURCES, ids=name_of)
+def test_imports_follow_the_arrows(path: Path) -> None:
+    package, room = place_of(module_of(path))
+    for name in ours_of(path):
+        assert name in MODULES, f"there is no {name}"
+        other_package, other = place_of(name)
+        if other_package != package:
+            assert package == "consensus", "kudu_storage must not import consensus"
+        elif room in OPEN_TO_ALL:
+            assert other in {room, "errors"}, f"{room} must not import {name}"
+        elif other == FRONT:
+            assert room in {FRONT, "client", "cli"}, f"{room} must not import the package itself"
+        elif room != FRONT:
+            assert other in {room, *OPEN_TO_ALL, *ARROWS[package][room].split()}, f"{room} must not import {name}"
+
+
+@pytest.mark.parametrize("path", [path for path in SOURCES if path.parent.parent.name == "_native"], ids=name_of)
+def test_native_modules_take_from_lower_floors(path: Path) -> None:
+    room = path.parent.name
+    for name in ours_of(path):
+        if name.startswith("kudu_storage._native."):
+            other = name.split(".")[2]
+            assert other == room or FLOOR_OF[other] < FLOOR_OF[room], f"{room} must not take from {other}"
+
+
+def test_no_module_imports_what_imports_it() -> None:
+    """Not even within a function, which only hides the circle. What both need belongs into a module below both."""
+    graph: dict[str, set[str]] = defaultdict(set)
+    for path in SOURCES:
+        graph[module_of(path)] |= ours_of(path, for_annotations=False)
+    require_no_circle(graph)
+
+
+def test_no_folder_imports_what_imports_it() -> None:
+    """What a folder shares with the files of its parent lies in a folder beside it."""
+    def folder_of(path: Path) -> str:
+        return name_of(path if path.parent.parent == ROOT else path.parent)
+
+    graph: dict[str, set[str]] = defaultdict(set)
+    for path in SOURCES:
+        if path.parent.parent != ROOT:
+            graph[folder_of(path)] |= {folder_of(MODULES[name]) for name in ours_of(path)}
+    require_no_circle(graph)
+
+
+@pytest.mark.parametrize("path", [path for path in SOURCES if ROOT / "consensus/raft" in path.parents], ids=name_of)
+def test_the_raft_core_imports_nothing_that_could_act(path: Path) -> None:
+    """No clock, random number, file, socket or thread: values, and of the packages below it only OpId."""
+    for name in imports_of(path):
+        is_ours = name.startswith("consensus.raft") or name == "kudu_storage.common.opid"
+        assert is_ours or name in PURE or name.split(".")[0] in PURE, name
+
+
+def test_consensus_takes_from_native_modules_only_what_is_listed() -> None:
+    found = {name for path in SOURCES if ROOT / "consensus" in path.parents for name in ours_of(path)
+             if name.startswith("kudu_storage._native")}
+    assert found == {f"kudu_storage._native.{name}" for name in NATIVE_IN_CONSENSUS}
+
+
+def opens_no_sockets(path: Path) -> bool:
+    package, room = place_of(module_of(path))
+    return room in OPEN_TO_ALL or OPENS[package].get(room) in {"nothing", "files"}
+
+
+@pytest.mark.parametrize("path", list(filter(opens_no_sockets, SOURCES)), ids=name_of)
+def test_only_wire_rooms_open_sockets(path: Path) -> None:
+    # A log's tokens can be awaited; that is all of asyncio that a disk room knows.
+    banned = NETWORK - {"asyncio"} if path.name in {"log.py", "log_waiters.py"} else NETWORK
+    assert not banned & {name.split(".")[0] for name in imports_of(path)}
+
+
+def test_crcmod_is_imported_by_the_slow_twin_alone() -> None:
+    users = [path.name for path in SOURCES if any(name.startswith("crcmod") for name in imports_of(path))]
+    assert users == ["format.py"]
+
+
+def test_the_slow_twin_is_not_imported_at_run_time() -> None:
+    assert not [path for path in SOURCES if "kudu_storage.wal.format" in ours_of(path)]
