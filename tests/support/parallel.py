@@ -16,6 +16,7 @@ import pytest
 WORKERS_PER_CORE = 2        # tests with servers mostly wait
 WORKERS_MAX = 12            # each one collects all tests
 FILES_MIN = 8
+YOUNG_OBJECTS_MAX = 20_000  # between two collections; models and twins make many, and few are in cycles
 # These begin first, so that no long file is left for the end. Files that wait alternate with files that compute.
 LONGEST = (
     "sim/test_simulator", "cluster/test_faults", "interop/test_rowset_interop", "interop/test_master_interop",
@@ -49,6 +50,7 @@ def _is_worth_workers(config: pytest.Config) -> bool:
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
     """Collected tests live to the end, so the garbage collector need not walk through them again and again."""
+    gc.set_threshold(YOUNG_OBJECTS_MAX)
     gc.disable()
     try:
         return (yield)
