@@ -42,18 +42,16 @@ DIRECTIVES = {
     "initializedcheck": DEBUG,
     "auto_pickle": False,       # it takes a pointer to bytes for text, and the copy then points to freed memory
     "embedsignature": True,
+    "emit_code_comments": DEBUG,
     "freethreading_compatible": False,
 }
-# Both are about the helpers that Cython writes into each module, not about our code. Where they do not match, as they
-# may not with another Cython, the build only takes longer.
-# Inlining the helpers at each of their many calls takes a seventh of the compiler's time. It still inlines small ones.
-INLINE_HELPER = re.compile(r"^static CYTHON_INLINE (?=[^(\n]*\b__Pyx)", re.MULTILINE)
-# These run at import or after an error. Optimising them takes another twelfth.
-COLD_HELPER = re.compile(
-    r"^static (?:CYTHON_UNUSED )?(?=[^(\n]*\b__[Pp]yx_+(?:AddTraceback|CreateCodeObjectForTraceback|\w+_code_objects?"
-    r"|PyCode_New|GetBuiltinName|Import\w*|check_binary_version|[GS]etVtable|MergeVtables|PyType_Ready|ExportFunction"
-    r"|ApiExport\w*|FetchCommon\w*|Raise[A-Z]\w*|WriteUnraisable|Coroutine_Throw|NonPyLong\w*|CyFunction_init)\()",
-    re.MULTILINE)
+# Most of the C is Cython's glue between Python and our loops, and optimising it like them gains nothing. spare_glue()
+# says so to the compiler. Where its patterns do not match, as they may not with another Cython, a build takes longer.
+GLUE = ("KUDU_STORAGE_GLUE", "" if DEBUG or SANITIZE else '__attribute__((optimize("O1", "wrapv")))')
+# Helpers that run at import or after an error.
+COLD_HELPERS = (r"AddTraceback|CreateCodeObjectForTraceback|\w+_code_objects?|PyCode_New|GetBuiltinName|Import\w*"
+                r"|check_binary_version|[GS]etVtable|MergeVtables|PyType_Ready|ExportFunction|ApiExport\w*"
+                r"|FetchCommon\w*|Raise[A-Z]\w*|WriteUnraisable|Coroutine_Throw|NonPyLong\w*|CyFunction_init")
 
 
 def compiler_flags() -> list[str]:
@@ -77,7 +75,7 @@ def extension(source: Path) -> Extension:
         depends=headers(),      # no .pxd: the C is written anew when a cimport changed
         extra_compile_args=compiler_flags(),
         extra_link_args=[f"-fsanitize={SANITIZE}"] if SANITIZE else [],
-        define_macros=[("KUDU_STORAGE_DEBUG", "1" if DEBUG else "0"), COLD],
+        define_macros=[("KUDU_STORAGE_DEBUG", "1" if DEBUG else "0"), COLD, GLUE],
     )
 
 
@@ -179,6 +177,20 @@ def last_change(source: Path) -> float:
     return max(path.stat().st_mtime for path in seen)
 
 
+def spare_glue(code: str) -> str:
+    """Saves a third of the compiler's time. `cdef` functions, and all of ours that have a loop, stay as they are."""
+    def mark(start: str, name: str, marks: str) -> str:
+        return re.sub(rf"\nstatic {start}(?=[\w *]*?\b{name})", f"\nstatic {marks} ", code)
+
+    code = mark("(?:CYTHON_INLINE )?", rf"__[Pp]yx_+(?:{COLD_HELPERS})\(", "CYTHON_UNUSED CYTHON_SMALL_CODE")
+    # The other helpers, the wrappers that read arguments, properties, and the slots of types.
+    code = mark("(?!CYTHON_)", r"__(?:Pyx|pyx_(?:pw|[gs]etprop|tp|sq|mp)_)\w+\(", GLUE[0])
+    # The compiler still inlines the helpers that are small.
+    code = mark("CYTHON_INLINE ", r"__Pyx\w+\(", "CYTHON_UNUSED")
+    # Bodies of `def` functions without a loop. Only a function's last line begins with a brace.
+    return mark("", r"__pyx_(?:pf|gb)_\w+\(.*\{\n(?:(?!\}| *(?:for|while) \().*\n)*+\}\n", GLUE[0])
+
+
 def translate(sources: list[Path]) -> None:
     """Write the C of modules, as the command `cython` does. Raises SystemExit for an error in a source."""
     gc.set_threshold(200_000)       # else Cython spends a fifth of its time on walks through its syntax trees
@@ -191,8 +203,7 @@ def translate(sources: list[Path]) -> None:
         else:
             sys.argv = ["cython", *options, f"--shared={SHARED}", "-o", str(target), str(source)]
             cython_main(command_line=1)
-            code = INLINE_HELPER.sub("static CYTHON_UNUSED ", target.read_text("latin-1"))
-            target.write_text(COLD_HELPER.sub("static CYTHON_UNUSED CYTHON_SMALL_CODE ", code), "latin-1")
+            target.write_text(spare_glue(target.read_text("latin-1")), "latin-1")
 
 
 def translate_side_by_side(sources: list[Path]) -> None:
@@ -222,8 +233,7 @@ def native_modules() -> list[Extension]:
     found = sorted((path for package in ("kudu_storage", "consensus") for path in (ROOT / package).rglob("*.pyx")),
                    key=lambda source: (-source.stat().st_size, source))
     sources = [SHARED_SOURCE, *(path.relative_to(ROOT) for path in found)]
-    made_by = GENERATED / "made-by"
-    wanted = f"{cython_version} {DIRECTIVES} {SHARED} {COLD_HELPER.pattern}"
+    made_by, wanted = GENERATED / "made-by", f"{cython_version} {DIRECTIVES} {SHARED} {COLD_HELPERS}"
     fits = made_by.exists() and made_by.read_text() == wanted
     if not fits:
         made_by.unlink(missing_ok=True)
