@@ -101,6 +101,13 @@ def test_the_page_has_each_native_room_on_a_floor() -> None:
     assert FLOOR_OF.keys() == folders_in(ROOT / "kudu_storage/_native")
 
 
+def test_the_functions_and_classes_that_the_page_leads_to_exist() -> None:
+    words = {word for path in SOURCES for word in re.findall(r"\w+", path.read_text())}
+    for _, answer, *_ in table_of("question"):
+        names = [name for name in re.findall(r"`([\w.]+)(?:\(\))?`", answer) if not re.search(r"\.p[yx]\w*$", name)]
+        assert {part for name in names for part in name.split(".")} <= words, answer
+
+
 @pytest.mark.parametrize("path", SOURCES, ids=name_of)
 def test_imports_follow_the_arrows(path: Path) -> None:
     package, room = place_of(module_of(path))
