@@ -6,13 +6,13 @@
 """
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcmp, memcpy, memset
+from libc.string cimport memcmp, memset
 
 from kudu_storage._native.base.arena cimport arena_at
 from kudu_storage._native.base.atomics cimport load_acquire
 from kudu_storage._native.memrowset.memrowset cimport (
-    LAYOUT_GHOST, VERSION_DELETE, VERSION_REINSERT, MemRowSet, RowCursor, RowHeader, VersionHeader, cursor_at_row,
-    key_of, key_size_of, stored_cell, stored_row_of,
+    LAYOUT_GHOST, VERSION_DELETE, VERSION_REINSERT, MemRowSet, RowCursor, RowHeader, UpdatedCell, VersionHeader,
+    cursor_at_row, key_of, key_size_of, read_updated_cell, stored_cell, stored_row_of,
 )
 from kudu_storage._native.rows.mvcc cimport SnapshotInfo, snapshot_applied
 from kudu_storage._native.rows.row_cells cimport FoundCell
@@ -66,19 +66,15 @@ cdef bint resolve(MemRowSet rows, const LayoutInfo* layout, const SnapshotInfo* 
 
 cdef void take_update(const LayoutInfo* layout, const uint8_t* payload, uint32_t size, FoundCell* cells) noexcept nogil:
     cdef const uint8_t* end = payload + size
-    cdef uint32_t id, stored
+    cdef UpdatedCell cell
     cdef int32_t column
     while payload < end:
-        memcpy(&id, payload, 4)
-        memcpy(&stored, payload + 4, 4)
-        payload += 8
-        column = column_of_id(layout, id)
+        payload = read_updated_cell(payload, &cell)
+        column = column_of_id(layout, cell.column_id)
         if column >= 0 and cells[column].state == CELL_UNSET:
-            cells[column].state = CELL_SET if stored else CELL_NULL
-            cells[column].data = payload
-            cells[column].size = stored - 1 if stored else 0
-        if stored:
-            payload += stored - 1
+            cells[column].state = CELL_SET if cell.data else CELL_NULL
+            cells[column].data = cell.data
+            cells[column].size = cell.size
 
 
 cdef void take_base(const LayoutInfo* layout, const LayoutInfo* base, const uint8_t* stored, FoundCell* cells) noexcept nogil:

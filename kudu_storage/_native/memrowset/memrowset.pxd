@@ -135,6 +135,12 @@ cdef class MemRowSet:
 cdef bint cursor_next_leaf(RowCursor* cursor) noexcept nogil
 
 
+cdef struct UpdatedCell:
+    uint32_t column_id
+    uint32_t size
+    const uint8_t* data         # NULL for a cell that is set to NULL
+
+
 cdef inline size_t key_size_of(const RowHeader* row) noexcept nogil:
     """Bytes of the key behind a row's header; 0 where the prefix is all of it."""
     cdef uint32_t size
@@ -166,6 +172,16 @@ cdef inline const uint8_t* stored_cell(const LayoutInfo* layout, const uint8_t* 
     memcpy(&offset, row + info.row_offset, 4)
     memcpy(size, row + info.row_offset + 4, 4)
     return row + offset
+
+
+cdef inline const uint8_t* read_updated_cell(const uint8_t* payload, UpdatedCell* cell) noexcept nogil:
+    """The next cell of an UPDATE's payload. Gives where the one behind it begins."""
+    cdef uint32_t stored
+    memcpy(&cell.column_id, payload, 4)
+    memcpy(&stored, payload + 4, 4)
+    cell.data = payload + 8 if stored else NULL
+    cell.size = stored - 1 if stored else 0
+    return payload + 8 + cell.size
 
 
 cdef inline int compare_rows(const Arena* arena, const Arena* other_arena, bint key_in_prefix, uint64_t prefix,

@@ -16,7 +16,7 @@ from kudu_storage._native.columns.block cimport (
 )
 from kudu_storage._native.memrowset.memrowset cimport (
     LAYOUT_GHOST, LEAF_CAPACITY, VERSION_DELETE, VERSION_REINSERT, VERSION_UPDATE, MemRowSet, RowCursor, RowHeader,
-    VersionHeader, compare_rows, cursor_at_row, stored_cell, stored_row_of,
+    UpdatedCell, VersionHeader, compare_rows, cursor_at_row, read_updated_cell, stored_cell, stored_row_of,
 )
 from kudu_storage._native.rows.mvcc cimport Snapshot, SnapshotInfo, snapshot_applied
 from kudu_storage._native.columns.row_checksum cimport Gather, add, flush
@@ -421,19 +421,15 @@ cdef bint _resolve(RowScan scan, const ScanSource* source, RowHeader* row) noexc
 
 cdef void _take_update(RowScan scan, const uint8_t* payload, uint32_t size) noexcept nogil:
     cdef const uint8_t* end = payload + size
-    cdef uint32_t id, stored
+    cdef UpdatedCell cell
     cdef int32_t column
     while payload < end:
-        memcpy(&id, payload, 4)
-        memcpy(&stored, payload + 4, 4)
-        payload += 8
-        column = column_of_id(&scan.layout.info, id)
+        payload = read_updated_cell(payload, &cell)
+        column = column_of_id(&scan.layout.info, cell.column_id)
         if column >= 0 and scan.states[column] == CELL_UNSET:
-            scan.states[column] = CELL_SET if stored else CELL_NULL
-            scan.cells[column] = payload
-            scan.sizes[column] = stored - 1 if stored else 0
-        if stored:
-            payload += stored - 1
+            scan.states[column] = CELL_SET if cell.data else CELL_NULL
+            scan.cells[column] = cell.data
+            scan.sizes[column] = cell.size
 
 
 cdef void _take_base(RowScan scan, const ScanSource* source, uint16_t number, const uint8_t* stored) noexcept nogil:

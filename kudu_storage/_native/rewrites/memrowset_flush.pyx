@@ -9,7 +9,6 @@ May not touch: files. One thread for each object.
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy
 
 from kudu_storage._native.base.arena cimport arena_at
 from kudu_storage._native.base.atomics cimport load_acquire
@@ -21,8 +20,8 @@ from kudu_storage._native.columns.block cimport (
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free
 from kudu_storage._native.deltas.change_list cimport CHANGE_DELETE, CHANGE_UPDATE, DeltaCells, change_put, change_start
 from kudu_storage._native.memrowset.memrowset cimport (
-    LAYOUT_GHOST, VERSION_DELETE, VERSION_REINSERT, MemRowSet, RowCursor, RowHeader, VersionHeader,
-    cursor_at_row, key_of, key_size_of, stored_cell, stored_row_of,
+    LAYOUT_GHOST, VERSION_DELETE, VERSION_REINSERT, MemRowSet, RowCursor, RowHeader, UpdatedCell, VersionHeader,
+    cursor_at_row, key_of, key_size_of, read_updated_cell, stored_cell, stored_row_of,
 )
 from kudu_storage._native.rows.mvcc cimport Snapshot, snapshot_applied
 from kudu_storage._native.deltas.row_history cimport HISTORY_FINE, HistoryFault, RowHistory
@@ -227,17 +226,13 @@ cdef void _take_stored(FlushScan self, uint16_t number, const uint8_t* stored) n
 
 cdef void _take_update(FlushScan self, const uint8_t* payload, uint32_t payload_bytes) noexcept nogil:
     cdef const uint8_t* end = payload + payload_bytes
-    cdef uint32_t id, stored
+    cdef UpdatedCell cell
     cdef int32_t column
     while payload < end:
-        memcpy(&id, payload, 4)
-        memcpy(&stored, payload + 4, 4)
-        payload += 8
-        column = column_of_id(&self.layout.info, id)
+        payload = read_updated_cell(payload, &cell)
+        column = column_of_id(&self.layout.info, cell.column_id)
         if column >= 0:
-            self.history.set_cell(column, payload if stored else NULL, stored - 1 if stored else 0)
-        if stored:
-            payload += stored - 1
+            self.history.set_cell(column, cell.data, cell.size)
 
 
 cdef int _emit_key(const RowCursor* cursor, BlockBuffers* keys) noexcept nogil:
@@ -349,18 +344,14 @@ cdef void _encode_change(MissedChanges self, const VersionHeader* version) noexc
     """The version as a row change list, without columns dropped since; empty when nothing is left of it."""
     cdef const uint8_t* payload = <const uint8_t*> version + sizeof(VersionHeader)
     cdef const uint8_t* end = payload + version.payload_bytes
-    cdef uint32_t id, stored
+    cdef UpdatedCell cell
     self.change.size = 0
     change_start(&self.change, CHANGE_DELETE if version.kind == VERSION_DELETE else CHANGE_UPDATE)
     if version.kind == VERSION_DELETE:
         return
     while payload < end:
-        memcpy(&id, payload, 4)
-        memcpy(&stored, payload + 4, 4)
-        payload += 8
-        if column_of_id(&self.layout.info, id) >= 0:
-            change_put(&self.change, id, payload if stored else NULL, stored - 1 if stored else 0)
-        if stored:
-            payload += stored - 1
+        payload = read_updated_cell(payload, &cell)
+        if column_of_id(&self.layout.info, cell.column_id) >= 0:
+            change_put(&self.change, cell.column_id, cell.data, cell.size)
     if self.change.size == 1:
         self.change.size = 0
