@@ -23,6 +23,7 @@ from kudu_storage._native.cfile.writer import CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common import types
 from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.fs.files.memory_file import create_memory_file
 
 BATCH = 65_536
 
@@ -65,7 +66,7 @@ def main() -> None:
         block = ColumnBlock.from_tuples(schema, [(value,) for value in values])
         width = types.BY_NAME[kind].width_bytes
         memory = width * given.rows if width else sum(len(str(v)) for v in values if v is not None) + 4 * given.rows
-        fd = os.memfd_create("bench")
+        fd = create_memory_file("bench")
 
         def write(fd: int = fd, kind: str = kind, nullable: bool = nullable, encoding: int = encoding,
                   block: ColumnBlock = block) -> int:

@@ -7,7 +7,6 @@ O3  A signed certificate is asked for again when half of its life is over.
 from __future__ import annotations
 
 import math
-import os
 import socket
 import ssl
 import time
@@ -21,6 +20,7 @@ from consensus.security import certificates, keys
 from consensus.security.options import SecurityOptions
 from consensus.security.secrets import password_from, read_file
 from kudu_storage.errors import BadFormat, BadFrame, InvalidArgument
+from kudu_storage.fs.files.memory_file import create_memory_file
 from kudu_storage.rpc.negotiation import Identity, ServerTls, TlsSession
 from kudu_storage.rpc.negotiation.certificates import end_point_binding
 from kudu_storage.rpc.negotiation.tls import client_context
@@ -107,7 +107,7 @@ class OwnCertificate:
 @contextmanager
 def _in_memory(data: bytes) -> Iterator[str]:
     """A path to these bytes: the module ssl takes keys in no other way (O1)."""
-    with open(os.memfd_create("tls"), "wb") as file:
+    with open(create_memory_file("tls"), "wb") as file:
         file.write(data)
         file.flush()
         yield f"/proc/self/fd/{file.fileno()}"

@@ -34,6 +34,7 @@ from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.cfile.block_source import BlockSource
+from kudu_storage.fs.files.memory_file import create_memory_file
 from kudu_storage.fs.files.pb_container import read_container
 from kudu_storage.protos import message_class
 
@@ -109,7 +110,7 @@ def source_of(path: Path | str, offset: int = 0, length: int | None = None) -> B
 
 def memory_source(data: bytes) -> BlockSource:
     """A column file in memory."""
-    fd = os.memfd_create("cfile")
+    fd = create_memory_file("cfile")
     os.write(fd, data)
     path = f"/proc/self/fd/{fd}"
     source = source_of(path, 0, len(data))
@@ -353,7 +354,7 @@ COMPRESSIONS = {"NO_COMPRESSION": 1, "SNAPPY": 2, "LZ4": 3, "ZLIB": 4}
 
 def written(write: Callable[[BlockSink], Any], disk: Disk | None = None) -> bytes:
     """The bytes that `write` put into the sink it was given."""
-    fd = os.memfd_create("cfile")
+    fd = create_memory_file("cfile")
     try:
         write(BlockSink(disk or Disk(), fd, 0, name="memory"))
         return os.pread(fd, os.fstat(fd).st_size, 0)

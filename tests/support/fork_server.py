@@ -8,7 +8,6 @@ from __future__ import annotations
 import atexit
 import contextlib
 import functools
-import io
 import os
 import signal
 import socket
@@ -79,7 +78,7 @@ class ForkServer:
         self.stop()
         keep = self._parts.enter_context
         self._socket, far = map(keep, socket.socketpair(type=socket.SOCK_SEQPACKET))
-        self._outputs = [keep(io.FileIO(os.memfd_create(name), "r+")) for name in ("stdout", "stderr")]
+        self._outputs = [keep(tempfile.TemporaryFile(buffering=0)) for _ in ("stdout", "stderr")]  # noqa: SIM115
         process = keep(subprocess.Popen([program], env=environment, stdin=far, stdout=self._outputs[0],
                                         stderr=self._outputs[1], process_group=0))
         self._parts.callback(os.killpg, process.pid, signal.SIGKILL)

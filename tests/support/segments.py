@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from kudu_storage._native.wal.segment import SegmentScanner
+from kudu_storage.fs.files.memory_file import create_memory_file
 from kudu_storage.wal import format as spec
 
 GOLDEN = Path(__file__).resolve().parents[1] / "golden" / "wal"
@@ -38,7 +39,7 @@ def shortened(name: str, entry_bytes: int, *, closed: bool) -> bytes:
 @contextmanager
 def memory_file(data: bytes) -> Iterator[int]:
     """A descriptor of an anonymous file in memory with these bytes."""
-    fd = os.memfd_create("segment")
+    fd = create_memory_file("segment")
     try:
         os.write(fd, data)
         yield fd

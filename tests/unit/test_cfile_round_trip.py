@@ -31,6 +31,7 @@ from kudu_storage.cfile.dump import value_texts
 from kudu_storage.common import types
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, DiskError, InvalidArgument
+from kudu_storage.fs.files.memory_file import create_memory_file
 
 CODECS = [1, 2, 3, 4]
 
@@ -265,7 +266,7 @@ def test_a_column_is_no_bloom_file() -> None:
 
 # -- the sink ----------------------------------------------------------------------------------------------------------
 def test_a_file_lies_at_its_offset_and_nothing_before_it_changes() -> None:
-    fd = os.memfd_create("container")
+    fd = create_memory_file("container")
     try:
         os.write(fd, b"\xaa" * 5000)
         writer = CFileWriter(BlockSink(Disk(), fd, 4096, name="container"), types.BY_NAME["INT32"])
@@ -282,7 +283,7 @@ def test_a_file_lies_at_its_offset_and_nothing_before_it_changes() -> None:
 def test_a_failed_write_is_an_error_and_the_writer_stays_failed(error: int) -> None:
     disk = RecordingDisk()
     disk.fail("write", 1, error)
-    fd = os.memfd_create("cfile")
+    fd = create_memory_file("cfile")
     try:
         writer = CFileWriter(BlockSink(disk, fd, 0, name="here"), types.BY_NAME["INT64"], encoding=1)
         with pytest.raises(DiskError, match="here") as caught:
@@ -295,7 +296,7 @@ def test_a_failed_write_is_an_error_and_the_writer_stays_failed(error: int) -> N
 
 
 def test_writers_refuse_what_is_not_theirs() -> None:
-    fd = os.memfd_create("cfile")
+    fd = create_memory_file("cfile")
     try:
         writer = CFileWriter(BlockSink(Disk(), fd), types.BY_NAME["INT64"])
         with pytest.raises(InvalidArgument):

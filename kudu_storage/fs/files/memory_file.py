@@ -1,0 +1,25 @@
+"""Files that have no name and never reach a disk."""
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from kudu_storage.errors import Unsupported
+
+_MFD_CLOEXEC: Final = 1
+
+
+def create_memory_file(label: str) -> int:
+    """The descriptor of a new, empty one, which the caller closes. Raises OSError, Unsupported."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create(label)
+    # conda's Python is built for old C libraries, and lacks the function also where the machine has it.
+    import ctypes
+
+    create = getattr(ctypes.CDLL(None, use_errno=True), "memfd_create", None)
+    if create is None:
+        raise Unsupported("the C library cannot make a file in memory", advice="glibc 2.27 or newer")
+    fd: int = create(os.fsencode(label), _MFD_CLOEXEC)
+    if fd < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return fd
