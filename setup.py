@@ -12,6 +12,8 @@ import os
 import re
 import subprocess
 import sys
+import tempfile
+import zlib
 from functools import cache
 from pathlib import Path
 from typing import ClassVar
@@ -57,7 +59,7 @@ COLD_HELPERS = (r"AddTraceback|CreateCodeObjectForTraceback|\w+_code_objects?|Py
 def compiler_flags() -> list[str]:
     # -O2 would save an eighth of the compiler's time, and cost scans, flushes and replays up to a tenth of their speed.
     flags = ["-Og", "-g1", "-UNDEBUG"] if DEBUG else ["-O3", "-g0", "-fno-plt"]
-    flags += ["-fvisibility=hidden", "-Wno-unreachable-code", "-Wno-attributes"]
+    flags += ["-fvisibility=hidden", "-Wno-unreachable-code", "-Wno-attributes", "-Wno-unused-function"]
     if SANITIZE:
         # Instrumented code takes more than twice as long to compile with -O1.
         flags += ["-g1", "-Og", "-fno-omit-frame-pointer", f"-fsanitize={SANITIZE}"]
@@ -198,12 +200,16 @@ def translate(sources: list[Path]) -> None:
     for source in sources:
         target = GENERATED / source.with_suffix(".c")
         target.parent.mkdir(parents=True, exist_ok=True)
-        if source == SHARED_SOURCE:
-            subprocess.run([sys.executable, "-m", "cython", *options, f"--generate-shared={target}"], check=True)
-        else:
-            sys.argv = ["cython", *options, f"--shared={SHARED}", "-o", str(target), str(source)]
-            cython_main(command_line=1)
-            target.write_text(spare_glue(target.read_text("latin-1")), "latin-1")
+        # The next build trusts a file by its time, so one that a kill or a full disk cut short must not have the name.
+        with tempfile.TemporaryDirectory(dir=target.parent) as folder:
+            unfinished = Path(folder, target.name)
+            if source == SHARED_SOURCE:
+                subprocess.check_call([sys.executable, "-m", "cython", *options, f"--generate-shared={unfinished}"])
+            else:
+                sys.argv = ["cython", *options, f"--shared={SHARED}", "-o", str(unfinished), str(source)]
+                cython_main(command_line=1)
+                unfinished.write_text(spare_glue(unfinished.read_text("latin-1")), "latin-1")
+            unfinished.replace(target)
 
 
 def translate_side_by_side(sources: list[Path]) -> None:
@@ -233,7 +239,8 @@ def native_modules() -> list[Extension]:
     found = sorted((path for package in ("kudu_storage", "consensus") for path in (ROOT / package).rglob("*.pyx")),
                    key=lambda source: (-source.stat().st_size, source))
     sources = [SHARED_SOURCE, *(path.relative_to(ROOT) for path in found)]
-    made_by, wanted = GENERATED / "made-by", f"{cython_version} {DIRECTIVES} {SHARED} {COLD_HELPERS}"
+    made_by = GENERATED / "made-by"
+    wanted = f"{cython_version} {DEBUG} {SANITIZE} {zlib.crc32((ROOT / 'setup.py').read_bytes())}"
     fits = made_by.exists() and made_by.read_text() == wanted
     if not fits:
         made_by.unlink(missing_ok=True)
