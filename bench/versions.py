@@ -210,8 +210,11 @@ def main() -> None:
     if given.serve:
         serve(given.dir)
         return
-    if len(given.checkouts) < 2:
+    if len(set(given.checkouts)) < 2:
         parser.error("name two checkouts at least")
+    for checkout in given.checkouts:        # else its process would measure the installed package
+        if not any(checkout.glob("kudu_storage/**/*.so")):
+            parser.error(f"{checkout} is not built: python setup.py build_ext --inplace build_descriptors --inplace")
     with contextlib.ExitStack() as stack:
         processes = {str(checkout): stack.enter_context(subprocess.Popen(
             [sys.executable, __file__, "--serve", "--dir", given.dir], env={**os.environ, "PYTHONPATH": str(checkout)},
