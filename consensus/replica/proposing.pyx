@@ -1,4 +1,4 @@
-# cython: boundscheck=True, wraparound=True, embedsignature=False
+# cython: boundscheck=True, nonecheck=True, wraparound=True, embedsignature=False
 """The way of a proposal to the driver, and of its result back: what runs for each batch. Opens nothing.
 
     ReplicaBase.submit -> MemberBase.admit -> the driver -> ApplierBase.commit, a turn -> MemberBase.tell_results

@@ -1,4 +1,4 @@
-# cython: boundscheck=True
+# cython: boundscheck=True, nonecheck=True
 """A tablet's turns of applying, and the time that they make clean: what runs for each batch that is committed.
 
 These are the native bases of TabletMachine (machine.M1 to machine.M3) and CleanTime (clean_time.py), which do all that

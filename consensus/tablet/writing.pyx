@@ -1,4 +1,4 @@
-# cython: boundscheck=True, wraparound=True
+# cython: boundscheck=True, nonecheck=True, wraparound=True
 """The way of a client's write from its request to the member, and of its answer back: what runs for each write.
 
     WriteHandler -> ProposerBase.write -> the member -> stamp -> the log ... applied -> _Write -> the requests

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -10,7 +11,7 @@ from kudu_storage._native.columns.block import ColumnBlock
 
 # In a process of its own, whose last line of output names what crashed it.
 USE_ALL = """
-import contextlib, copy, importlib, pathlib, pickle, types
+import contextlib, copy, importlib, itertools, pathlib, pickle, types
 import consensus, kudu_storage
 
 def native_classes():
@@ -33,13 +34,17 @@ def uses(kind):
 for kind in native_classes():
     for name, use in uses(kind):
         print(kind.__name__, name, flush=True)
-        with contextlib.suppress(Exception):
-            use(kind.__new__(kind))
+        for count in range(4):
+            for arguments in itertools.product((0, b"a", [], [b"a"]), repeat=count):
+                with contextlib.suppress(Exception):
+                    use(kind.__new__(kind), *arguments)
 """
 
 
-def test_no_bare_object_crashes_when_it_is_copied_read_or_called_without_arguments() -> None:
-    done = subprocess.run([sys.executable, "-c", USE_ALL], capture_output=True, text=True, timeout=120)
+def test_no_bare_object_crashes_when_it_is_copied_read_or_called(tmp_path: Path) -> None:
+    # Some methods take 0 for a descriptor, and b"a" for a path.
+    done = subprocess.run([sys.executable, "-c", USE_ALL], stdin=subprocess.DEVNULL, cwd=tmp_path, capture_output=True,
+                          text=True, timeout=120)
     assert done.returncode == 0, (done.stdout.splitlines()[-1:], done.stderr)
     assert "ColumnBlock copy" in done.stdout
     assert "Exception ignored" not in done.stderr

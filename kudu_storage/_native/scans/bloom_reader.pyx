@@ -15,7 +15,7 @@ from kudu_storage.errors import BadFormat
 
 
 cdef class BloomReader:
-    def __init__(self, CFileReader reader not None):
+    def __cinit__(self, CFileReader reader not None):
         if reader.type.name != "BINARY" or not reader.has_values or reader.row_count:
             raise BadFormat("a column file that is no bloom file", path=reader.name)
         reader.prepare_keys()

@@ -48,7 +48,7 @@ cdef class KeyFinder:
         min_key: the first and the last encoded key.
     """
 
-    def __init__(self, CFileReader index not None, BloomReader bloom, bytes min_key not None, bytes max_key not None):
+    def __cinit__(self, CFileReader index not None, BloomReader bloom, bytes min_key not None, bytes max_key not None):
         if not index.has_values:
             raise BadFormat("a column file of keys without a value index", path=index.name)
         self.index = index
