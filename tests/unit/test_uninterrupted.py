@@ -2,10 +2,12 @@
 import asyncio
 import os
 import signal
+import sys
 import threading
 
 import pytest
 
+from kudu_storage._native.base.line_interrupts import LineInterrupt
 from kudu_storage._native.base.step_lock import StepCondition, StepLock
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage.errors import CalledWithin
@@ -161,6 +163,26 @@ def test_a_window_lets_signals_out_and_the_block_goes_on_being_whole():
             interruptible.check()
         steps.append("whole")
     assert steps == ["whole"]
+
+
+def test_ctrl_c_at_any_line_leaves_no_window_open():
+    """Python 3.14 takes a signal between __enter__ and the body, and then calls no __exit__."""
+    def step():
+        with uninterrupted:
+            for _ in range(2):
+                with interruptible:
+                    len(())
+
+    before = signal.getsignal(signal.SIGINT)
+    for at in range(1, 10):
+        trace = LineInterrupt(at, signal.SIGINT, "/nowhere")
+        with pytest.raises(KeyboardInterrupt):
+            try:
+                sys.settrace(trace)
+                step()
+            finally:
+                sys.settrace(None)
+        assert signal.getsignal(signal.SIGINT) is before, trace.where
 
 
 def test_a_window_of_an_inner_block_is_none():

@@ -32,6 +32,7 @@ from cpython.object cimport PyCallable_Check, PyObject
 cdef extern from "Python.h":
     unsigned long PyThread_get_thread_ident() nogil
     void *PyEval_GetFrame()
+    int PY_VERSION_HEX
     ctypedef PyObject* (*PyCFunction)(PyObject *, PyObject *)
     PyCFunction PyCFunction_GetFunction(object) except NULL
     PyObject *PyCFunction_GetSelf(object) except? NULL
@@ -63,6 +64,10 @@ cdef dict _handlers = {}        # for whom _note stands in, by signal
 cdef bint _was_seen = False     # a handler ran in a window, and may have asked for one: then _handlers stay
 cdef dict _flags = {}           # of sigaction(), where they are not those that signal.signal() sets
 cdef int _usual_flags = -1      # those; -1: not known yet
+# Python 3.14 runs handlers between a with statement's __enter__ and its body, and calls no __exit__ if one raises there
+# (CPython's gh-148874). So _note must know the frame and the instruction that entered the innermost window.
+cdef void *_entered_frame = NULL
+cdef object _entered_at = None
 
 
 def _note_fork():
@@ -83,8 +88,14 @@ def _note(signum, frame):
     if not _depth:
         _was_seen = True
         handler = _handlers.get(signum)
-        if handler is not None:
-            handler(signum, frame)
+        is_before_body = <void *>frame == _entered_frame and frame.f_lasti == _entered_at
+        try:
+            if handler is not None:
+                handler(signum, frame)
+        except BaseException:
+            if is_before_body:
+                close_window()
+            raise
     elif signum not in _noted:
         _noted.append(signum)
 
@@ -247,9 +258,9 @@ cdef int open_window() except -1:
 
 
 cdef int close_window() except -1:
-    global _depth
+    global _depth, _entered_frame
     if _stands_in and PyThread_get_thread_ident() == _main_thread and _outer:
-        _depth = _outer.pop()
+        _depth, _entered_frame = _outer.pop(), NULL
     return 0
 
 
@@ -257,7 +268,12 @@ cdef class Interruptible:
     """The type of `interruptible`, the one object of it."""
 
     def __enter__(self):
+        global _entered_frame, _entered_at
         open_window()
+        if PY_VERSION_HEX >= 0x030E0000 and _stands_in and PyThread_get_thread_ident() == _main_thread:
+            _entered_frame = PyEval_GetFrame()
+            if _entered_frame != NULL:
+                _entered_at = (<object>_entered_frame).f_lasti
 
     def __exit__(self, kind=None, error=None, trace=None):
         close_window()
