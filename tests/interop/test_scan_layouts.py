@@ -103,8 +103,9 @@ def decoded(schema: client.Schema, flags: int, answer: Answered) -> list[tuple[A
 
 @pytest.fixture(scope="module")
 def flushed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tablet]:
-    """One rowset, without deltas."""
-    with Tablet.create(tmp_path_factory.mktemp("flushed") / "fs", every_type(), durability="os") as tablet:
+    """One rowset, without deltas. No scheduler may remove a segment while its folder is copied."""
+    path = tmp_path_factory.mktemp("flushed") / "fs"
+    with Tablet.create(path, every_type(), durability="os", maintenance="manual") as tablet:
         write(tablet, "insert", [record(row) for row in range(ROWS)])
         tablet.flush()
         yield tablet
@@ -149,7 +150,7 @@ def test_sidecars_of_some_columns_are_those_of_a_real_server(flushed: Tablet, fl
 def test_sidecars_of_changed_rows_and_of_diff_scans_are_those_of_a_real_server(kudu: oracle.KuduBinaries,
                                                                                tmp_path: Path) -> None:
     """Rows of several stores, some deleted. The server takes one row at a time, so that its groups are ours."""
-    with Tablet.create(tmp_path / "fs", every_type(), durability="os") as tablet:
+    with Tablet.create(tmp_path / "fs", every_type(), durability="os", maintenance="manual") as tablet:
         write(tablet, "insert", [record(row) for row in range(300)])
         tablet.flush()
         write(tablet, "insert", [record(row) for row in range(300, 400)])
