@@ -8,7 +8,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 SOURCES = sorted(path for folder in ("kudu_storage", "consensus") for path in (ROOT / folder).rglob("*")
                  if path.suffix in (".py", ".pyx", ".pxd", ".pyi") and not path.stem.endswith("_pb2"))
-PAGES = sorted((ROOT / "docs").rglob("*.md"))
+PAGES = [ROOT / "README.md", *sorted(page for folder in ("docs", "bench") for page in (ROOT / folder).rglob("*.md"))]
 
 # Python's tokenizer does not read all of Cython. Short strings are matched only so that a # in one begins no comment.
 COMMENT_OR_STRING = re.compile(r'(?P<prose>#[^\n]*|"""(?:\\.|[^\\])*?""")'

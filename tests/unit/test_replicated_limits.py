@@ -113,8 +113,9 @@ async def test_a_closed_replica_lets_go_of_its_rows_without_the_garbage_collecto
         memory = rows.view.memory[0].rows
         gc.collect()        # of what the replay left
         await node.tablet.close()
-        references = sys.getrefcount(memory)
-        assert references == 2, gc.get_referrers(memory)
+        alone = object()    # newer Pythons count no reference for the argument
+        references, least = sys.getrefcount(memory), sys.getrefcount(alone)
+        assert references == least, gc.get_referrers(memory)
         with pytest.raises(TabletClosed):
             rows.read_point(rows.latest)
 

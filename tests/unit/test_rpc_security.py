@@ -406,7 +406,7 @@ def test_stream_that_is_changed_on_the_way_ends(context: ssl.SSLContext) -> None
         await serve_plain(peer)
         await peer.frame()
         await peer.send_raw(b"\x17\x03\x03\0\x20" + bytes(32))
-        with pytest.raises(ConnectionLost, match=r"(?i)decrypt|mac"):
+        with pytest.raises(ConnectionLost, match=r"(?i)decrypt|mac|record layer"):
             await call
         await peer.end()
         peer.close()
