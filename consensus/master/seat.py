@@ -57,6 +57,7 @@ class Seat:
         self._disk_trouble = ""                 # from a failure until the replica works again
         self._is_alone = False
         self._duty: asyncio.Task[None] | None = None
+        self._cancelled_duty: asyncio.Task[None] | None = None
 
     # -- where it stands -----------------------------------------------------------------------------------------------
     @property
@@ -198,7 +199,10 @@ class Seat:
 
     async def _end_duty(self) -> None:
         if self._duty is not None:
-            if not self._duty.cancelling():
+            # Once only, so that the duty can clean up. cancelling() would also count a timeout within the duty, which
+            # takes its cancellation back.
+            if self._duty is not self._cancelled_duty:
+                self._cancelled_duty = self._duty
                 self._duty.cancel()
             await asyncio.wait([self._duty])
 
