@@ -144,7 +144,7 @@ class BuildExt(build_ext):
         subprocess.run([*self.compiler.compiler_so, *(f"-I{folder}" for folder in self.include_dirs), *compiler_flags(),
                         "-x", "c-header", header, "-o", precompiled], check=False)
         for module in self.extensions:
-            module.extra_compile_args = [*compiler_flags(), "-include", str(header)]
+            module.extra_compile_args += ["-include", str(header)]
         super().build_extensions()
 
 

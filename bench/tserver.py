@@ -231,7 +231,7 @@ def compare(name: str, options: argparse.Namespace) -> None:
         if figure in real[0]:
             columns.append([one[figure] for one in real])
             columns.append([mine / theirs for mine, theirs in zip(*columns, strict=True)])
-        print(f"  {figure:<26}" + "".join(f"{spread(values).strip():<32}" for values in columns).rstrip(), flush=True)
+        print(f"  {figure:<26}" + "".join(f"{spread(values):<32}" for values in columns).rstrip(), flush=True)
 
 
 def main() -> None:

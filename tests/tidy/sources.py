@@ -9,8 +9,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("kudu_storage", "consensus")
-SOURCES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*")
-                 if path.suffix in {".py", ".pyx", ".pxd"})
+SOURCES_AND_STUBS = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*")
+                           if path.suffix in {".py", ".pyx", ".pxd", ".pyi"})
+SOURCES = [path for path in SOURCES_AND_STUBS if path.suffix != ".pyi"]
 _CYTHON_IMPORT = re.compile(r"^[ ]*(?:from ([\w.]+) )?c?import (\([^)]*\)|[\w., \t]+$)", re.MULTILINE)
 
 

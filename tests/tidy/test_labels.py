@@ -14,8 +14,8 @@ from functools import cache
 from pathlib import Path
 
 import pytest
+from tidy.sources import ROOT, SOURCES_AND_STUBS
 
-ROOT = Path(__file__).resolve().parents[2]
 LABEL = r"[A-Z]\d{1,2}"
 # At the beginning of a line with its text in the fifth column or behind two spaces, or in a table's first cell.
 DEFINITION = re.compile(rf"^ {{0,4}}([A-Z]\d(?=  \S)|[A-Z]\d\d(?=  ?\S))|^\| ({LABEL}) \|", re.MULTILINE)
@@ -31,7 +31,6 @@ def files(folder: str, *suffixes: str) -> list[Path]:
                   if path.suffix in suffixes and not path.stem.endswith("_pb2"))
 
 
-SOURCES = [path for folder in ("kudu_storage", "consensus") for path in files(folder, ".py", ".pyx", ".pxd", ".pyi")]
 PAGES = files("docs", ".md")
 
 
@@ -43,7 +42,7 @@ def place_of(path: Path) -> str:
 @cache
 def labels_by_place() -> dict[str, set[str]]:
     labels: dict[str, set[str]] = defaultdict(set)
-    for path in SOURCES + PAGES:
+    for path in SOURCES_AND_STUBS + PAGES:
         labels[place_of(path)] |= {found[1] or found[2] for found in DEFINITION.finditer(path.read_text())}
     return {**labels, MUTATIONS_PAGE: set()}
 
@@ -79,13 +78,13 @@ def test_the_letters_of_raft_and_of_the_log_are_theirs_alone() -> None:
 
 def test_a_bare_label_stands_in_the_module_that_defines_it() -> None:
     labels = labels_by_place()
-    wrong = [f"{where}: {found[1]}" for path, where, found in found_in(SOURCES, BARE)
+    wrong = [f"{where}: {found[1]}" for path, where, found in found_in(SOURCES_AND_STUBS, BARE)
              if found[1] not in labels[PAGE_OF_LETTER.get(found[1][0], place_of(path))]]
     assert not wrong, "\n".join(wrong)
 
 
 def test_a_label_with_a_module_leads_to_one_definition() -> None:
-    wrong = [f"{where}: {found[0]}: {fault}" for _, where, found in found_in(SOURCES + PAGES, QUALIFIED)
+    wrong = [f"{where}: {found[0]}: {fault}" for _, where, found in found_in(SOURCES_AND_STUBS + PAGES, QUALIFIED)
              if (fault := fault_of(found[1], found[2], labels_by_place()))]
     assert not wrong, "\n".join(wrong)
 

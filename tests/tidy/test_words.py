@@ -5,9 +5,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-SOURCES = sorted(path for folder in ("kudu_storage", "consensus") for path in (ROOT / folder).rglob("*")
-                 if path.suffix in (".py", ".pyx", ".pxd", ".pyi") and not path.stem.endswith("_pb2"))
+from tidy.sources import ROOT, SOURCES_AND_STUBS
+
 PAGES = [ROOT / "README.md", *sorted(page for folder in ("docs", "bench") for page in (ROOT / folder).rglob("*.md"))]
 
 # Python's tokenizer does not read all of Cython. Short strings are matched only so that a # in one begins no comment.
@@ -40,7 +39,7 @@ def found_in(path: Path, pattern: re.Pattern[str]) -> Iterator[tuple[str, re.Mat
 
 
 def test_comments_name_the_one_that_acts() -> None:
-    vague = [f"{where}: {found[0]}" for path in SOURCES for where, found in found_in(path, UNNAMED_ACTOR)]
+    vague = [f"{where}: {found[0]}" for path in SOURCES_AND_STUBS for where, found in found_in(path, UNNAMED_ACTOR)]
     assert not vague, "\n".join(vague)
 
 
@@ -51,7 +50,7 @@ def test_cited_files_exist() -> None:
     names = {"/".join(parts[first:]) for path in files for parts in [path.relative_to(ROOT).parts]
              for first in range(len(parts))}
     missing = []
-    for path in SOURCES + PAGES:
+    for path in SOURCES_AND_STUBS + PAGES:
         samples = SAMPLE_NAME.findall(path.read_text())
         missing += [f"{where}: {found[1]}" for where, found in found_in(path, FILE_NAME)
                     if found[1] not in names and found[1] not in samples]
