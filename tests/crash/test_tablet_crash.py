@@ -13,7 +13,7 @@ from tablet_model import Model, Operation, model_schema, random_operation, write
 
 from kudu_storage import Tablet
 from kudu_storage._native.base.disk import RecordingDisk
-from kudu_storage.errors import KuduStorageError, LogPoisoned, NoSpace
+from kudu_storage.errors import KuduStorageError, LogPoisoned, NoSpace, RowsNotWritten
 
 if TYPE_CHECKING:
     from crash_counts import Counts
@@ -129,6 +129,7 @@ def test_after_a_failed_sync_nothing_is_acknowledged_and_reopening_tells(tmp_pat
     model = Model()
     tablet = Tablet.create(tmp_path / "t", model_schema(), disk=disk, **OPTIONS)
     write_batch(tablet, model, [("insert", {"a": "a", "b": 1})])
+    tablet.log.flush()          # else the sync of that write's COMMIT, in the pool's thread, may take the fault
     disk.fail("sync", 1, errno.EIO)
     session = tablet.new_session()
     session.apply(session.new_insert({"a": "b", "b": 1}))
@@ -141,3 +142,24 @@ def test_after_a_failed_sync_nothing_is_acknowledged_and_reopening_tells(tmp_pat
         tablet.close()
     with Tablet.open(tmp_path / "t") as tablet:
         assert [row[0] for row in tablet.scanner().open().read_all_tuples()] in (["a"], ["a", "b"])
+
+
+def test_after_the_failed_sync_of_a_commit_its_rows_stand_and_later_ones_are_told(tmp_path: Path) -> None:
+    disk = RecordingDisk()
+    model = Model()
+    tablet = Tablet.create(tmp_path / "t", model_schema(), disk=disk, **OPTIONS)
+    write_batch(tablet, model, [("insert", {"a": "a", "b": 1})])
+    tablet.log.flush()
+    disk.fail("sync", 2, errno.EIO)         # the first is the write's own
+    write_batch(tablet, model, [("insert", {"a": "b", "b": 1})])
+    with pytest.raises(LogPoisoned):
+        tablet.log.flush()
+    session = tablet.new_session()
+    session.apply(session.new_insert({"a": "c", "b": 1}))
+    with pytest.raises(LogPoisoned):
+        session.flush()
+    with pytest.raises(RowsNotWritten) as caught:
+        tablet.close()
+    assert caught.value.count == 1 and isinstance(caught.value.__cause__, LogPoisoned)
+    with Tablet.open(tmp_path / "t") as tablet:
+        assert tablet.scanner().open().read_all_tuples() == model.sorted()

@@ -142,6 +142,7 @@ def test_what_found_no_space_does_not_overtake_what_came_later(tmp_path: Path) -
         session = tablet.new_session()
         session.apply(tablet.new_upsert({"id": 1}))
         session.flush()
+        tablet.log.flush()          # else the COMMIT, which the pool's thread writes, may take the fault
         disk.fail("write", 1, errno.ENOSPC)
         session.apply(tablet.new_delete({"id": 1}))
         session._seal()

@@ -26,6 +26,7 @@ from waiting import WAIT_S, in_loop, until, until_answer
 from write_requests import request_id
 
 from consensus.tserver.flags import FLAGS
+from consensus.tserver.replicas.manager import TabletManager
 from consensus.tserver.server import TabletServer
 from kudu_storage._native.base.disk import RecordingDisk
 from kudu_storage.errors import ConnectionLost, DirectoryLocked, InvalidArgument, NotFound, RemoteError, RequestRefused
@@ -83,12 +84,18 @@ async def test_tablets_are_opened_again_the_quickest_first(tmp_path: Path, caplo
 
 
 @in_loop
-async def test_the_server_answers_while_a_tablet_is_opened(tmp_path: Path) -> None:
+async def test_the_server_answers_while_a_tablet_is_opened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with serving(tmp_path) as server:
         await server.fill(1)
     disk = RecordingDisk()
-    async with TabletServer(*ALONE, fs_wal_dir=tmp_path, disk=disk) as started:
+    open_replicas = TabletManager.start
+
+    def open_on_a_disk_that_hangs(manager: TabletManager) -> None:
         disk.hold("sync")
+        open_replicas(manager)
+
+    monkeypatch.setattr(TabletManager, "start", open_on_a_disk_that_hangs)
+    async with TabletServer(*ALONE, fs_wal_dir=tmp_path, disk=disk) as started:
         server = Served(started)
         try:
             assert await server.states() == {1: "BOOTSTRAPPING"}
