@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
 
+from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.arrow_writes import write_stream
 from kudu_storage.client.cluster.access import connection_options
@@ -231,6 +232,7 @@ class Batches(Generic[_Batch]):
         self._is_over = True
         await self._scan.close()
 
+    @finalizer
     def __del__(self) -> None:
         if not self._is_over and not self._loop.is_closed():
             self._loop.call_soon_threadsafe(_close, self._loop, self._scan)

@@ -25,7 +25,7 @@ import threading
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base.uninterrupted import finalizer, uninterrupted
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.writing import Written
@@ -215,6 +215,7 @@ class Session:
         if count:
             _log.warning("%d operations of a session were never flushed, and are not written", count)
 
+    @finalizer
     def __del__(self) -> None:
         if getattr(self, "_gathering", None) and not sys.is_finalizing():
             self.end()

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 from weakref import WeakSet
 
+from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
 from kudu_storage.errors import (
     Collected,
@@ -78,6 +79,7 @@ class _SegmentFile:
             raise Truncated(f"{size} bytes should be here, {len(data)} are", path=self.path, offset=offset)
         return data
 
+    @finalizer
     def __del__(self) -> None:
         if self._fd >= 0:
             os.close(self._fd)

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage.common.arguments import bounded, seconds, text
 from kudu_storage.common.limits import MIB
@@ -300,6 +300,7 @@ class Tablet(TabletReading):
         if self._scheduler is not None:
             self._scheduler.unregister(self._maintained)
 
+    @finalizer
     def __del__(self) -> None:
         maintained = getattr(self, "_maintained", None)
         if maintained is not None:

@@ -25,6 +25,7 @@ from types import TracebackType
 from typing import Final, NamedTuple
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.index import SLOT_BYTES, SlotCollector
 from kudu_storage.errors import BadFormat, DiskError, InvalidArgument, NotFound
 from kudu_storage.fs.files.pb_container import sync_directory
@@ -129,6 +130,7 @@ class IndexReader:
                  trace: TracebackType | None) -> None:
         self.close()
 
+    @finalizer
     def __del__(self) -> None:
         with contextlib.suppress(AttributeError):       # __init__ did not get that far
             self.close()

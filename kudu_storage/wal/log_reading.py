@@ -13,6 +13,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Any, Final
 
+from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.entries import CachedBatch, Entry, EntryIterator, chunk_batch, chunk_entries
 from kudu_storage._native.wal.index import SLOT_BYTES, SlotCollector
 from kudu_storage._native.wal.lookup import Places, SegmentPlaces
@@ -357,6 +358,7 @@ class Source:
             self._place.segment.close()
         self._place = self._scanner = None
 
+    @finalizer
     def __del__(self) -> None:
         place = getattr(self, "_place", None)
         if place is not None:

@@ -13,6 +13,7 @@ import threading
 from collections.abc import Iterator
 from typing import Any, Final
 
+from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage.common.opid import OpId
@@ -71,6 +72,7 @@ class _Known:
         return (found.st_dev, found.st_ino) == self._file and _mark(segment.fd, self.end_offset) == self._mark \
             and (self._closed is None or self._closed == (found.st_size, found.st_mtime_ns))
 
+    @finalizer
     def __del__(self) -> None:
         if getattr(self, "_held", -1) >= 0:
             os.close(self._held)

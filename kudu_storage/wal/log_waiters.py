@@ -18,6 +18,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TypeVar
 
+from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.writer import Append, LogWriter
 from kudu_storage.errors import InvalidArgument, KuduStorageError, LogClosed
 
@@ -73,6 +74,7 @@ class _Binding:
         if fd >= 0:
             os.close(fd)
 
+    @finalizer
     def __del__(self) -> None:
         # The loop was closed before it got to end(): what watched the descriptor is gone.
         self.close()

@@ -49,6 +49,14 @@ def test_each_module_says_what_it_is_for(path: Path) -> None:
     assert ast.get_docstring(syntax_of(path))
 
 
+def test_no_finalizer_swallows_ctrl_c() -> None:
+    bare = [f"{name_of(path)}:{node.lineno}" for path in python_in("kudu_storage/", "consensus/")
+            if "__del__" in path.read_text() for node in ast.walk(syntax_of(path))
+            if isinstance(node, ast.FunctionDef) and node.name == "__del__"
+            and "finalizer" not in map(ast.unparse, node.decorator_list)]
+    assert not bare, "these want the decorator of uninterrupted.U7"
+
+
 def tracked_files() -> list[Path]:
     listed = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True)
     if listed.returncode:

@@ -82,7 +82,7 @@ def test_a_log_is_whole_after_ctrl_c_at_any_line(call: str, tmp_path: Path) -> N
         log.append_many([b"%0500d" % i for i in range(1, 11)]).wait()
         log.append_many([b"%0500d" % i for i in range(11, 41)]).wait()
         came = interrupted_at(line, lambda: CALLS[call](log))  # noqa: B023
-        assert came is None or came is True or isinstance(came, KeyboardInterrupt), (line, came)
+        assert came is True or isinstance(came, KeyboardInterrupt), (line, came)
         if log._closed:
             assert call == "close"
         else:

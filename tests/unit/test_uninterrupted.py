@@ -1,5 +1,8 @@
 """Steps that exceptions of signal handlers do not cut."""
+import _thread
 import asyncio
+import functools
+import operator
 import os
 import signal
 import sys
@@ -9,7 +12,7 @@ import pytest
 
 from kudu_storage._native.base.line_interrupts import LineInterrupt
 from kudu_storage._native.base.step_lock import StepCondition, StepLock
-from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
 from kudu_storage.errors import CalledWithin
 
 
@@ -249,3 +252,61 @@ def test_a_condition_is_whole_after_a_wait_that_was_left(handlers):
             condition.wait()
         condition.notify_all()
         assert not condition.wait(0)
+
+
+# -- finalizers --------------------------------------------------------------------------------------------------------
+class Dropped:
+    def __init__(self, last_words):
+        self.last_words = last_words
+
+    @finalizer
+    def __del__(self):
+        self.last_words()
+
+
+def some_python():
+    """The interpreter runs what waits when a function begins."""
+
+
+def interrupt():
+    signal.raise_signal(signal.SIGINT)
+
+
+@pytest.mark.parametrize(("last_words", "error"), [(interrupt, KeyboardInterrupt), (sys.exit, SystemExit)])
+def test_what_ends_a_finalizer_is_raised_after_it(last_words, error):
+    with pytest.raises(error):
+        Dropped(last_words)
+        some_python()
+    some_python()       # once
+
+
+def test_a_signal_from_native_code_cuts_no_finalizer_and_is_not_lost(handlers):
+    def too_long(*_):
+        raise TimeoutError
+
+    handlers(signal.SIGALRM, too_long)
+    steps = []
+    dropped = [Dropped(lambda: steps.append("whole")) for _ in range(3)]
+    with pytest.raises(TimeoutError):
+        list(map(operator.call, [functools.partial(_thread.interrupt_main, signal.SIGALRM), dropped.clear]))
+        some_python()
+    assert steps == ["whole"] * 3
+
+
+def test_what_a_finalizer_put_off_cuts_no_block():
+    steps = []
+    with pytest.raises(SystemExit), uninterrupted:
+        Dropped(sys.exit)
+        some_python()
+        steps.append("whole")
+    assert steps == ["whole"]
+
+
+def test_a_finalizers_own_error_and_another_threads_exit_are_only_reported(monkeypatch):
+    reported = []
+    monkeypatch.setattr(sys, "unraisablehook", lambda what: reported.append(what.exc_type))
+    Dropped(lambda: 1 / 0)
+    thread = threading.Thread(target=lambda: Dropped(sys.exit) and None)
+    thread.start()
+    thread.join()
+    assert reported == [ZeroDivisionError, SystemExit]

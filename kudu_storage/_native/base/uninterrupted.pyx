@@ -18,10 +18,13 @@ SystemExit, a soft time limit) comes out there. A change of files and memory tha
      within the outermost block, or within the outermost of another window: a step that calls another step
      needs that one whole, its waits too.
  U6  What a handler calls from within a window has blocks of its own.
+ U7  Python drops an exception that leaves __del__. What a handler raises at the start of a `finalizer`, and a
+     KeyboardInterrupt or SystemExit within it, is raised after it instead: in the next Python code outside a block.
 
 Waits for disks and other threads belong outside, or into windows: Ctrl-C does not end what is inside.
 """
 import _signal
+import functools
 import os
 import threading
 
@@ -32,6 +35,7 @@ from cpython.object cimport PyCallable_Check, PyObject
 cdef extern from "Python.h":
     unsigned long PyThread_get_thread_ident() nogil
     void *PyEval_GetFrame()
+    int Py_AddPendingCall(int (*function)(void *) except -1, void *argument)
     int PY_VERSION_HEX
     ctypedef PyObject* (*PyCFunction)(PyObject *, PyObject *)
     PyCFunction PyCFunction_GetFunction(object) except NULL
@@ -59,7 +63,8 @@ cdef unsigned long _main_thread = threading.main_thread().ident
 cdef bint _stands_in = False    # a block is open, and _note is called for the handlers of Python
 cdef int _depth = 0             # of blocks around this instruction, as far as the next window; 0: handlers run at once
 cdef list _outer = []           # for each open window, the depth around it
-cdef list _noted = []           # signals
+cdef list _noted = []           # signals, and exceptions that finalizers put off (U7)
+cdef object _put_off = None     # such an exception, until the interpreter calls _raise_put_off()
 cdef dict _handlers = {}        # for whom _note stands in, by signal
 cdef bint _was_seen = False     # a handler ran in a window, and may have asked for one: then _handlers stay
 cdef dict _flags = {}           # of sigaction(), where they are not those that signal.signal() sets
@@ -72,8 +77,8 @@ cdef object _entered_at = None
 
 def _note_fork():
     """The thread that forked is the child's main thread, and it is in the blocks that it was in."""
-    global _main_thread
-    _main_thread = PyThread_get_thread_ident()
+    global _main_thread, _put_off
+    _main_thread, _put_off = PyThread_get_thread_ident(), None
 
 
 os.register_at_fork(after_in_child=_note_fork)
@@ -162,12 +167,14 @@ cdef object _put_all_back():
 
 cdef object _call_noted(object first):
     """The handlers of what was noted. `first`, or the first exception of theirs, or None."""
-    cdef list noted = [(signum, _handlers[signum]) for signum in _noted]
+    cdef list noted = [(cause, None if isinstance(cause, BaseException) else _handlers[cause]) for cause in _noted]
     cdef object frame = <object>PyEval_GetFrame() if PyEval_GetFrame() != NULL else None
     _noted.clear()
-    for signum, handler in noted:
+    for cause, handler in noted:
         try:
-            handler(signum, frame)
+            if handler is None:
+                raise cause
+            handler(cause, frame)
         except BaseException as error:
             first = first or error
     return first
@@ -285,6 +292,42 @@ cdef class Interruptible:
             PyErr_CheckSignals()
         finally:
             close_window()
+
+
+# -- finalizers (U7) ---------------------------------------------------------------------------------------------------
+cdef int _raise_put_off(void *unused) except -1:
+    """The interpreter calls this in the main thread, where it would run a handler."""
+    global _put_off
+    error, _put_off = _put_off, None
+    if error is None:
+        return 0
+    if not _depth:
+        raise error
+    _noted.append(error)
+    return 0
+
+
+def finalizer(method):
+    """A decorator for each __del__ that is written in Python."""
+    @functools.wraps(method)
+    def finalize(self):
+        global _put_off
+        if PyThread_get_thread_ident() != _main_thread:
+            return method(self)
+        first, _put_off = _put_off, None        # of the finalizer before, with no Python code since
+        try:
+            PyErr_CheckSignals()                # a signal that came in native code would cut the method's first line
+        except BaseException as error:
+            first = first or error
+        try:
+            method(self)
+        except (KeyboardInterrupt, SystemExit) as error:
+            first = first or error
+        finally:
+            if first is not None:
+                _put_off = first
+                Py_AddPendingCall(_raise_put_off, NULL)
+    return finalize
 
 
 uninterrupted = Uninterrupted()

@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
+from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage.errors import InvalidArgument, KuduStorageError, Truncated
 from kudu_storage.fs.blocks.block_ids import block_name
 
@@ -101,6 +102,7 @@ class ReadableBlock:
                  ) -> None:
         self.close()
 
+    @finalizer
     def __del__(self) -> None:
         self.close()
 

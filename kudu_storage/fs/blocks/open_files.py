@@ -5,6 +5,8 @@ import os
 from collections import OrderedDict
 from dataclasses import dataclass
 
+from kudu_storage._native.base.uninterrupted import finalizer
+
 
 @dataclass(slots=True)
 class _OpenFile:
@@ -58,6 +60,7 @@ class OpenFiles:
         while self._idle:
             os.close(self._idle.popitem()[1].fd)
 
+    @finalizer
     def __del__(self) -> None:
         """A reader that dropped the store without closing it must not leave its idle files open."""
         self.close()
