@@ -178,21 +178,22 @@ CORE = [
 ]
 
 _LOG = "kudu_storage/_native/wal/core.pyx"
+_GROUPS = "kudu_storage/_native/wal/groups.pyx"
 _SEGMENT = "kudu_storage/_native/wal/segment_files.pyx"
 _AHEAD = "kudu_storage/_native/wal/ahead.pyx"
 _RECOVERY = "kudu_storage/wal/log_recovery.py"
 _RETENTION = "kudu_storage/wal/retention.py"
 
 LOG = [
-    Mutation("W1", "acknowledged without a sync", _LOG,
-             "    if core.durability == DURABILITY_FSYNC:\n        return _sync(core)\n    if core.durability == DURABILITY_INTERVAL:",
+    Mutation("W1", "acknowledged without a sync", _GROUPS,
+             "    if core.durability == DURABILITY_FSYNC:\n        return sync_segment(core)\n    if core.durability == DURABILITY_INTERVAL:",
              "    if core.durability == DURABILITY_INTERVAL:", "",
              "tests/crash/test_log_processes.py tests/crash/test_log_crash.py", "stack"),
     Mutation("W1", "acknowledged when written, before the sync has ended", _LOG,
-             "        if wrote:\n            synced = _sync_group(core)\n        pthread_mutex_lock(&core.mutex)\n",
-             "        pthread_mutex_lock(&core.mutex)\n        if wrote:\n            core.written_serial = core.durable_serial = group.batches[group.count - 1].serial\n            _announce(core)\n            synced = _sync_group(core)\n",
+             "        if wrote:\n            synced = sync_group(core)\n        pthread_mutex_lock(&core.mutex)\n",
+             "        pthread_mutex_lock(&core.mutex)\n        if wrote:\n            core.written_serial = core.durable_serial = group.batches[group.count - 1].serial\n            _announce(core)\n            synced = sync_group(core)\n",
              "", "tests/crash/test_log_faults.py", "stack"),
-    Mutation("W1", "of a group in pieces the first one counts for all", _LOG, "        first = end\n    return 0\n", "        first = group.count\n    return 0\n", "",
+    Mutation("W1", "of a group in pieces the first one counts for all", _GROUPS, "        first = end\n    return 0\n", "        first = group.count\n    return 0\n", "",
              "tests/unit/test_log_groups.py", ""),
     Mutation("W2", "after a failed sync the log goes on", _LOG,
              "        elif synced < 0:\n            _poison(core, -synced, b\"a sync failed\")\n", "", "",
@@ -219,7 +220,7 @@ LOG = [
     Mutation("W4", "a segment's header is not durable before its name", _SEGMENT,
              "    if core.durability != DURABILITY_OS:\n        status = of_sync(core.ops.sync(core.disk, fd))\n    if status == 0:\n        status = core.ops.rename",
              "    if status == 0:\n        status = core.ops.rename", "", "tests/crash/test_log_crash.py", "stack"),
-    Mutation("W4", "the name of a segment made ahead is not durable", _LOG,
+    Mutation("W4", "the name of a segment made ahead is not durable", _GROUPS,
              "    elif core.durability != DURABILITY_OS:\n        status = of_sync(core.ops.sync_dir(core.disk, core.directory))\n    if fd < 0",
              "    if fd < 0", "", "tests/unit/test_log_ahead.py tests/crash/test_log_crash.py", "stack"),
     Mutation("W5", "collection goes past an anchor", _RETENTION,
@@ -231,12 +232,12 @@ LOG = [
              "self.anchor_reasons[:bisect_right(self.anchor_indexes, last_index - 1)]", "", "tests/unit/test_retention.py", ""),
     Mutation("W5", "segments are collected newest first", "kudu_storage/wal/collection.py", "            for sequence in plan.remove:\n",
              "            for sequence in reversed(plan.remove):\n", "", "tests/crash/test_log_crash.py tests/crash/test_log_faults.py", "stack"),
-    Mutation("W6", "what a full disk took of a group stays in the file", _LOG,
+    Mutation("W6", "what a full disk took of a group stays in the file", _GROUPS,
              "    if cut_segment(core, core.offset) < 0:\n        return -EIO\n", "", "",
              "tests/crash/test_log_faults.py", "stack"),
-    Mutation("W6", "a full disk in a later piece of a group leaves the first ones", _LOG, "        group.is_begun = True\n", "        group.is_begun = first == 0 and end == group.count\n", "",
+    Mutation("W6", "a full disk in a later piece of a group leaves the first ones", _GROUPS, "        group.is_begun = True\n", "        group.is_begun = first == 0 and end == group.count\n", "",
              "tests/unit/test_log_groups.py", ""),
-    Mutation("W6", "the cut after a full disk is not durable", _LOG, "    return -EIO if _sync(core) < 0 else 0\n", "    return 0\n",
+    Mutation("W6", "the cut after a full disk is not durable", _GROUPS, "    return -EIO if sync_segment(core) < 0 else 0\n", "    return 0\n",
              "", "tests/crash/test_log_faults.py tests/crash/test_log_crash.py", "stack"),
     Mutation("W6", "indexes that failed are not given again", _LOG, "    kudu_store(&core.next_index, core.written_index + 1)\n", "",
              "", "tests/crash/test_log_faults.py", "stack"),

@@ -1,4 +1,4 @@
-"""The writing half of one log: queue, group commit, segments. See core.pyx; its state is in state.pxd."""
+"""The writing half of one log: queue, group commit, waiting. See core.pyx; its state is in state.pxd."""
 from libc.stdint cimport int64_t
 
 from kudu_storage._native.base.disk cimport DiskOps

@@ -1,4 +1,4 @@
-"""Making the segment files of a log: name, header, space. For core.pyx, and for ahead.pyx, which makes them ahead of need.
+"""Making the segment files of a log: name, header, space. For groups.pyx, and for ahead.pyx, which makes them ahead of need.
 
     .kudutmp.newsegment000007   being made by a roll        \\  renamed to wal-000000007 when all of its header is durable;
     .kudutmp.newsegmentahead    made ahead, one at a time   /   what a crash leaves of them goes when the log is opened

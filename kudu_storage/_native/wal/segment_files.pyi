@@ -1,1 +1,1 @@
-# Segment files, for core and ahead; nothing is visible from Python.
+# Segment files, for groups and ahead; nothing is visible from Python.
