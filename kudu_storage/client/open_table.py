@@ -12,7 +12,7 @@ from kudu_storage.common.row_values import cell_value
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.table import predicates
-from kudu_storage.table.predicates import Predicate
+from kudu_storage.table.predicates import Predicate, PredicateKind
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.tables import TableInfo
@@ -25,7 +25,7 @@ class Column(predicates.Column):
         super().__init__(spec)
         self.parent = table
 
-    def _compare(self, kind: str, value: Any) -> Predicate:
+    def _compare(self, kind: PredicateKind, value: Any) -> Predicate:
         if value is None:
             raise TypeError(f"column {self.name!r}: nothing compares with None; is_null() and is_not_null() ask for it")
         if isinstance(value, str) and self.spec.type.name == "BINARY":

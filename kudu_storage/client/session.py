@@ -23,7 +23,7 @@ import os
 import sys
 import threading
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Literal, Self, get_args
 
 from kudu_storage._native.base.uninterrupted import finalizer, uninterrupted
 from kudu_storage.client.cluster import statuses
@@ -39,7 +39,8 @@ if TYPE_CHECKING:
     from kudu_storage.client.client import Client
 
 _log = logging.getLogger(__name__)
-FLUSH_MODES: Final = ("sync", "background", "manual")        # by kudu-python's numbers
+FlushMode = Literal["sync", "background", "manual"]
+FLUSH_MODES: Final[tuple[FlushMode, ...]] = get_args(FlushMode)     # by kudu-python's numbers
 METRICS: Final = ("successful_inserts", "insert_ignore_errors", "successful_upserts", "upsert_ignore_errors",
                   "successful_updates", "update_ignore_errors", "successful_deletes", "delete_ignore_errors")
 # Errors that get_pending_errors() may find; later ones are only counted.
@@ -347,13 +348,14 @@ def _errors_of(batch: Batch, written: Written) -> list[KuduError]:
     return errors
 
 
-def flush_mode_of(given: str | int) -> str:
+def flush_mode_of(given: str | int) -> FlushMode:
     """Its name. Raises ValueError."""
     if isinstance(given, int) and 0 <= given < len(FLUSH_MODES):
         return FLUSH_MODES[given]
-    if str(given).lower() not in FLUSH_MODES:
-        raise ValueError(f"Invalid flush mode: {given}")
-    return str(given).lower()
+    for mode in FLUSH_MODES:
+        if mode == str(given).lower():
+            return mode
+    raise ValueError(f"Invalid flush mode: {given}")
 
 
 def _unsigned(value: Any, kind: str) -> int:

@@ -16,11 +16,13 @@ from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, InvalidArgument, WrongType
 
+PredicateKind = Literal["eq", "lt", "le", "gt", "ge", "in", "null", "not_null", "bloom"]
 _NO_TRUTH = "(a >= 1) & (a < 5), a.between(1, 5), or one add_predicate() for each"
 _NO_CHOICE = "in_list() for several values of a column; else a scan for each, or filter what comes out"
 # What says the opposite of a comparison. Both leave out rows without a value.
 _OPPOSITES = {"lt": ">=", "le": ">", "gt": "<=", "ge": "<", "null": "is_not_null()", "not_null": "is_null()"}
-_BETWEEN = {"both": ("ge", "le"), "left": ("ge", "lt"), "right": ("gt", "le"), "neither": ("gt", "lt")}
+_BETWEEN: dict[str, tuple[PredicateKind, PredicateKind]] = {
+    "both": ("ge", "le"), "left": ("ge", "lt"), "right": ("gt", "le"), "neither": ("gt", "lt")}
 
 
 class _Condition:
@@ -55,10 +57,10 @@ class _Condition:
 
 @dataclass(frozen=True, slots=True)
 class Predicate(_Condition):
-    """One column against values. `kind`: eq, lt, le, gt, ge, in, null, not_null, bloom; `cells` are raw."""
+    """One column against values. `cells` are raw."""
 
     column: str
-    kind: str
+    kind: PredicateKind
     cells: tuple[bytes, ...] = ()
 
     def __iter__(self) -> Iterator[Predicate]:
@@ -108,7 +110,7 @@ class Column:
     def name(self) -> str:
         return self.spec.name
 
-    def _compare(self, kind: str, value: Any) -> Predicate:
+    def _compare(self, kind: PredicateKind, value: Any) -> Predicate:
         if value is None:
             raise InvalidArgument(f"column {self.name!r}: nothing compares with None",
                                   advice="is_null(), is_not_null()")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import atexit
 import logging
 import weakref
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Literal, Protocol
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.errors import KuduStorageError, RowErrors, RowsNotWritten
@@ -17,6 +17,7 @@ from kudu_storage.errors import KuduStorageError, RowErrors, RowsNotWritten
 if TYPE_CHECKING:
     from kudu_storage.tablet.sole_leader import SoleLeader
 
+FlushMode = Literal["manual", "sync", "background"]
 _log = logging.getLogger(__name__)
 
 
@@ -27,7 +28,7 @@ class OpenSession(Protocol):
     def leader(self) -> SoleLeader: ...
 
     @property
-    def flush_mode(self) -> str: ...
+    def flush_mode(self) -> FlushMode: ...
 
     @property
     def has_news(self) -> bool: ...

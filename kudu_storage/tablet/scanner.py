@@ -15,7 +15,7 @@ import datetime
 import operator
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Literal, NoReturn
+from typing import Any, Literal, NoReturn, get_args
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.memrowset.row_scan import RowScan
@@ -40,7 +40,8 @@ from kudu_storage.tablet.wire_blocks import ColumnarAnswers, RowwiseAnswers
 BATCH_ROWS = 4096
 THREADS_MAX = 256
 CLOCKS_DIFFER = from_micros(1_000_000)
-READ_MODES = ("latest", "snapshot", "read_your_writes")
+ReadMode = Literal["latest", "snapshot", "read_your_writes"]
+READ_MODES = get_args(ReadMode)
 
 
 class Scanner:
@@ -54,7 +55,7 @@ class Scanner:
         self._source = source
         self._timeout = seconds(timeout)
         self._wanted = Wanted()
-        self._mode = "latest"
+        self._mode: ReadMode = "latest"
         self._at: int | None = None
         self._since: int | None = None
         self._resumed: ScanPosition | None = None
@@ -113,7 +114,7 @@ class Scanner:
         self._wanted.threads = bounded(threads, "the number of threads", 1, THREADS_MAX)
         return self
 
-    def set_read_mode(self, mode: Literal["latest", "snapshot", "read_your_writes"]) -> Scanner:
+    def set_read_mode(self, mode: ReadMode) -> Scanner:
         """"latest": what is applied; "snapshot": at set_snapshot()'s time, or now; "read_your_writes": now."""
         self._require_not_open()
         if not isinstance(mode, str) or mode not in READ_MODES:

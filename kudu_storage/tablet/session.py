@@ -19,7 +19,7 @@ import contextlib
 import threading
 from collections import deque
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
@@ -43,15 +43,22 @@ from kudu_storage.errors import (
 )
 from kudu_storage.table.operations import KINDS, Record, WriteOperation, schema_of
 from kudu_storage.table.outcomes import row_errors
-from kudu_storage.tablet.open_sessions import note_closed, note_open, tell_dropped, tell_refused, tell_unwritten
+from kudu_storage.tablet.open_sessions import (
+    FlushMode,
+    note_closed,
+    note_open,
+    tell_dropped,
+    tell_refused,
+    tell_unwritten,
+)
 from kudu_storage.tablet.sole_leader import InFlight, SoleLeader
 
 if TYPE_CHECKING:
     from kudu_storage.common.schema import Schema
 
-FlushMode = Literal["manual", "sync", "background"]
-FLUSH_MODES: Final = {"manual": "manual", "sync": "sync", "background": "background", "auto_flush_sync": "sync",
-                      "auto_flush_background": "background", "manual_flush": "manual"}
+FLUSH_MODES: Final[dict[str, FlushMode]] = {
+    "manual": "manual", "sync": "sync", "background": "background",
+    "manual_flush": "manual", "auto_flush_sync": "sync", "auto_flush_background": "background"}
 BATCH_BYTES: Final = MIB            # a write request's operations
 
 
@@ -125,7 +132,7 @@ class Session:
         return new_operation(self._leader.rows.schema, "delete_ignore", record)
 
     @property
-    def flush_mode(self) -> str:
+    def flush_mode(self) -> FlushMode:
         return self._mode
 
     def set_flush_mode(self, flush_mode: str) -> None:
@@ -475,7 +482,7 @@ def new_operation(schema: Schema, kind: str, record: Record) -> WriteOperation:
     return WriteOperation(KINDS[kind], schema, record)
 
 
-def _mode(flush_mode: str) -> str:
+def _mode(flush_mode: str) -> FlushMode:
     found = FLUSH_MODES.get(str(flush_mode).lower())
     if found is None:
         raise InvalidArgument(f"there is no flush mode {flush_mode!r}", advice="manual, sync or background")

@@ -13,7 +13,7 @@ from kudu_storage.common.keys import decode_key_cell, encode_key_cell
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat
-from kudu_storage.table.predicates import Predicate, only_key
+from kudu_storage.table.predicates import Predicate, PredicateKind, only_key
 from kudu_storage.tablet.served_scan import Selection
 
 # Clients merge the predicates of a column, so they send a few hundred at most. Each bloom filter counts as one.
@@ -152,13 +152,13 @@ def _required(column: ColumnSchema, predicates: list[Predicate]) -> list[Predica
     return predicates
 
 
-def _comparisons(column: ColumnSchema, message: Any, **kinds: str) -> list[Predicate]:
+def _comparisons(column: ColumnSchema, message: Any, **kinds: PredicateKind) -> list[Predicate]:
     """One for each of these fields that is set."""
     return [_with_cells(column, kind, (getattr(message, field),))
             for field, kind in kinds.items() if message.HasField(field)]
 
 
-def _with_cells(column: ColumnSchema, kind: str, cells: tuple[bytes, ...]) -> Predicate:
+def _with_cells(column: ColumnSchema, kind: PredicateKind, cells: tuple[bytes, ...]) -> Predicate:
     width = column.type.width_bytes
     if width and (others := set(map(len, cells)) - {width}):
         raise bad_spec(f"a predicate of column {column.name!r} has a value of {min(others)} bytes, "

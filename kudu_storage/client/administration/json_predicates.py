@@ -8,10 +8,10 @@ from kudu_storage.client.administration.json_values import cells_of, read_array,
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.table.predicates import Predicate
+from kudu_storage.table.predicates import Predicate, PredicateKind
 
-_COMPARISONS: Final = {"=": "eq", "<": "lt", "<=": "le", ">": "gt", ">=": "ge"}
-_NULLS: Final = {"NULL": "null", "NOTNULL": "not_null"}
+_COMPARISONS: Final[dict[str, PredicateKind]] = {"=": "eq", "<": "lt", "<=": "le", ">": "gt", ">=": "ge"}
+_NULLS: Final[dict[str, PredicateKind]] = {"NULL": "null", "NOTNULL": "not_null"}
 _EXAMPLE: Final = '["AND", [">=", "column", 1], ["IN", "other", ["a", "b"]], ["NOTNULL", "third"]]'
 
 

@@ -29,7 +29,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.blocks.block_ids import block_name
 from kudu_storage.fs.blocks.directories import DataDirectories, DataDirectory
-from kudu_storage.fs.blocks.manager import BlockTransaction, ReadableBlock, WritableBlock
+from kudu_storage.fs.blocks.manager import BlockState, BlockTransaction, ReadableBlock, WritableBlock
 from kudu_storage.fs.blocks.report import FsReport
 from kudu_storage.fs.blocks.store import BlockStore
 from kudu_storage.fs.files.layout import TEMPORARY_INFIX
@@ -60,7 +60,7 @@ class FileWritableBlock:
         self.path = block_path(directory, block_id)
         self._paced = PacedFile(manager.directories.disk, temporary)
         self._length = 0
-        self._state = "open"
+        self._state: BlockState = "open"
 
     @property
     def id(self) -> int:

@@ -41,7 +41,7 @@ from kudu_storage.fs.blocks.block_ids import block_name
 from kudu_storage.fs.blocks.container import Container
 from kudu_storage.fs.blocks.directories import DataDirectories, DataDirectory
 from kudu_storage.fs.blocks.log_loading import Loaded, is_full, load_directory, merge, repair, wants_compaction
-from kudu_storage.fs.blocks.manager import BlockTransaction, ReadableBlock, WritableBlock
+from kudu_storage.fs.blocks.manager import BlockState, BlockTransaction, ReadableBlock, WritableBlock
 from kudu_storage.fs.blocks.open_files import OpenFiles
 from kudu_storage.fs.blocks.options import BlockOptions
 from kudu_storage.fs.blocks.records import Extent, align_up, create_record, delete_record
@@ -51,10 +51,6 @@ from kudu_storage.fs.blocks.store import BlockStore
 if TYPE_CHECKING:
     from typing_extensions import Buffer
 
-_OPEN: Final = "open"
-_FINISHED: Final = "finished"
-_COMMITTED: Final = "committed"
-_ABORTED: Final = "aborted"
 _IDS_UNKNOWN: Final = 1 << 32       # no directory is so far ahead of the others
 # More than a compaction replaces, such as a whole tablet, is freed at once: flushes wait for the container's lock.
 _PACED_BYTES_MAX: Final = 256 << 20
@@ -67,7 +63,7 @@ class LogWritableBlock:
         self._manager = manager
         self._id = block_id
         self._group = group
-        self._state = _OPEN
+        self._state: BlockState = "open"
         self._length = 0
         self._buffer = bytearray()
         self._container: Container | None = None
@@ -105,19 +101,19 @@ class LogWritableBlock:
         self._length += len(view)
 
     def finish(self) -> None:
-        if self._state == _FINISHED:
+        if self._state == "finished":
             return
         self._expect_open()
         if self._container is None:
             self._write_or_abort(memoryview(b""))
-        container, self._state = self.container, _FINISHED
+        container, self._state = self.container, "finished"
         container.close_file(self._fd)
         self._fd = -1
         self._manager.release(container, align_up(self.extent.end, container.directory.block_size))
 
     def abort(self) -> None:
-        state, self._state = self._state, _ABORTED if self._state != _COMMITTED else _COMMITTED
-        if state == _OPEN and self._container is not None:
+        state, self._state = self._state, "aborted" if self._state != "committed" else "committed"
+        if state == "open" and self._container is not None:
             container = self._container
             container.close_file(self._fd)
             self._fd = -1
@@ -125,17 +121,17 @@ class LogWritableBlock:
                 container.cut_data(self._start)
             self._manager.release(container, container.next_offset)
             self._manager.no_longer_pending(container)
-        elif state == _FINISHED:
+        elif state == "finished":
             self._manager.give_back(self.container, self.extent)
             self._manager.no_longer_pending(self.container)
         self._buffer = bytearray()
 
     def committed(self) -> None:
         """It is durable now."""
-        self._state = _COMMITTED
+        self._state = "committed"
 
     def _expect_open(self) -> None:
-        if self._state != _OPEN:
+        if self._state != "open":
             raise InvalidArgument(f"block {block_name(self._id)} is {self._state}")
 
     def _write_or_abort(self, view: memoryview) -> None:

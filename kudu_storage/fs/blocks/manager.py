@@ -15,7 +15,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Protocol, Self
+from typing import TYPE_CHECKING, Any, Literal, Protocol, Self
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage.errors import InvalidArgument, KuduStorageError, Truncated
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from typing_extensions import Buffer
 
     from kudu_storage.fs.blocks.report import FsReport
+
+BlockState = Literal["open", "finished", "committed", "aborted"]        # of one that is being written
 
 
 class WritableBlock(Protocol):
