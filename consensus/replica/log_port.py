@@ -121,6 +121,8 @@ class ReplicaLog(LogTail):
             return self._found[1]
         found = self._read(first, last, max_bytes)
         self._found = None if found is None else (wanted, found)
+        if found is not None:
+            self.commits_queued()   # its timer lets go of that, also where a peer catches up and nothing is committed
         return found
 
     def _read(self, first: int, last: int, max_bytes: int) -> Slice | None:
