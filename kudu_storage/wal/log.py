@@ -80,6 +80,7 @@ class Log(ReadableLog, LogAppender):
         self.anchors = AnchorRegistry(floor=self.first_index)
         self._collector = Collector(self.anchors, options.retention, self._reading, folder.disk)
         self._awaiting = Awaiting(writer)
+        self.tells_losses = True    # by flush() and close(); off where the owner follows each token
         self._closed = False
         self._changing = False                          # under the mutex: its holder changes the files
         self._finalizer = weakref.finalize(self, _close_quietly, writer, folder)
@@ -160,6 +161,7 @@ class Log(ReadableLog, LogAppender):
 
         Raises:
             LogPoisoned: a write or sync failed before, so what was queued may not be in the log.
+            NoSpace, OutOfMemory: as flush(). The log is closed all the same.
         """
         # Not while another thread cuts or collects: the folder's lock would go under its feet. In a child of a fork
         # that thread does not live, and may hold the mutex for ever.
@@ -171,6 +173,7 @@ class Log(ReadableLog, LogAppender):
                 self._finalizer.detach()
                 try:
                     self._writer.close()
+                    self._tell_loss()
                 finally:
                     self._reading.close()
                     self._awaiting.close()
@@ -222,8 +225,18 @@ class Log(ReadableLog, LogAppender):
         return self._writer.append_entries(batch, replace=replace)
 
     def flush(self, timeout: float | None = None) -> None:
-        """Wait until all that was appended so far is acknowledged."""
+        """Wait until all that was appended so far is acknowledged.
+
+        Raises:
+            NoSpace, OutOfMemory: entries are not in the log. Those that failed before this call count too, unless one
+                of their tokens or a flush() has raised the error. WaitTimeout, LogPoisoned, LogClosed.
+        """
         self._writer.flush(timeout)
+        self._tell_loss()
+
+    def _tell_loss(self) -> None:
+        if self.tells_losses:
+            self._writer.tell_loss()
 
     def sync(self) -> None:
         """Make durable all that is acknowledged, whatever the log's durability promises.
@@ -405,7 +418,7 @@ class Log(ReadableLog, LogAppender):
         with self._mutex:
             self._require_open()
             self._require_folder()
-            self._writer.flush()
+            self.flush()
             self._require_open()        # a signal's handler may have closed it while this waited
             state = self._writer.state
             first = self.first_index

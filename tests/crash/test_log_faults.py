@@ -1,15 +1,19 @@
 """Every file call of a scripted run fails once: what is acknowledged is there, what failed is told, nothing hangs."""
 from __future__ import annotations
 
+import asyncio
 import errno
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from waiting import until
 
 from kudu_storage import Log
 from kudu_storage._native.base.disk import RecordingDisk
+from kudu_storage._native.wal.writer import Append
 from kudu_storage.errors import DiskError, KuduStorageError, LogBackpressure, LogPoisoned, NoSpace, NotYetWritten
 from kudu_storage.protos import message_class
 from kudu_storage.wal.verify import verify
@@ -278,18 +282,63 @@ def test_no_room_for_a_footer_loses_nothing(tmp_path: Path, counts: Counts) -> N
     trial.judge()
 
 
-def test_closing_says_that_what_nobody_waited_for_is_not_there(tmp_path: Path, counts: Counts) -> None:
-    disk = RecordingDisk()
-    log = Log.open(tmp_path, create=True, disk=disk)
+def log_that_lost_an_entry(path: Path, disk: RecordingDisk, counts: Counts) -> tuple[Log, Append]:
+    """The pool's thread has found no space for it, and now there is space again."""
+    log = Log.open(path, create=True, disk=disk)
     log.append(b"kept").wait()
-    disk.fail("write", 1, errno.ENOSPC, onwards=True)
+    disk.fail("write", 1, errno.ENOSPC)
     counts.faults += 1
-    log.append(b"lost")
-    with pytest.raises(NoSpace):
-        log.flush()
-        log.close()
-    disk.fail("write", 0, 0)
+    token = log.append(b"lost")
+    asyncio.run(until(lambda: log.writer.state["no_space_count"]))
+    return log, token
+
+
+@pytest.mark.parametrize("call", [Log.flush, Log.close, lambda log: log.truncate_after(1)])
+def test_an_entry_that_failed_in_the_background_is_told_once(call: Callable[[Log], None], tmp_path: Path,
+                                                             counts: Counts) -> None:
+    log, _ = log_that_lost_an_entry(tmp_path, RecordingDisk(), counts)
+    log.append(b"later").wait()
+    with pytest.raises(NoSpace, match="everything up to index 1;"):
+        call(log)
     log.close()
+    with Log.open(tmp_path) as again:
+        assert [bytes(e.payload) for e in again.read()] == [b"kept", b"later"]
+
+
+def test_what_a_token_has_told_flush_does_not_tell_again(tmp_path: Path, counts: Counts) -> None:
+    log, token = log_that_lost_an_entry(tmp_path, RecordingDisk(), counts)
+    with log:
+        with pytest.raises(NoSpace):
+            token.wait()
+        log.append(b"again")
+        log.flush()
+        assert log.last.index == 2
+
+
+def test_the_error_of_a_later_token_hides_no_earlier_loss(tmp_path: Path, counts: Counts) -> None:
+    disk = RecordingDisk()
+    log, _ = log_that_lost_an_entry(tmp_path, disk, counts)
+    with log:
+        log.append(b"later").wait()
+        disk.fail("write", 1, errno.ENOSPC)
+        with pytest.raises(NoSpace, match="everything up to index 2;"):
+            log.append(b"lost too").wait()
+        with pytest.raises(NoSpace, match="everything up to index 1;"):
+            log.flush()
+
+
+@pytest.mark.parametrize("call", [Log.flush, Log.close])
+def test_a_full_disk_is_told_whichever_thread_meets_it(call: Callable[[Log], None], tmp_path: Path,
+                                                       counts: Counts) -> None:
+    disk = RecordingDisk()
+    with Log.open(tmp_path, create=True, disk=disk) as log:
+        log.append(b"kept").wait()
+        disk.fail("write", 1, errno.ENOSPC, onwards=True)
+        counts.faults += 1
+        log.append(b"lost")
+        with pytest.raises(NoSpace):
+            call(log)
+        disk.fail("write", 0, 0)
     with Log.open(tmp_path) as again:
         assert [bytes(e.payload) for e in again.read()] == [b"kept"]
 

@@ -123,6 +123,7 @@ def test_a_token_pending_in_one_loop_is_refused_in_another_and_settled_by_wait(t
             try:
                 token = log.append(b"x")
                 task = asyncio.ensure_future(_wait(token))
+                await asyncio.sleep(0)      # the task begins to wait, in this loop
                 await until(lambda: disk.waiting)
                 await asyncio.to_thread(lambda: asyncio.run(other(token)))
             finally:

@@ -180,6 +180,8 @@ cdef void _fail_queue(LogCore* core, int error) noexcept nogil:
         batch = core.queue_first
         core.queue_first = batch.next
         core.queued_bytes -= batch_memory(batch)
+        if batch.kind == ENTRY_REPLICATE and not core.is_loss_untold:
+            core.is_loss_untold, core.untold_index = True, core.written_index
         batch_release(batch)
     core.queue_last = NULL
     core.next_serial = core.written_serial + 1      # the tokens of before are told apart by their epoch

@@ -116,6 +116,8 @@ cdef struct LogCore:
     int64_t rolls_ahead             # took a segment that was made ahead
     int64_t refusals                # times that all that was queued failed, and appending went on
     int refusal_errno               # why, the last time
+    bint is_loss_untold             # operations failed so, and no caller has had their error
+    int64_t untold_index            # the last one in the log before the first of those
     BatchCache cache
     int64_t bytes_written
     int64_t groups

@@ -47,6 +47,8 @@ cdef class LogWriter:
     cdef int _compress(self, Batch* batch) except -1
     cdef int _check_size(self, size_t body) except -1
     cdef uint64_t _next_timestamp(self) noexcept
+    cdef void _note_told(self, int64_t index) noexcept
+    cdef tuple _shortage(self)
     cdef int _check_usable(self) except -1
     cdef bint is_foreign(self) noexcept
     cdef object _foreign(self)

@@ -124,6 +124,8 @@ cdef class Append:
     cdef bint _settle(self, int state) except -1:
         if state == TOKEN_DONE:
             return True
+        if state == TOKEN_NO_SPACE:
+            self.writer._note_told(self.epoch.last_index)
         if state == TOKEN_NO_SPACE and self.epoch.error == ENOMEM:
             raise OutOfMemory(f"no memory to write operation {self.last}", path=self.writer.path,
                               intact=f"the log holds everything up to index {self.epoch.last_index}",
@@ -693,7 +695,7 @@ cdef class LogWriter:
             raise LogClosed("the log is closed", path=self.path)
 
     def flush(self, timeout=None):
-        """Until all that was appended is acknowledged. Raises as Append.wait()."""
+        """Until all that is queued is acknowledged. Raises as Append.wait(); of what failed earlier, tell_loss() does."""
         cdef Append token = Append.__new__(Append)
         self._check_usable()
         token.writer = self
@@ -705,6 +707,31 @@ cdef class LogWriter:
         kudu_add(&token.epoch.references, 1)
         pthread_mutex_unlock(&self.core.mutex)
         token.wait(timeout)
+
+    def tell_loss(self):
+        """Raises NoSpace or OutOfMemory, once, if operations failed so and no token of theirs has raised it."""
+        if self.is_foreign():
+            return
+        pthread_mutex_lock(&self.core.mutex)
+        cdef bint is_untold = self.core.is_loss_untold
+        cdef int64_t index = self.core.untold_index
+        self.core.is_loss_untold = False
+        pthread_mutex_unlock(&self.core.mutex)
+        if is_untold:
+            what, error = self._shortage()
+            raise error(f"no {what} for entries that were appended behind index {index}", path=self.path,
+                        intact=f"the log holds everything up to index {index}; what it holds behind that came after them",
+                        advice=f"free {what} and append them again")
+
+    cdef void _note_told(self, int64_t index) noexcept:
+        """A token says that the log holds everything up to `index`. That tells of no loss before it, and of no later one."""
+        pthread_mutex_lock(&self.core.mutex)
+        if self.core.untold_index == index:
+            self.core.is_loss_untold = False
+        pthread_mutex_unlock(&self.core.mutex)
+
+    cdef tuple _shortage(self):
+        return ("memory", OutOfMemory) if self.core.refusal_errno == ENOMEM else ("space", NoSpace)
 
     def wait_written(self, int64_t index, timeout=None):
         """Until the operation `index` is acknowledged, by any appender.
@@ -758,7 +785,7 @@ cdef class LogWriter:
         if self.core.poison_errno:
             raise self.poisoned()
         if self.core.refusals != refusals:
-            what, error = ("memory", OutOfMemory) if self.core.refusal_errno == ENOMEM else ("space", NoSpace)
+            what, error = self._shortage()
             raise error(f"no {what} for what was queued", path=self.path,
                         intact=f"the log holds everything up to index {self.core.written_index}",
                         advice=f"free {what}, open the log and append the rest again")
