@@ -12,7 +12,7 @@ from fork_server import ForkServer
 
 import kudu_storage
 
-pytest_plugins = ["crash_counts", "parallel"]
+pytest_plugins = ["crash_counts", "late", "parallel"]
 
 os.environ["PYTHONPATH"] = str(Path(kudu_storage.__file__).parents[1])
 os.environ["PYTHONSAFEPATH"] = "1"

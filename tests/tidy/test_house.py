@@ -66,7 +66,7 @@ def tracked_files() -> list[Path]:
 
 def test_nothing_generated_is_tracked() -> None:
     built = [p for p in tracked_files() if p.suffix in {".c", ".so", ".binpb", ".pyc"}]
-    assert not [p for p in built if "bench" not in p.parts and p.name != "fork_server.c"]
+    assert not [p for p in built if "bench" not in p.parts and p.name not in ("fork_server.c", "late.c")]
 
 
 def test_golden_files_stay_small() -> None:
