@@ -11,7 +11,6 @@ It has the names of the synchronous client where both do the same, and its error
 from __future__ import annotations
 
 import asyncio
-import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
@@ -33,6 +32,7 @@ from kudu_storage.client.schema import for_a_cluster
 from kudu_storage.common.partial_row import PartialRow, Record
 from kudu_storage.common.row_codec import RowOp
 from kudu_storage.common.schema import Schema
+from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import TabletClosed
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
@@ -57,7 +57,7 @@ class Client:
         self._admin_timeout, self._rpc_timeout, self.write_timeout = admin_timeout, rpc_timeout, write_timeout
         self._options = connection_options(**access)
         self._cluster: Cluster | None = None
-        self.row_writers: weakref.WeakSet[RowWriter] = weakref.WeakSet()     # of its tables
+        self.row_writers: WeakMembers[RowWriter] = WeakMembers()     # of its tables
 
     @property
     def cluster(self) -> Cluster:
@@ -79,7 +79,7 @@ class Client:
 
     async def close(self) -> None:
         """Write the rows that were given and not awaited yet, then end the connections. Other calls under way fail."""
-        await asyncio.gather(*(writer.flush() for writer in list(self.row_writers)))
+        await asyncio.gather(*(writer.flush() for writer in self.row_writers))
         cluster, self._cluster = self._cluster, None
         if cluster is not None:
             await cluster.close()

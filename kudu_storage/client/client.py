@@ -44,6 +44,7 @@ from kudu_storage.client.tokens import ScanToken, ScanTokenBuilder, scanner_of
 from kudu_storage.client.util import from_hybridtime
 from kudu_storage.common.partial_row import PartialRow
 from kudu_storage.common.schema import Schema
+from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.rpc.options import ConnectionOptions
 from kudu_storage.table.predicates import Predicate
 
@@ -81,7 +82,7 @@ class Client:
         self._options = connection_options(
             require_authentication=require_authentication, encryption_policy=encryption_policy, jwt=jwt,
             trusted_certificates=trusted_certificates, sasl_protocol_name=sasl_protocol_name)
-        self._sessions: weakref.WeakSet[Session] = weakref.WeakSet()
+        self._sessions: WeakMembers[Session] = WeakMembers()
         self._connect()
 
     # -- how -----------------------------------------------------------------------------------------------------------
@@ -226,10 +227,10 @@ async def _new_cluster(addresses: Sequence[Address], options: ConnectionOptions,
     return Cluster(addresses, options, rpc_timeout_s=rpc_timeout_s)
 
 
-def _end(loop: SharedLoop, cluster: Cluster, pid: int, sessions: weakref.WeakSet[Session]) -> None:
+def _end(loop: SharedLoop, cluster: Cluster, pid: int, sessions: WeakMembers[Session]) -> None:
     """When a client is dropped, which its sessions do not let happen, or the interpreter ends."""
     if os.getpid() == pid:
-        for session in list(sessions):
+        for session in sessions:
             session.end()
         loop.close(cluster.close)
 

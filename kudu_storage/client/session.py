@@ -8,7 +8,7 @@
      flush that Ctrl-C ended have an error.
  G2  At most `max_num` buffers exist: apply() waits for one to be answered before it begins another.
  G3  What was applied in the background is written also when the interpreter ends. Operations that were gathered and
-     never flushed are logged with their number, then and when a session is dropped.
+     never flushed are logged with their number, then and when a session is dropped. So are errors that no call told.
  G4  Batches of a table are written one after the other, so operations on a row keep their order. (Upstream's clients
      promise that for one batch alone.) In `sync` that holds for the calls of each thread.
  G5  flush() returns when all that was applied before has its outcome, whichever thread applied or sent it.
@@ -211,6 +211,9 @@ class Session:
                 self.flush()
             except ClusterError as error:
                 _log.error("%s; the first: %s", error, next(iter(self._errors), None))
+        elif self._had_errors and (errors := self._errors[:1]):     # get_pending_errors() has not told of them
+            self._had_errors = False
+            _log.error("%s; the first: %s", _FLUSH_FAILED, *errors)
         count = len(self._gathering)
         self._gathering = Gathering()
         if count:
@@ -218,7 +221,7 @@ class Session:
 
     @finalizer
     def __del__(self) -> None:
-        if getattr(self, "_gathering", None) and not sys.is_finalizing():
+        if hasattr(self, "_had_errors") and (self._gathering or self._had_errors) and not sys.is_finalizing():
             self.end()
 
     def has_pending_operations(self) -> bool:

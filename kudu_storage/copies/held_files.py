@@ -16,10 +16,10 @@ import threading
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Protocol
-from weakref import WeakSet
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
+from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import (
     Collected,
     DiskError,
@@ -168,7 +168,7 @@ class FileHolder:
     def __init__(self, metadata: TabletMetadata, log: Log, cmeta_path: Path, blocks: BlockManager) -> None:
         self._metadata, self._log, self._cmeta_path, self._blocks = metadata, log, cmeta_path, blocks
         self._lock = threading.RLock()
-        self._held: WeakSet[HeldFiles] | None = WeakSet()       # under the lock; None: closed
+        self._held: WeakMembers[HeldFiles] | None = WeakMembers()       # under the lock; None: closed
 
     def hold(self, owner: str) -> HeldFiles:
         """The current files; `owner` is what the log's anchors call the holder.

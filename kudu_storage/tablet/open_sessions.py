@@ -11,7 +11,7 @@ import logging
 import weakref
 from typing import TYPE_CHECKING, Literal, Protocol
 
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import KuduStorageError, RowErrors, RowsNotWritten
 
 if TYPE_CHECKING:
@@ -40,23 +40,21 @@ class OpenSession(Protocol):
     def leave(self, *, flush: bool, why: str) -> int: ...
 
 
-_open: weakref.WeakValueDictionary[int, OpenSession] = weakref.WeakValueDictionary()        # by identity
+_open: WeakMembers[OpenSession] = WeakMembers()
 
 
 def note_open(session: OpenSession) -> None:
-    with uninterrupted:
-        _open[id(session)] = session
+    _open.add(session)
 
 
 def note_closed(session: OpenSession) -> None:
     """Once is enough."""
-    _open.pop(id(session), None)
+    _open.discard(session)
 
 
 def open_sessions(leader: SoleLeader | None = None) -> list[OpenSession]:
     """Of a tablet, or all."""
-    found = [session for session in (reference() for reference in _open.valuerefs()) if session is not None]
-    return [session for session in found if leader is None or session.leader is leader]
+    return [session for session in _open if leader is None or session.leader is leader]
 
 
 def tell_unwritten(count: int, why: str) -> None:

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.base.step_lock import StepLock
-from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
 from kudu_storage._native.rows.gatherer import Gatherer
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.common.arguments import seconds
@@ -298,6 +298,12 @@ class Session:
             self.close()
         else:       # what a manual session gathered was to be sent by a flush() that did not come
             self.leave(flush=self._mode != "manual", why=f"its block was left by {kind.__name__}")
+
+    @finalizer
+    def __del__(self) -> None:
+        """Rows that were refused in the background (N3). The Gatherer tells of those that were never sent."""
+        if getattr(self, "_unreported", 0) and not self._closed and self._leader.rows.is_of_this_process:
+            tell_refused(RowErrors(self._fresh, self._unreported), "their session was dropped")
 
     def __repr__(self) -> str:
         return f"<Session {self._mode}, {self._held_bytes} bytes wait>"

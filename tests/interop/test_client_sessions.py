@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import signal
 import subprocess
@@ -11,7 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from oracle import KuduBinaries, MiniCluster
+from oracle import KuduBinaries, MiniCluster, wait_for
 
 import kudu_storage.client as kudu
 from kudu_storage.client.client import Partitioning
@@ -144,6 +145,23 @@ for i in range(200):
 """
     subprocess.run([sys.executable, "-c", program, cluster.master_address, table.name], check=True, timeout=60)
     assert len(rows_of(table)) == 200
+
+
+@pytest.mark.parametrize("ends", ["fetched", "dropped", "with the program"])
+def test_errors_of_the_background_that_no_call_told_are_logged(ends: str, client: kudu.Client, table: kudu.Table,
+                                                               caplog: pytest.LogCaptureFixture) -> None:
+    sessions = [client.new_session("background", mutation_buffer_watermark=0)]
+    for _ in range(2):
+        sessions[0].apply(table.new_insert((1, 1, 1)))
+    wait_for("the answers", lambda: not sessions[0].has_pending_operations() or None)
+    if ends == "fetched":
+        assert len(sessions[0].get_pending_errors()[0]) == 1
+    if ends == "dropped":
+        sessions.clear()
+        wait_for("the session's end", lambda: (gc.collect(), caplog.text or None)[1])
+    else:
+        sessions[0].end()
+    assert caplog.text.count("key already present") == (ends != "fetched")
 
 
 def test_a_fork_does_not_write_its_parents_operations_again(client: kudu.Client, table: kudu.Table) -> None:

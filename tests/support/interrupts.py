@@ -14,12 +14,17 @@ from kudu_storage._native.base.line_interrupts import LineInterrupt
 TESTS = str(Path(__file__).parents[1])
 
 
+def take_what_waits() -> None:
+    """A Ctrl-C in a call's last finalizer is raised when the next function begins (uninterrupted.U7)."""
+
+
 def interrupted(call: Callable[[], object], at: int, signum: int = signal.SIGINT) -> LineInterrupt:
     """Run the call with a signal at that line, and pass over the KeyboardInterrupt that comes of it."""
     interrupt, before = LineInterrupt(at, signum, TESTS), sys.gettrace()
     try:
         sys.settrace(interrupt)
         call()
+        take_what_waits()
     except KeyboardInterrupt:
         pass
     finally:

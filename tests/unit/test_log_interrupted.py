@@ -11,6 +11,7 @@ from types import FrameType
 from typing import Any
 
 import pytest
+from interrupts import take_what_waits
 
 import kudu_storage
 from kudu_storage import Log
@@ -37,13 +38,16 @@ def interrupted_at(line: int, call: Callable[[], Any]) -> BaseException | bool |
         return trace
 
     before = sys.gettrace()
+    gc.disable()        # or the Ctrl-C may land in what another test left, where it is dropped
     try:
         sys.settrace(trace)
         call()
+        take_what_waits()
     except BaseException as error:      # the traceback stays, as a notebook keeps it
         return error
     finally:
         sys.settrace(before)
+        gc.enable()
     return True if left > 0 else None
 
 

@@ -1,6 +1,7 @@
 """Operations that sessions took and nobody flushed: written when the tablet is closed, or told with their number."""
 from __future__ import annotations
 
+import asyncio
 import errno
 import logging
 import subprocess
@@ -8,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from waiting import until
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
@@ -126,6 +128,15 @@ def test_rows_refused_in_the_background_are_raised_at_the_end(tmp_path: Path) ->
     with pytest.raises(RowErrors) as caught:
         tablet.close()
     assert caught.value.count == 1 and len(kept.get_pending_errors()[0]) == 1
+
+
+def test_rows_refused_in_the_background_are_told_when_their_session_is_dropped(
+        tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    with Tablet.create(tmp_path / "t", schema()) as tablet:
+        tablet.new_session("sync").apply(tablet.new_insert({"id": 1}))
+        tablet.new_session("background").apply(tablet.new_insert({"id": 1}))
+        asyncio.run(until(lambda: "1 row operations were refused" in caplog.text))
+    assert "their session was dropped" in caplog.text
 
 
 @pytest.mark.parametrize("ends", ["session", "tablet"])

@@ -9,6 +9,7 @@ import sys
 import threading
 
 import pytest
+from interrupts import take_what_waits
 
 from kudu_storage._native.base.line_interrupts import LineInterrupt
 from kudu_storage._native.base.step_lock import StepCondition, StepLock
@@ -264,10 +265,6 @@ class Dropped:
         self.last_words()
 
 
-def some_python():
-    """The interpreter runs what waits when a function begins."""
-
-
 def interrupt():
     signal.raise_signal(signal.SIGINT)
 
@@ -276,8 +273,8 @@ def interrupt():
 def test_what_ends_a_finalizer_is_raised_after_it(last_words, error):
     with pytest.raises(error):
         Dropped(last_words)
-        some_python()
-    some_python()       # once
+        take_what_waits()
+    take_what_waits()       # once
 
 
 def test_a_signal_from_native_code_cuts_no_finalizer_and_is_not_lost(handlers):
@@ -289,7 +286,7 @@ def test_a_signal_from_native_code_cuts_no_finalizer_and_is_not_lost(handlers):
     dropped = [Dropped(lambda: steps.append("whole")) for _ in range(3)]
     with pytest.raises(TimeoutError):
         list(map(operator.call, [functools.partial(_thread.interrupt_main, signal.SIGALRM), dropped.clear]))
-        some_python()
+        take_what_waits()
     assert steps == ["whole"] * 3
 
 
@@ -297,7 +294,7 @@ def test_what_a_finalizer_put_off_cuts_no_block():
     steps = []
     with pytest.raises(SystemExit), uninterrupted:
         Dropped(sys.exit)
-        some_python()
+        take_what_waits()
         steps.append("whole")
     assert steps == ["whole"]
 

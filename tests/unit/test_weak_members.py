@@ -1,0 +1,27 @@
+"""Members that go with their last reference."""
+import sys
+
+from kudu_storage.common.weak_members import WeakMembers
+
+
+class Member:
+    pass
+
+
+def test_members_are_there_until_they_are_discarded_or_dropped():
+    members, (kept, discarded, dropped) = WeakMembers(), (Member() for _ in range(3))
+    for member in (dropped, discarded, kept, kept):
+        members.add(member)
+    members.discard(discarded)
+    members.discard(discarded)
+    del dropped
+    assert list(members) == [kept] and len(members._references) == 1
+
+
+def test_no_python_runs_when_a_member_goes():
+    members, member, called = WeakMembers(), Member(), []
+    members.add(member)
+    sys.setprofile(lambda frame, event, _: called.append(frame) if event == "call" else None)
+    del member
+    sys.setprofile(None)
+    assert not called and not list(members)
