@@ -34,6 +34,7 @@ from kudu_storage.errors import (
     KuduStorageError,
     NoSpace,
     NotYetWritten,
+    OutOfMemory,
     WrongType,
 )
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
@@ -80,7 +81,6 @@ class Log(ReadableLog, LogAppender):
         self.anchors = AnchorRegistry(floor=self.first_index)
         self._collector = Collector(self.anchors, options.retention, self._reading, folder.disk)
         self._awaiting = Awaiting(writer)
-        self.tells_losses = True    # by flush() and close(); off where the owner follows each token
         self._closed = False
         self._changing = False                          # under the mutex: its holder changes the files
         self._finalizer = weakref.finalize(self, _close_quietly, writer, folder)
@@ -172,12 +172,14 @@ class Log(ReadableLog, LogAppender):
                 self._closed = True
                 self._finalizer.detach()
                 try:
-                    self._writer.close()
-                    self._tell_loss()
+                    _close_writer(self._writer)
                 finally:
                     self._reading.close()
                     self._awaiting.close()
                     self._folder.close()
+
+    def _note_exception(self) -> None:
+        _log_loss(self._writer)
 
     @contextlib.contextmanager
     def _whole_step(self) -> Iterator[None]:
@@ -232,11 +234,7 @@ class Log(ReadableLog, LogAppender):
                 of their tokens or a flush() has raised the error. WaitTimeout, LogPoisoned, LogClosed.
         """
         self._writer.flush(timeout)
-        self._tell_loss()
-
-    def _tell_loss(self) -> None:
-        if self.tells_losses:
-            self._writer.tell_loss()
+        self._writer.tell_loss()
 
     def sync(self) -> None:
         """Make durable all that is acknowledged, whatever the log's durability promises.
@@ -411,7 +409,8 @@ class Log(ReadableLog, LogAppender):
 
         Raises:
             Collected: below the first entry kept - 1. NotYetWritten: above the last one. NoSpace: some entries above
-            `index` may still be there, and the log goes on behind `last`. LogPoisoned: reopen it.
+            `index` may still be there, and the log goes on behind `last`; also as flush(), before anything is cut.
+            LogPoisoned: reopen it.
         """
         index = whole_number(index, "the index of an entry")
         self._require_open()
@@ -481,6 +480,7 @@ class Log(ReadableLog, LogAppender):
         end = dataclasses.replace(self._recovered, last_timestamp=int(self._writer.last_timestamp))
         writer = _make_writer(self._folder, self._options, self._header, end, self._reading.truncations,
                               int(self._writer.term))
+        writer.follows_tokens = self._writer.follows_tokens
         self._finalizer.detach()
         self._writer = self._reading.writer = writer
         self._finalizer = weakref.finalize(self, _close_quietly, writer, self._folder)
@@ -498,6 +498,9 @@ class Log(ReadableLog, LogAppender):
 
 class ReadOnlyLog(LogView, Log):
     """What Log.open(read_only=True) returns: a Log that answers as a view does, and refuses to write."""
+
+    def _note_exception(self) -> None:
+        """It has no writer, and loses nothing."""
 
 
 refuse(ReadOnlyLog, methods=(
@@ -546,6 +549,25 @@ def _make_writer(folder: LogFolder, options: LogOptions, header: SegmentHeader, 
     return writer
 
 
+def _close_writer(writer: LogWriter) -> None:
+    try:
+        writer.close()
+    except (NoSpace, OutOfMemory):
+        writer.tell_loss()      # entries may have been lost before these, and that error names the first gap
+        raise
+    writer.tell_loss()
+
+
+def _log_loss(writer: LogWriter) -> None:
+    """Where nothing can be raised, or another exception is on its way."""
+    try:
+        writer.tell_loss()
+    except (NoSpace, OutOfMemory) as error:
+        import logging  # a program with only a log does not pay for it at its start
+
+        logging.getLogger(__name__).warning("%s", error)
+
+
 def _close_quietly(writer: LogWriter, folder: LogFolder) -> None:
     """For logs that were not closed: at the interpreter's exit, or when the last reference went."""
     with uninterrupted:
@@ -554,6 +576,7 @@ def _close_quietly(writer: LogWriter, folder: LogFolder) -> None:
         except KuduStorageError:
             pass        # callers that waited for these entries were told
         finally:
+            _log_loss(writer)
             if writer.waiters is not None:
                 writer.waiters.close()
             folder.close()

@@ -110,6 +110,8 @@ class ReadableLog:
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
                  trace: TracebackType | None) -> None:
+        if kind is not None:
+            self._note_exception()
         self.close()
 
     async def __aenter__(self) -> Self:
@@ -117,7 +119,12 @@ class ReadableLog:
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None,
                         trace: TracebackType | None) -> None:
+        if kind is not None:
+            self._note_exception()
         await aside(self.close)
+
+    def _note_exception(self) -> None:
+        """An exception leaves the block: a Log logs an earlier loss now, which close() would raise in its place."""
 
     def __reduce_ex__(self, protocol: Any) -> Any:
         raise TypeError("a log cannot be copied nor pickled: it owns its folder")

@@ -3,6 +3,8 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import functools
+import gc
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -16,6 +18,7 @@ from kudu_storage._native.base.disk import RecordingDisk
 from kudu_storage._native.wal.writer import Append
 from kudu_storage.errors import DiskError, KuduStorageError, LogBackpressure, LogPoisoned, NoSpace, NotYetWritten
 from kudu_storage.protos import message_class
+from kudu_storage.tablet.log_messages import no_op_commit
 from kudu_storage.wal.verify import verify
 
 if TYPE_CHECKING:
@@ -282,15 +285,21 @@ def test_no_room_for_a_footer_loses_nothing(tmp_path: Path, counts: Counts) -> N
     trial.judge()
 
 
+def lose(log: Log, disk: RecordingDisk, append: Callable[[], Append]) -> Append:
+    """The pool's thread finds no space for it. Afterwards there is space again."""
+    before = log.writer.state["no_space_count"]
+    disk.fail("write", 1, errno.ENOSPC, onwards=True)       # the first write may be of zeros ahead
+    token = append()
+    asyncio.run(until(lambda: log.writer.state["no_space_count"] > before))
+    disk.fail("write", 0, 0)
+    return token
+
+
 def log_that_lost_an_entry(path: Path, disk: RecordingDisk, counts: Counts) -> tuple[Log, Append]:
-    """The pool's thread has found no space for it, and now there is space again."""
     log = Log.open(path, create=True, disk=disk)
     log.append(b"kept").wait()
-    disk.fail("write", 1, errno.ENOSPC)
     counts.faults += 1
-    token = log.append(b"lost")
-    asyncio.run(until(lambda: log.writer.state["no_space_count"]))
-    return log, token
+    return log, lose(log, disk, lambda: log.append(b"lost"))
 
 
 @pytest.mark.parametrize("call", [Log.flush, Log.close, lambda log: log.truncate_after(1)])
@@ -325,6 +334,85 @@ def test_the_error_of_a_later_token_hides_no_earlier_loss(tmp_path: Path, counts
             log.append(b"lost too").wait()
         with pytest.raises(NoSpace, match="everything up to index 1;"):
             log.flush()
+
+
+@pytest.mark.parametrize("written_between", [False, True])
+def test_the_error_of_an_earlier_token_hides_no_later_loss(written_between: bool, tmp_path: Path,
+                                                           counts: Counts) -> None:
+    disk = RecordingDisk()
+    log, token = log_that_lost_an_entry(tmp_path, disk, counts)
+    with log:
+        if written_between:
+            log.append(b"later").wait()
+        else:
+            with pytest.raises(NoSpace):
+                token.wait()
+        lose(log, disk, lambda: log.append(b"lost too"))
+        with pytest.raises(NoSpace):
+            token.wait()
+        with pytest.raises(NoSpace, match=f"everything up to index {1 + written_between};"):
+            log.flush()
+
+
+def test_one_token_tells_of_all_that_a_disk_refused_while_it_stayed_full(tmp_path: Path, counts: Counts) -> None:
+    disk = RecordingDisk()
+    log, _ = log_that_lost_an_entry(tmp_path, disk, counts)
+    with log:
+        tokens = [lose(log, disk, lambda: log.append(b"lost too")) for _ in range(20)]
+        with pytest.raises(NoSpace):
+            tokens[9].wait()
+        log.flush()
+
+
+def test_closing_on_a_full_disk_names_the_first_gap(tmp_path: Path, counts: Counts) -> None:
+    disk = RecordingDisk()
+    log, _ = log_that_lost_an_entry(tmp_path, disk, counts)
+    log.append(b"later").wait()
+    disk.fail("write", 1, errno.ENOSPC)
+    log.append(b"lost too")
+    with pytest.raises(NoSpace, match="everything up to index 1;"):
+        log.close()
+
+
+def test_a_commit_that_failed_in_the_background_is_told(tmp_path: Path) -> None:
+    disk = RecordingDisk()
+    with Log.open(tmp_path, create=True, disk=disk) as log:
+        lose(log, disk, functools.partial(log.append_commit, no_op_commit(log.append(b"kept").wait().last)))
+        with pytest.raises(NoSpace):
+            log.flush()
+
+
+def test_a_wait_that_was_cancelled_has_told_nothing(tmp_path: Path) -> None:
+    async def main() -> None:
+        await log.append(b"kept")
+        disk.hold("write")
+        disk.fail("write", 1, errno.ENOSPC)
+        token = log.append(b"lost")
+        try:
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(token, 0.01)
+        finally:
+            disk.release()
+        await until(lambda: log.writer.state["no_space_count"])
+        await log.append(b"later")
+
+    disk = RecordingDisk()
+    with Log.open(tmp_path, create=True, disk=disk) as log:
+        asyncio.run(main())
+        with pytest.raises(NoSpace):
+            log.flush()
+
+
+def test_an_earlier_loss_replaces_no_exception_and_is_logged(tmp_path: Path, counts: Counts,
+                                                             caplog: pytest.LogCaptureFixture) -> None:
+    with pytest.raises(KeyboardInterrupt), log_that_lost_an_entry(tmp_path / "left", RecordingDisk(), counts)[0]:
+        raise KeyboardInterrupt
+    log_that_lost_an_entry(tmp_path / "dropped", RecordingDisk(), counts)
+    gc.collect()
+    with pytest.raises(KeyboardInterrupt), Log.open(tmp_path / "left", read_only=True):
+        raise KeyboardInterrupt
+    for name in ("left", "dropped"):
+        assert f"{name}: no space for entries that were appended behind index 1" in caplog.text
 
 
 @pytest.mark.parametrize("call", [Log.flush, Log.close])

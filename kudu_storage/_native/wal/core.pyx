@@ -41,7 +41,7 @@ from kudu_storage._native.wal.groups cimport (
 from kudu_storage._native.wal.index_writer cimport index_drop, index_flush
 from kudu_storage._native.wal.segment_files cimport FIRST_ALLOCATION, OUT_OF_MEMORY, cut_segment, is_no_space
 from kudu_storage._native.wal.state cimport (
-    AHEAD_NONE, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, core_retain,
+    AHEAD_NONE, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, UNTOLD_MAX, core_retain,
 )
 from kudu_storage._native.wal.truncations cimport truncations_add, truncations_release
 
@@ -180,8 +180,6 @@ cdef void _fail_queue(LogCore* core, int error) noexcept nogil:
         batch = core.queue_first
         core.queue_first = batch.next
         core.queued_bytes -= batch_memory(batch)
-        if batch.kind == ENTRY_REPLICATE and not core.is_loss_untold:
-            core.is_loss_untold, core.untold_index = True, core.written_index
         batch_release(batch)
     core.queue_last = NULL
     core.next_serial = core.written_serial + 1      # the tokens of before are told apart by their epoch
@@ -192,8 +190,32 @@ cdef void _fail_queue(LogCore* core, int error) noexcept nogil:
     cache_drop_unwritten(&core.cache, core.written_serial)
     core.refusals += 1
     core.refusal_errno = error
+    if core.untold_count == 0 or (core.untold_count < UNTOLD_MAX and core.untold[core.untold_count - 1] != core.written_index):
+        core.untold[core.untold_count] = core.written_index
+        core.untold_count += 1
     if error != ENOMEM:
         core.no_space_count += 1
+
+
+cdef void core_note_told(LogCore* core, Epoch* epoch) noexcept nogil:
+    cdef int i, kept = 0
+    pthread_mutex_lock(&core.mutex)
+    if not epoch.is_told:
+        epoch.is_told = True
+        for i in range(core.untold_count):
+            if core.untold[i] != epoch.last_index:
+                core.untold[kept] = core.untold[i]
+                kept += 1
+        core.untold_count = kept
+    pthread_mutex_unlock(&core.mutex)
+
+
+cdef int64_t core_take_untold(LogCore* core) noexcept nogil:
+    pthread_mutex_lock(&core.mutex)
+    cdef int64_t index = core.untold[0] if core.untold_count else -1
+    core.untold_count = 0
+    pthread_mutex_unlock(&core.mutex)
+    return index
 
 
 cdef void _finish_group(LogCore* core, Group* group, bint synced) noexcept nogil:

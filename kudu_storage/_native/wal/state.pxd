@@ -52,6 +52,9 @@ cdef enum:
     FIRST_BOUND_US = 16
     BOUND_COUNT = 21
 
+cdef enum:
+    UNTOLD_MAX = 16             # with so many losses that no caller knows of, one more need not be remembered
+
 cdef struct Durations:
     int64_t counts[BOUND_COUNT + 1]
     int64_t total_us
@@ -116,8 +119,8 @@ cdef struct LogCore:
     int64_t rolls_ahead             # took a segment that was made ahead
     int64_t refusals                # times that all that was queued failed, and appending went on
     int refusal_errno               # why, the last time
-    bint is_loss_untold             # operations failed so, and no caller has had their error
-    int64_t untold_index            # the last one in the log before the first of those
+    int64_t untold[UNTOLD_MAX]      # for each such failure that no caller knows of, the log's last index then; oldest first
+    int untold_count
     BatchCache cache
     int64_t bytes_written
     int64_t groups

@@ -17,6 +17,7 @@ cdef class Append:
     cdef readonly int64_t last_index
     cdef readonly int64_t term
     cdef int _state(self) except -1
+    cdef bint _tell(self, int state) except -1
     cdef bint _settle(self, int state) except -1
 
 cdef class LogWriter:
@@ -25,6 +26,7 @@ cdef class LogWriter:
     cdef readonly str path
     cdef readonly Truncations truncations       # what was cut off or replaced
     cdef readonly object waiters    # what wait_async gives its futures to; set by the room above
+    cdef public bint follows_tokens         # the log's owner does, and hears of each loss by them: tell_loss() is silent
     cdef public object folder_lock          # goes after this, which writes until it goes
     cdef public object waiter_factory       # makes them when the first token is awaited
     cdef bint compresses_here
@@ -47,7 +49,6 @@ cdef class LogWriter:
     cdef int _compress(self, Batch* batch) except -1
     cdef int _check_size(self, size_t body) except -1
     cdef uint64_t _next_timestamp(self) noexcept
-    cdef void _note_told(self, int64_t index) noexcept
     cdef tuple _shortage(self)
     cdef int _check_usable(self) except -1
     cdef bint is_foreign(self) noexcept

@@ -41,6 +41,7 @@ class LogWriter:
     """The one writer of a log's folder."""
 
     folder_lock: object
+    follows_tokens: bool
     waiter_factory: Callable[[LogWriter], None] | None
     @property
     def waiters(self) -> Any: ...

@@ -24,8 +24,8 @@ from kudu_storage._native.wal.envelope cimport ENVELOPE_BYTES_MAX, Envelope, mak
 from kudu_storage._native.wal.ahead cimport ahead_prepare
 from kudu_storage._native.wal.core cimport (
     APPEND_FULL, APPEND_MUCH, APPEND_OK, APPEND_POISONED, TOKEN_CLOSED, TOKEN_DONE, TOKEN_NO_SPACE, TOKEN_PENDING,
-    TOKEN_POISONED, AppendStatus, TokenState, core_append, core_close, core_forget, core_listen, core_new, core_poison,
-    core_pump, core_release, core_schedule, core_token_state, core_wait,
+    TOKEN_POISONED, AppendStatus, TokenState, core_append, core_close, core_forget, core_listen, core_new,
+    core_note_told, core_poison, core_pump, core_release, core_schedule, core_take_untold, core_token_state, core_wait,
 )
 from kudu_storage._native.wal.state cimport (
     AHEAD_BUSY, AHEAD_READY, BOUND_COUNT, DURABILITY_OS, Durability, Durations, Listener, LogCore,
@@ -83,7 +83,7 @@ cdef class Append:
     @property
     def done(self):
         """Whether it is acknowledged: durable as the log's durability says. Raises what wait() would."""
-        return self._settle(self._state())
+        return self._tell(self._state())
 
     def wait(self, timeout=None):
         """Until acknowledged. Returns self.
@@ -97,17 +97,21 @@ cdef class Append:
         if timeout is not None:
             _seconds(timeout)           # what is no timeout is refused, whether or not there is anything to wait for
         # To let go of the GIL and ask for it back may take as long as the write did, where other threads want it.
-        if self._settle(self._state()):
+        if self._tell(self._state()):
             return self
-        if not self._settle(self.writer._wait(self.epoch, self.serial, 0, timeout)):
+        if not self._tell(self.writer._wait(self.epoch, self.serial, 0, timeout)):
             raise WaitTimeout(f"operation {self.last} is not acknowledged after {timeout} s",
                               advice="wait again: it may still be")
         return self
 
     def __await__(self):
-        if self._settle(self._state()):
+        if self._tell(self._state()):
             return self
-        yield from self.writer.wait_async(self).__await__()
+        try:
+            yield from self.writer.wait_async(self).__await__()
+        except (NoSpace, OutOfMemory):
+            core_note_told(self.writer.core, self.epoch)        # only here: a task that was cancelled hears nothing
+            raise
         return self
 
     cdef int _state(self) except -1:
@@ -121,11 +125,15 @@ cdef class Append:
         pthread_mutex_unlock(&self.writer.core.mutex)
         return state
 
+    cdef bint _tell(self, int state) except -1:
+        """_settle(), where its error goes to the token's holder."""
+        if state == TOKEN_NO_SPACE:
+            core_note_told(self.writer.core, self.epoch)
+        return self._settle(state)
+
     cdef bint _settle(self, int state) except -1:
         if state == TOKEN_DONE:
             return True
-        if state == TOKEN_NO_SPACE:
-            self.writer._note_told(self.epoch.last_index)
         if state == TOKEN_NO_SPACE and self.epoch.error == ENOMEM:
             raise OutOfMemory(f"no memory to write operation {self.last}", path=self.writer.path,
                               intact=f"the log holds everything up to index {self.epoch.last_index}",
@@ -472,7 +480,7 @@ cdef class LogWriter:
             return token
         batch_release(batch)
         if lost:
-            after._settle(TOKEN_NO_SPACE)       # raises
+            after._tell(TOKEN_NO_SPACE)         # raises
         if moved:
             return None
         if status == APPEND_FULL:
@@ -709,26 +717,13 @@ cdef class LogWriter:
         token.wait(timeout)
 
     def tell_loss(self):
-        """Raises NoSpace or OutOfMemory, once, if operations failed so and no token of theirs has raised it."""
-        if self.is_foreign():
-            return
-        pthread_mutex_lock(&self.core.mutex)
-        cdef bint is_untold = self.core.is_loss_untold
-        cdef int64_t index = self.core.untold_index
-        self.core.is_loss_untold = False
-        pthread_mutex_unlock(&self.core.mutex)
-        if is_untold:
+        """Raises NoSpace or OutOfMemory, once, if batches failed so and none of their tokens has raised it to a caller."""
+        cdef int64_t index = -1 if self.follows_tokens or self.is_foreign() else core_take_untold(self.core)
+        if index >= 0:
             what, error = self._shortage()
             raise error(f"no {what} for entries that were appended behind index {index}", path=self.path,
                         intact=f"the log holds everything up to index {index}; what it holds behind that came after them",
                         advice=f"free {what} and append them again")
-
-    cdef void _note_told(self, int64_t index) noexcept:
-        """A token says that the log holds everything up to `index`. That tells of no loss before it, and of no later one."""
-        pthread_mutex_lock(&self.core.mutex)
-        if self.core.untold_index == index:
-            self.core.is_loss_untold = False
-        pthread_mutex_unlock(&self.core.mutex)
 
     cdef tuple _shortage(self):
         return ("memory", OutOfMemory) if self.core.refusal_errno == ENOMEM else ("space", NoSpace)
