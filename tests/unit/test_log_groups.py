@@ -55,6 +55,9 @@ def test_of_a_group_that_finds_no_space_nothing_stays(piece: int, tmp_path: Path
         for token in tokens:
             with pytest.raises(NoSpace):
                 token.wait()
+        # Else a power cut could bring back entries whose waiters were told that they are not there.
+        calls = [(kind, status < 0) for kind, _, status, *_ in disk.calls() if kind in ("write", "truncate", "sync")]
+        assert calls[calls.index(("write", True)):][:3] == [("write", True), ("truncate", False), ("sync", False)]
         shutil.copytree(tmp_path / "log", tmp_path / "killed")
         log.append(b"there is space again").wait()
         assert list(log.payloads()) == [b"first", b"held up", b"there is space again"]

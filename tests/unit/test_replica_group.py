@@ -500,6 +500,25 @@ def test_a_member_joins_although_the_log_has_no_beginning_any_more(tmp_path: Pat
     run(main())
 
 
+def test_a_snapshot_brings_the_change_of_members_that_it_covers(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with Group(tmp_path, **SMALL) as group:
+            leader = await group.leader()
+            await group.level()
+            behind = next(n for n in "abc" if n != leader.name)
+            await group.stop(behind)
+            await group.start("d", join=True, peers={**group.peers, "d": "127.0.0.1:7009"})
+            await leader.change_config(add={"d": "127.0.0.1:7009"})
+            await until(lambda: "d" in leader.status().config.voters)
+            config = leader.status().config
+            while leader._log.first_index <= config.opid_index:
+                await fill(leader, 50)
+            again = await group.start(behind)
+            await group.level()
+            assert again.status().config == config
+    run(main())
+
+
 @pytest.mark.parametrize("left", ["all", "begin", "nothing"])
 def test_a_crash_after_the_snapshot_came_leaves_a_replica_that_has_it(tmp_path: Path, left: str) -> None:
     """The snapshot is on the disk, the log is still the one of before, whole or in part."""
