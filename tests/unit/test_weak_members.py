@@ -1,5 +1,6 @@
 """Members that go with their last reference."""
-import sys
+import inspect
+import weakref
 
 from kudu_storage.common.weak_members import WeakMembers
 
@@ -19,9 +20,6 @@ def test_members_are_there_until_they_are_discarded_or_dropped():
 
 
 def test_no_python_runs_when_a_member_goes():
-    members, member, called = WeakMembers(), Member(), []
+    members, member = WeakMembers(), Member()
     members.add(member)
-    sys.setprofile(lambda frame, event, _: called.append(frame) if event == "call" else None)
-    del member
-    sys.setprofile(None)
-    assert not called and not list(members)
+    assert [inspect.isbuiltin(reference.__callback__) for reference in weakref.getweakrefs(member)] == [True]
