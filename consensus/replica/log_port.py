@@ -55,7 +55,7 @@ class ReplicaLog(LogTail):
     def __init__(self, log: Log, loop: AbstractEventLoop, marks: LogMarks,
                  encode_config: Callable[[Config], bytes], decode_config: Callable[[bytes, int], Config]) -> None:
         super().__init__(log, loop, marks)
-        log.writer.follows_tokens = True    # the core hears of each by Events.cut
+        log.writer.follows_tokens = True    # the core hears of each loss by Events.cut
         self._encode_config = encode_config
         self._decode_config = decode_config
         self._found: tuple[tuple[int, int, int], Slice] | None = None       # what read() gave last, and for what
