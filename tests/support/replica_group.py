@@ -1,6 +1,7 @@
 """Groups of RaftReplicas in one event loop, on real logs, with short timeouts."""
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Mapping
 from pathlib import Path
@@ -76,8 +77,8 @@ class Group:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        for name in list(self.replicas):
-            await self.stop(name)
+        # All in one turn of the loop: a majority that outlived its leader would elect, and leave an uncommitted NO_OP.
+        await asyncio.gather(*map(self.stop, list(self.replicas)))
 
     async def leader(self) -> RaftReplica:
         """One that has committed something in its term."""
