@@ -23,7 +23,7 @@ import os
 import sys
 import threading
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, get_args
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from kudu_storage._native.base.uninterrupted import finalizer, uninterrupted
 from kudu_storage.client.cluster import statuses
@@ -34,13 +34,13 @@ from kudu_storage.client.operations import WriteOperation
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.row_values import UNSET
 from kudu_storage.errors import ClusterError, KuduInvalidArgument
+from kudu_storage.table.operations import FlushMode
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
 
 _log = logging.getLogger(__name__)
-FlushMode = Literal["sync", "background", "manual"]
-FLUSH_MODES: Final[tuple[FlushMode, ...]] = get_args(FlushMode)     # by kudu-python's numbers
+FLUSH_MODES: Final[tuple[FlushMode, ...]] = ("sync", "background", "manual")        # by kudu-python's numbers
 METRICS: Final = ("successful_inserts", "insert_ignore_errors", "successful_upserts", "upsert_ignore_errors",
                   "successful_updates", "update_ignore_errors", "successful_deletes", "delete_ignore_errors")
 # Errors that get_pending_errors() may find; later ones are only counted.

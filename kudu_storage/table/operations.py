@@ -3,7 +3,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from kudu_storage._native.rows.request import UNSET
 from kudu_storage.common.arguments import bounded
@@ -17,6 +17,7 @@ KINDS: Final = {
     "delete_ignore": RowOp.DELETE_IGNORE,
 }
 Record = Mapping[str, Any] | Sequence[Any] | None
+FlushMode = Literal["sync", "background", "manual"]     # when a session sends its operations
 
 
 def _of_pandas(record: Any, schema: Schema) -> Any:

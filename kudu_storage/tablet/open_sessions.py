@@ -9,15 +9,15 @@ from __future__ import annotations
 import atexit
 import logging
 import weakref
-from typing import TYPE_CHECKING, Literal, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import KuduStorageError, RowErrors, RowsNotWritten
+from kudu_storage.table.operations import FlushMode
 
 if TYPE_CHECKING:
     from kudu_storage.tablet.sole_leader import SoleLeader
 
-FlushMode = Literal["manual", "sync", "background"]
 _log = logging.getLogger(__name__)
 
 

@@ -42,6 +42,7 @@ from typing import Any, Final, Protocol
 
 from kudu_storage._native.base.step_lock import StepCondition, StepLock
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import InternalError, InvalidArgument, KuduStorageError, MemoryBackpressure
 from kudu_storage.tablet.maintenance_facts import MemoryFacts, TabletFacts
 from kudu_storage.tablet.maintenance_plan import Plan
@@ -662,7 +663,7 @@ def _group_limit_bytes() -> int | None:
 
 
 # -- one for the process -----------------------------------------------------------------------------------------------
-_schedulers: weakref.WeakSet[Scheduler] = weakref.WeakSet()
+_schedulers: WeakMembers[Scheduler] = WeakMembers()
 _process_lock = threading.RLock()        # finalizers may come here too
 _process_scheduler: Scheduler | None = None
 
@@ -689,7 +690,7 @@ def _after_fork_in_child() -> None:
     """S7. Locks that the parent's other threads held are never released here."""
     global _process_lock
     _process_lock = threading.RLock()
-    for scheduler in list(_schedulers):
+    for scheduler in _schedulers:
         scheduler._reset()
 
 

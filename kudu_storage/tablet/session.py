@@ -41,16 +41,9 @@ from kudu_storage.errors import (
     SchemaMismatch,
     SessionFull,
 )
-from kudu_storage.table.operations import KINDS, Record, WriteOperation, schema_of
+from kudu_storage.table.operations import KINDS, FlushMode, Record, WriteOperation, schema_of
 from kudu_storage.table.outcomes import row_errors
-from kudu_storage.tablet.open_sessions import (
-    FlushMode,
-    note_closed,
-    note_open,
-    tell_dropped,
-    tell_refused,
-    tell_unwritten,
-)
+from kudu_storage.tablet.open_sessions import note_closed, note_open, tell_dropped, tell_refused, tell_unwritten
 from kudu_storage.tablet.sole_leader import InFlight, SoleLeader
 
 if TYPE_CHECKING:
