@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.client.cluster.partition_pruner import Pruner
 from kudu_storage.client.cluster.tables import TableInfo, partitions_message, table_info_of_token
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LEADER_ONLY, ScanSpec
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
@@ -21,6 +20,7 @@ from kudu_storage.common.partial_row import PartialRow, Record
 from kudu_storage.common.partition import Partition
 from kudu_storage.errors import KuduNotSupported
 from kudu_storage.protos import pb
+from kudu_storage.table.partition_pruner import Pruner
 
 if TYPE_CHECKING:
     from typing import Self

@@ -18,11 +18,11 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.cluster.attempts import PATIENCE_S
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
-from kudu_storage.client.cluster.partition_pruner import Pruner
 from kudu_storage.client.cluster.predicate_types import PredicateTypes
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, TabletScan, scan_closed
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
+from kudu_storage.table.partition_pruner import Pruner
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster

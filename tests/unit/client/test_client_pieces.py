@@ -18,7 +18,6 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address, parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import Masters
-from kudu_storage.client.cluster.partition_pruner import Pruner
 from kudu_storage.client.cluster.request_ids import RequestIds
 from kudu_storage.client.cluster.retry_policy import Next, after_call, after_master_error, after_tablet_error
 from kudu_storage.client.cluster.wire_predicates import order_of, put_predicate
@@ -42,6 +41,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.protos import message_class
 from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.table.partition_pruner import Pruner
 from kudu_storage.table.predicates import Column, Predicate
 from kudu_storage.wal.tools.grep import key_cells
 

@@ -12,9 +12,9 @@ from typing import NamedTuple
 import kudu_storage.client as kudu
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.client.cluster.partition_pruner import Pruner
 from kudu_storage.client.cluster.tablets import Tablet
 from kudu_storage.client.open_table import OpenTable
+from kudu_storage.table.partition_pruner import Pruner
 from sim.cluster.model.rows import Floors
 from sim.cluster.model.tables import ID_COLUMN, RANGE_WIDTH, Table
 from sim.cluster.run import Run
