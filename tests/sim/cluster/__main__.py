@@ -1,7 +1,6 @@
 """Simulates clusters from seeds. Run it with tests/ and tests/support/ on PYTHONPATH."""
 from __future__ import annotations
 
-import contextlib
 import itertools
 import sys
 from pathlib import Path
@@ -22,7 +21,6 @@ _only = click.option("--only", multiple=True, type=click.Choice(sorted(registry.
                      help="Draw only this workload, or only this fault. It may be given several times.")
 _bug = click.option("--bug", type=click.Choice(list(BUGS)), metavar="NAME", help="Put this known bug into the product.")
 _first = click.option("--first", default=0, help="The first seed.")
-_jobs = click.option("--jobs", default=1, help="How many seeds to run at a time.")
 _verbose = click.option("--verbose", "-v", is_flag=True, help="Print routine log lines too.")
 
 
@@ -35,7 +33,7 @@ def main() -> None:
 @_first
 @click.option("--seeds", default=100, help="How many seeds to run.")
 @click.option("--seconds", type=float, help="Begin no further seed after this much real time.")
-@_jobs
+@click.option("--jobs", default=1, help="How many seeds to run at a time.")
 @click.option("--coverage", is_flag=True, help="Report which lines and branches of the product the seeds reach.")
 @_only
 def search_command(first: int, seeds: int, seconds: float | None, jobs: int, coverage: bool,
@@ -61,7 +59,7 @@ def search_command(first: int, seeds: int, seconds: float | None, jobs: int, cov
 @_verbose
 def replay_command(source: str, keep: Path | None, bug: str | None, only: tuple[str, ...], verbose: bool) -> None:
     """Run one seed or plan, and print its timeline."""
-    with bug_hunt.product_with(bug) if bug else contextlib.nullcontext() as product, Runner(product=product) as runner:
+    with bug_hunt.runner_with([bug] if bug else []) as runner:
         _report(runner.run(_plan_of(source, only), keep), verbose)
 
 
@@ -85,26 +83,20 @@ def shrink_command(source: str, out: Path, runs: int, only: tuple[str, ...], ver
 @click.argument("names", nargs=-1, type=click.Choice(list(BUGS)), metavar="[NAME]...")
 @click.option("--cpu-seconds", default=900.0, help="Give a bug up after this much CPU time.")
 @_first
-@_jobs
 @_only
-def mutate_command(names: tuple[str, ...], cpu_seconds: float, first: int, jobs: int, only: tuple[str, ...]) -> None:
-    """Put known bugs back, one at a time, and print a Markdown table of the seeds that find them."""
-    hunts, passes = [], {}
-    with Runner() as unmutated:
-        def passes_without_bug(plan: Plan) -> bool:
-            if plan.seed not in passes:
-                passes[plan.seed] = unmutated.run(plan).violation is None
-            return passes[plan.seed]
+def mutate_command(names: tuple[str, ...], cpu_seconds: float, first: int, only: tuple[str, ...]) -> None:
+    """Put known bugs back, and print a Markdown table of the seeds that find them."""
+    def warn(result: Result) -> None:
+        click.echo(f"seed {result.plan.seed} fails without any deliberate bug: {result.kind}", err=True)
 
-        click.echo(bug_hunt.TABLE_HEAD)
-        for name in names or BUGS:
-            plans = (draw_plan(seed, only) for seed in itertools.count(first) if passes.get(seed, True))
-            hunts.append(bug_hunt.hunt(name, plans, passes_without_bug, cpu_s_max=cpu_seconds, jobs=jobs))
-            click.echo(hunts[-1].row())
-    click.echo(f"\n{bug_hunt.summary(hunts, cpu_seconds)}")
-    if failing := [str(seed) for seed, has_passed in passes.items() if not has_passed]:
-        click.echo(f"These seeds fail without any deliberate bug, and were not counted: {' '.join(failing)}")
-    sys.exit(not all(hunt.failure for hunt in hunts))
+    names, found_count = names or tuple(BUGS), 0
+    plans = (draw_plan(seed, only) for seed in itertools.count(first))
+    click.echo(bug_hunt.TABLE_HEAD)
+    for hunt in bug_hunt.hunt(names, plans, cpu_seconds, on_real_failure=warn):
+        found_count += hunt.failure is not None
+        click.echo(hunt.row())
+    click.echo(f"\n{found_count} of {len(names)} bugs were found within {cpu_seconds:.0f} s of CPU time each.")
+    sys.exit(found_count < len(names))
 
 
 @main.command("speed")

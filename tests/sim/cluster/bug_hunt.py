@@ -1,4 +1,7 @@
-"""Puts a known bug into a copy of the product, and searches seeds until one fails that the real product passes."""
+"""Puts known bugs into a copy of the product, and searches for a seed that each of them fails by itself.
+
+Most seeds trigger no bug, so a seed first runs with all bugs that are still hidden. Only if it fails are they halved.
+"""
 from __future__ import annotations
 
 import contextlib
@@ -9,14 +12,21 @@ from pathlib import Path
 
 from sim.cluster.known_bugs import BUGS
 from sim.cluster.plan import Plan
-from sim.cluster.runner import Result
-from sim.cluster.search import search
-from sim.mutate import mutated
+from sim.cluster.runner import Result, Runner
+from sim.mutate import BadMutation, mutated, mutated_sources
+from sim.mutations import Mutation
+
+RunWithBugs = Callable[[Plan, Sequence[str]], Result]
 
 
 @dataclass
 class Hunt:
-    """cpu_s: of the seeds that ran with the bug. failure: the first that counts, or None if the bug was missed."""
+    """The search for one bug.
+
+    Attributes:
+        cpu_s: The CPU time of one run of each seed that had the bug, as in a search for this bug alone.
+        failure: The run that failed with this bug alone, of a seed that the real product passes. None if it was missed.
+    """
 
     name: str
     seed_count: int = 0
@@ -34,32 +44,68 @@ TABLE_HEAD = ("| Name | Bug | Seeds run | CPU time (s) | Failing seed | Violatio
 
 
 @contextlib.contextmanager
-def product_with(name: str) -> Iterator[Path]:
-    """A directory for `Runner`, with that bug in it."""
+def runner_with(names: Sequence[str]) -> Iterator[Runner]:
+    """A runner whose product has these bugs."""
     with tempfile.TemporaryDirectory(prefix="mutated-") as directory:
-        mutated(BUGS[name], Path(directory))
-        yield Path(directory)
+        if names:
+            mutated(_mutations(names), Path(directory))
+        with Runner(product=Path(directory) if names else None) as runner:
+            yield runner
 
 
-def hunt(name: str, plans: Iterable[Plan], passes_without_bug: Callable[[Plan], bool], *, cpu_s_max: float,
-         jobs: int = 1) -> Hunt:
-    with product_with(name) as product, contextlib.closing(search(plans, jobs=jobs, product=product)) as results:
-        return first_failure(name, results, passes_without_bug, cpu_s_max)
+def run_with(plan: Plan, names: Sequence[str]) -> Result:
+    with runner_with(names) as runner:
+        return runner.run(plan)
 
 
-def first_failure(name: str, results: Iterable[Result], passes_without_bug: Callable[[Plan], bool],
-                  cpu_s_max: float) -> Hunt:
-    found = Hunt(name)
-    for result in results:
-        found.seed_count += 1
-        found.cpu_s += result.cpu_s
-        if result.violation and passes_without_bug(result.plan):
-            found.failure = result
-        if found.failure or found.cpu_s >= cpu_s_max:
-            break
-    return found
+def hunt(names: Sequence[str], plans: Iterable[Plan], cpu_s_max: float, *, run: RunWithBugs = run_with,
+         on_real_failure: Callable[[Result], None] = lambda result: None) -> Iterator[Hunt]:
+    """Yields the hunt of each bug when it is found or given up."""
+    hidden = {name: Hunt(name) for name in names}
+    for plan in plans:
+        suspects = _compatible(hidden)
+        result = run(plan, suspects)
+        if result.violation and (real := run(plan, ())).violation:
+            on_real_failure(real)
+            continue
+        for name in suspects:
+            hidden[name].seed_count += 1
+            hidden[name].cpu_s += result.cpu_s
+        while result.violation and (found := _culprit(result, suspects, run)):
+            name, hidden[name].failure = found
+            yield hidden.pop(name)
+            suspects.remove(name)
+            if not suspects:
+                break
+            result = run(plan, suspects)
+        yield from [hidden.pop(name) for name in suspects if hidden[name].cpu_s >= cpu_s_max]
+        if not hidden:
+            return
 
 
-def summary(hunts: Sequence[Hunt], cpu_s_max: float) -> str:
-    found_count = sum(hunt.failure is not None for hunt in hunts)
-    return f"{found_count} of {len(hunts)} bugs were found within {cpu_s_max:.0f} s of CPU time each."
+def _culprit(failure: Result, suspects: Sequence[str], run: RunWithBugs) -> tuple[str, Result] | None:
+    """One of the bugs of a failed run that also fails by itself. None if the failure needs both halves of them."""
+    if len(suspects) == 1:
+        return suspects[0], failure
+    for half in (suspects[:len(suspects) // 2], suspects[len(suspects) // 2:]):
+        if (result := run(failure.plan, half)).violation:
+            return _culprit(result, half, run)
+    return None
+
+
+def _compatible(names: Iterable[str]) -> list[str]:
+    """Of two bugs that replace the same text, the second waits until the first has been found or given up."""
+    chosen: list[str] = []
+    for name in names:
+        try:
+            mutated_sources(_mutations([*chosen, name]))
+        except BadMutation:
+            if not chosen:
+                raise
+        else:
+            chosen.append(name)
+    return chosen
+
+
+def _mutations(names: Iterable[str]) -> list[Mutation]:
+    return [mutation for name in names for mutation in BUGS[name]]

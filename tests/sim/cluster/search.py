@@ -8,13 +8,12 @@ import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from pathlib import Path
 
 from sim.cluster.plan import Plan
 from sim.cluster.runner import Result, Runner
 
 
-def search(plans: Iterable[Plan], *, jobs: int = 1, seconds: float | None = None, product: Path | None = None,
+def search(plans: Iterable[Plan], *, jobs: int = 1, seconds: float | None = None,
            measures_coverage: bool = False) -> Iterator[Result]:
     """Yields results as they come. No plan begins after `seconds`, or once the caller has closed the iterator."""
     remaining, taking = iter(plans), threading.Lock()
@@ -29,7 +28,7 @@ def search(plans: Iterable[Plan], *, jobs: int = 1, seconds: float | None = None
 
     def work(cpu: int | None) -> None:
         try:
-            with Runner(cpu, product, measures_coverage=measures_coverage) as runner:
+            with Runner(cpu, measures_coverage=measures_coverage) as runner:
                 while (plan := next_plan()) is not None:
                     results.put(runner.run(plan))
         except BaseException as error:
