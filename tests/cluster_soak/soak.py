@@ -62,7 +62,9 @@ def _report(samples: dict[Server, list[Usage]]) -> list[str]:
             figures = zip(*usage.quarters(own), strict=True)
             columns = (" ".join(f"{value:5.0f}" for value in values) for values in figures)
             print(f"{str(server) + ' (no restarts)' * server.is_spared:24}", *columns)
-            growing += [f"{name} of {server}" for name in usage.growing(own) if not server.kudu]
+            # What the process of a restarted server uses depends on when it last started. Only its disk accumulates.
+            growing += [f"{name} of {server}" for name in usage.growing(own)
+                        if not server.kudu and (server.is_spared or name == "disk_mib")]
     return growing
 
 
