@@ -35,6 +35,7 @@ from kudu_storage.rpc.services import CallRefused, Peer
 SERVERS_MAX: Final = 10_000
 REGISTRATION_BYTES_MAX: Final = 16 << 10
 _DOUBTFUL_AFTER_S: Final = 5.0
+_INTERVAL_HALF_LIFE_S: Final = 600.0
 UNRESPONSIVE_AFTER_S: Final = 10.0
 _MAPPING_TIMEOUT_S: Final = 10.0
 _PROBE_S: Final = 2.0       # less than a connection's own timeout, whose error would look like a refusal
@@ -92,8 +93,10 @@ class TServer:
 
     def heard(self, connection: Peer) -> None:
         # A server does not tell its --heartbeat_interval_ms. One long gap may be a stall, but two in a row show it.
+        # The estimate decays, or two stalls in a row would delay the detection of failures for ever.
         gap_s = self.silent_s
-        self._interval_s, self._last_gap_s = max(self._interval_s, min(gap_s, self._last_gap_s)), gap_s
+        decayed_s = self._interval_s * 0.5 ** (gap_s / _INTERVAL_HALF_LIFE_S)
+        self._interval_s, self._last_gap_s = max(decayed_s, min(gap_s, self._last_gap_s)), gap_s
         self._heard_at, self.is_displaced = time.monotonic(), False
         if connection is not self._connection:
             self._connection = connection

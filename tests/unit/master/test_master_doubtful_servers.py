@@ -10,6 +10,7 @@ from kudu_storage.protos import pb
 @pytest.mark.parametrize(("gaps_s", "silent_s", "is_doubtful"), [
     ((1, 1, 1), 4, False), ((1, 1, 1), 6, True),
     ((1, 30, 1), 6, True),                  # one stall
+    ((30, 30, *[1] * 3600), 6, True),       # two stalls, an hour ago
     ((16, 16, 0.1, 0.1), 17, False),        # a long interval, and then two heartbeats that report changes
     ((16, 16), 33, True)])
 def test_silence_is_measured_against_the_interval_of_the_heartbeats(monkeypatch, gaps_s, silent_s, is_doubtful):
