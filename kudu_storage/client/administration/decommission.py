@@ -10,16 +10,16 @@ from kudu_storage.client.administration.rebalancer import Rebalancer, RebalanceS
 from kudu_storage.client.administration.server_states import registrations, set_maintenance_mode, unregister
 from kudu_storage.client.administration.single_server import SingleServer
 from kudu_storage.client.cluster import statuses
-from kudu_storage.client.cluster.addresses import parse_addresses
+from kudu_storage.client.cluster.addresses import TABLET_SERVER_PORT, parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.protos import enum_number
 from kudu_storage.rebalancing.replicas import Goals
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
 
-_PORT: Final = 7050
-_READY: Final = 1       # kudu.tablet.TabletDataState
+_READY: Final = enum_number("kudu.tablet.TabletDataState", "TABLET_DATA_READY")
 _INTERVAL: Final = "heartbeat_interval_ms"
 _INTERVAL_MS_MAX: Final = 2**31 - 1
 _INTERVAL_MS_DEFAULT: Final = 1000
@@ -47,7 +47,7 @@ class Decommission:
             return
         await set_maintenance_mode(self._cluster, server.uuid, True, self._timeout_s)
         self._say("It is in maintenance mode, so it gets no new replicas.")
-        single = SingleServer(self._cluster.servers, parse_addresses(server.address, _PORT)[0], self._timeout_s)
+        single = SingleServer(self._cluster.servers, parse_addresses(server.address)[0], self._timeout_s)
         # A quiescing server rejects scans, and no other server can serve those of a tablet with one replica.
         if is_up and all(count > 1 for count in hosted):
             await single.quiescing(change_to=True)
@@ -87,7 +87,7 @@ def _find(report: Report, name: str) -> SurveyedServer:
     if name in servers:
         return servers[name]
     try:
-        addresses = [str(address) for address in parse_addresses(name, _PORT)]
+        addresses = [str(address) for address in parse_addresses(name, TABLET_SERVER_PORT)]
     except InvalidArgument:
         addresses = []
     found = [server for server in servers.values() if [server.address] == addresses]
@@ -117,10 +117,8 @@ def _check(report: Report, uuid: str, settings: RebalanceSettings) -> list[int]:
     check_servers(report, settings)
     hosted = [tablet for tablet in report.tablets if any(replica.uuid == uuid for replica in tablet.replicas)]
     for tablet in hosted:
-        voters = [replica for replica in tablet.replicas if replica.is_voter]
-        has_majority = 2 * sum(replica.is_running for replica in voters) > len(voters)
-        if not has_majority or (tablet.health is not TabletHealth.RECOVERING and any(
-                not replica.is_running and replica.uuid != uuid for replica in voters)):
+        lacks_another = any(one.is_voter and not one.is_running and one.uuid != uuid for one in tablet.replicas)
+        if not tablet.has_majority or (lacks_another and tablet.health is not TabletHealth.RECOVERING):
             raise statuses.cluster_error(
                 statuses.ILLEGAL_STATE, f"tablet {tablet.id} of table '{tablet.table_name}' is {tablet.health.value}: "
                 f"{tablet.reason}; it must be repaired before one of its replicas is moved",

@@ -171,6 +171,11 @@ class TabletReport:
     replicas: tuple[ReplicaReport, ...]
     range_start: bytes
 
+    @property
+    def has_majority(self) -> bool:
+        """Whether a majority of the voters is running."""
+        return 2 * sum(one.is_voter and one.is_running for one in self.replicas) > len(self.master_members.voters)
+
 
 @dataclass(frozen=True, slots=True)
 class TableReport:

@@ -234,8 +234,7 @@ def _leading_state(report: Report, tablet: TabletReport) -> pb.ConsensusStatePB 
               if one.uuid in servers and tablet.id in servers[one.uuid].consensus}
     if (state := states.get(tablet.master_members.leader or "")) is not None:
         return state
-    voters = [one for one in tablet.replicas if one.is_voter]
-    if 2 * sum(one.is_running for one in voters) <= len(voters):
+    if not tablet.has_majority:
         return None
     return max(states.values(), key=lambda one: one.committed_config.opid_index, default=None)
 

@@ -8,6 +8,7 @@ from kudu_storage.common.addresses import invalid_address, split_host_port
 from kudu_storage.errors import InvalidArgument, WrongType
 
 MASTER_PORT: Final = 7051
+TABLET_SERVER_PORT: Final = 7050
 _ADVICE: Final = "HOST:PORT, or a list of them"
 
 

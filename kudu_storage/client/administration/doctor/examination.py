@@ -6,7 +6,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage.client.administration.doctor.findings import Evidence
-from kudu_storage.client.administration.doctor.tablets import has_majority
 from kudu_storage.client.administration.health import SurveyedServer, judge
 from kudu_storage.client.administration.remote_replicas import RemoteReplicas
 from kudu_storage.client.administration.single_server import CATALOG
@@ -27,7 +26,7 @@ async def examine(cluster: Cluster, timeout_s: float) -> Evidence:
     found = evidence.report.survey
     wanted: dict[str, list[str]] = {uuid: [] for uuid, server in found.tablet_servers.items() if server.trouble is None}
     for tablet in evidence.report.tablets:
-        for replica in () if has_majority(tablet) else tablet.replicas:
+        for replica in () if tablet.has_majority else tablet.replicas:
             if replica.is_running and replica.uuid in wanted:
                 wanted[replica.uuid].append(tablet.id)
 

@@ -45,15 +45,6 @@ def _voters(tablet: TabletReport, *conditions: _Condition) -> _Uuids:
                         if replica.is_voter and _condition(replica) in conditions))
 
 
-def _is_majority(tablet: TabletReport, *conditions: _Condition) -> bool:
-    return 2 * len(_voters(tablet, *conditions)) > len(tablet.master_members.voters)
-
-
-def has_majority(tablet: TabletReport) -> bool:
-    """Return whether a majority of the tablet's voters is running."""
-    return _is_majority(tablet, _Condition.RUNNING)
-
-
 def tablet_findings(evidence: Evidence) -> Iterator[Finding]:
     """Yield the findings about servers that are down, and then those about tablets."""
     doctor = _Doctor(evidence)
@@ -87,7 +78,7 @@ class _Doctor:
         running = _voters(tablet, _Condition.RUNNING)
         if not tablet.replicas:
             return [(self.unreported, ())]
-        if not has_majority(tablet):
+        if not tablet.has_majority:
             if any(replica.is_running and replica.members is not None and
                    2 * len(replica.members.voters.intersection(running)) > len(replica.members.voters)
                    for replica in tablet.replicas):
