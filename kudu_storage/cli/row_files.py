@@ -6,10 +6,11 @@ file, or one that contradicts --format, is rejected. `-` is standard output.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import click
 
@@ -39,17 +40,23 @@ class RowFile:
     byte_order_mark: bool = False
     strings_as_binary: bool = False
 
-    def write(self, blocks: Iterable[ColumnBlock], schema: Schema) -> None:
-        """Write all rows. A file gets its name only when it is complete."""
+    @contextmanager
+    def opened(self) -> Iterator[BinaryIO]:
+        """Yield the stream to write to. A file gets its name only when it is complete."""
         from kudu_storage.fs.files.output_file import open_output
-        from kudu_storage.tablet.output import write_rows
 
         if self.path is None:
-            write_rows(blocks, schema, self.format, sys.stdout.buffer, raw_text=self.raw_text,
-                       byte_order_mark=self.byte_order_mark, strings_as_binary=self.strings_as_binary)
+            yield sys.stdout.buffer
             sys.stdout.buffer.flush()
-            return
-        with open_output(self.path) as stream:
+        else:
+            with open_output(self.path) as stream:
+                yield stream
+
+    def write(self, blocks: Iterable[ColumnBlock], schema: Schema) -> None:
+        """Write all rows."""
+        from kudu_storage.tablet.output import write_rows
+
+        with self.opened() as stream:
             write_rows(blocks, schema, self.format, stream, raw_text=self.raw_text,
                        byte_order_mark=self.byte_order_mark, strings_as_binary=self.strings_as_binary)
 

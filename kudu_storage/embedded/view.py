@@ -5,7 +5,8 @@ O2  A view's files are consistent: the superblock and the log directory are the 
     last byte is read. If a writer replaced either meanwhile, the view is taken again. Otherwise later operations in the
     log could be mistaken as contained in, or missing from, the superblock's stores.
 O3  For a sole voter, every intact operation in the log counts, as when the tablet is opened for writing, because the
-    writer may have acknowledged it. For a replica with peers, only operations with a COMMIT count.
+    writer may have acknowledged it. For a replica with peers, only operations with a COMMIT count, unless the caller
+    knows from the peers' logs that the last operation is committed.
 O4  A writer deletes the files that it has rewritten, unaware of this view. A reader that comes too late gets
     ViewOutdated, never wrong rows. Scans opened before refresh() continue on their old view while its files exist.
 O5  refresh() never changes a snapshot, because only timestamps up to the view's newest operation are accepted. An
@@ -13,9 +14,11 @@ O5  refresh() never changes a snapshot, because only timestamps up to the view's
 """
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -24,6 +27,7 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage.common.opid import OpId
 from kudu_storage.embedded.read_api import TabletReading
 from kudu_storage.errors import (
     InvalidArgument,
@@ -34,7 +38,7 @@ from kudu_storage.errors import (
     ViewOutdated,
 )
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
-from kudu_storage.fs.files.layout import TabletFiles
+from kudu_storage.fs.files.layout import TabletFiles, superblocks_in
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.lifecycle.open_checks import check_group, check_ready
@@ -89,7 +93,30 @@ class _Replaced(Exception):
     """The writer replaced a file while the view was being taken (O2)."""
 
 
-class _FixedRows(TabletRows):
+class SharedBlocks:
+    """One block manager for the views of many tablets of a server, because opening it reads all block records.
+
+    It knows the blocks of each superblock that was written before it was opened, and is reopened for a later one. Views
+    keep the block manager that they were taken with. Thread-safe.
+    """
+
+    def __init__(self, roots: ServerRoots) -> None:
+        self._roots = roots
+        self._lock = threading.Lock()
+        self._blocks: BlockManager | None = None
+        self._superblocks: dict[Path, _Identity | None] = {}
+
+    def knowing(self, superblock: Path, identity: _Identity | None) -> BlockManager:
+        """Return a block manager that has the blocks of this version of a superblock."""
+        with self._lock:
+            if self._blocks is None or self._superblocks.get(superblock) != identity:
+                before = {path: _identity(path) for path in superblocks_in(self._roots.metadata_root)}
+                self._blocks = open_block_manager(self._roots.data_roots, read_only=True)
+                self._superblocks = before
+            return self._blocks
+
+
+class FixedRows(TabletRows):
     """The rows at the time the view was taken. Implements ports.ReadClock for them."""
 
     is_idle = True
@@ -146,8 +173,14 @@ def _readable(rowset: DiskRowSet) -> FlushedRowSet:
     return FlushedRowSet(rowset, RowStore(rowset.id, 0, rowset.finder(), rowset.memory, LiveRows(rowset.row_count)))
 
 
-def _take(roots: ServerRoots, tablet_id: str, cache_bytes: int, history_seconds: int | None) -> _FixedRows:
-    """The tablet's current state (O2)."""
+def take_rows(roots: ServerRoots, tablet_id: str, cache: BlockCache, history_seconds: int | None, *,
+              shared: SharedBlocks | None = None, committed: OpId | None = None) -> FixedRows:
+    """Return the tablet's current state (O2).
+
+    Args:
+        shared: Supplies the block manager. Closing the result then closes it for all views.
+        committed: An operation that is known to be committed. It counts if the log ends with it (O3).
+    """
     for attempt in range(_TRIES):
         files, found = _find(roots, tablet_id)
         if files.superblock_path is None:
@@ -159,7 +192,8 @@ def _take(roots: ServerRoots, tablet_id: str, cache_bytes: int, history_seconds:
                 raise _Replaced
 
         try:
-            return _read(roots, files, files.superblock_path, found.superblock, cache_bytes, history_seconds, check)
+            return _read(roots, files, files.superblock_path, found.superblock, cache, history_seconds, check, shared,
+                         committed)
         except (KuduStorageError, OSError, _Replaced) as error:
             if not isinstance(error, _Replaced) and _find(roots, tablet_id)[1] == found:
                 raise
@@ -169,27 +203,30 @@ def _take(roots: ServerRoots, tablet_id: str, cache_bytes: int, history_seconds:
                        path=str(roots.wal_root), advice="retry when the writer flushes less often")
 
 
-def _read(roots: ServerRoots, files: TabletFiles, path: Path, found: _Identity | None, cache_bytes: int,
-          history_seconds: int | None, check: Callable[[], None]) -> _FixedRows:
+def _read(roots: ServerRoots, files: TabletFiles, path: Path, found: _Identity | None, cache: BlockCache,
+          history_seconds: int | None, check: Callable[[], None], shared: SharedBlocks | None,
+          committed: OpId | None) -> FixedRows:
     """Raises _Replaced, by `check`, where the files do not belong together."""
     metadata = load_metadata(files)
     superblock = metadata.superblock
     if superblock is not None:
         check_ready(superblock, path)
     voters = [] if metadata.consensus is None else [peer.uuid for peer in metadata.consensus.voters]
-    blocks = open_block_manager(roots.data_roots, read_only=True)
+    blocks = open_block_manager(roots.data_roots, read_only=True) if shared is None else shared.knowing(path, found)
     try:
         if superblock is not None:
             check_group(superblock, blocks.directories.all, roots)
-        cache = BlockCache(cache_bytes)
         # A copy may lack the file that says whose it is. Where there is one voter, that can only be this one.
         is_sole_voter = len(voters) == 1 and (metadata.uuid or voters[0]) == voters[0]
-        read = rows_to_read(files, metadata, blocks, cache, include_pending=is_sole_voter,
-                            history_seconds=history_seconds, check=check)
+        replay = partial(rows_to_read, files, metadata, blocks, cache, history_seconds=history_seconds, check=check)
+        read = replay(include_pending=is_sole_voter or committed is not None)
+        if not is_sole_voter and committed not in (None, read.applied):     # the log has grown since
+            read = replay(include_pending=False)
         assert superblock is not None           # else that is a problem, and was raised
-        return _FixedRows(superblock, path, read, blocks, cache, found)
+        return FixedRows(superblock, path, read, blocks, cache, found)
     except BaseException:
-        blocks.close()
+        if shared is None:
+            blocks.close()
         raise
 
 
@@ -200,7 +237,8 @@ class TabletView(TabletReading):
         self._roots = roots
         self._log: Log | None = None
         self._refreshing = StepLock("refresh()", held_long=True)
-        self._take: Callable[[], _FixedRows] = lambda: _take(roots, tablet_id, cache_bytes, history_seconds)
+        self._take: Callable[[], FixedRows] = lambda: take_rows(roots, tablet_id, BlockCache(cache_bytes),
+                                                                history_seconds)
         with uninterrupted:
             now = self._take()
             TabletReading.__init__(self, str(roots.wal_root), now, now)
@@ -229,9 +267,9 @@ class TabletView(TabletReading):
                 self._log.close()
 
     @property
-    def _now(self) -> _FixedRows:
+    def _now(self) -> FixedRows:
         """Return `_rows`, narrowed to the type that it has in this class."""
-        assert isinstance(self._rows, _FixedRows)
+        assert isinstance(self._rows, FixedRows)
         return self._rows
 
     def scanner(self, timeout: float | None = None) -> Scanner:

@@ -13,6 +13,7 @@ import click
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
+    from kudu_storage.client.client import Client
     from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.client.cluster.cluster import Cluster
     from kudu_storage.client.cluster.deadlines import Deadline
@@ -84,6 +85,14 @@ class Connection:
 
         with self.open(masters) as found:
             return found.run(begun(found.cluster))
+
+    def client(self, masters: tuple[Address, ...]) -> Client:
+        """Connect a synchronous client, for commands that build on the client's public API."""
+        from kudu_storage.client.client import Client
+
+        timeout_ms = round(self.timeout_s * 1000)
+        return Client([str(master) for master in masters], timeout_ms, timeout_ms, self.sasl_protocol_name,
+                      self.require_authentication, self.encryption_policy, self.jwt, self.trusted_certificates)
 
     def deadline(self) -> Deadline:
         """Return the deadline for one operation on an open cluster."""

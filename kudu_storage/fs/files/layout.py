@@ -29,6 +29,7 @@ TABLET_META: Final = "tablet-meta"
 INSTANCE: Final = "instance"
 RECOVERY_SUFFIX: Final = ".recovery"
 TEMPORARY_INFIX: Final = ".kudutmp"
+CATALOG_TABLET: Final = "0" * 32       # the id of the masters' only tablet
 _NAMES_SHOWN: Final = 20        # a server may hold thousands of tablets
 _TABLET_ID: Final = re.compile(r"[0-9a-f]{32}\Z")
 _SEGMENT: Final = re.compile(r"wal-([0-9]+)\Z")
@@ -111,6 +112,10 @@ def find_tablets(folder: str | os.PathLike[str], *, metadata_dir: str | os.PathL
 def find_tablet(folder: str | os.PathLike[str], tablet_id: str, *,
                 metadata_dir: str | os.PathLike[str] | None = None) -> TabletFiles:
     """Return the replica with that id. Raises NotFound, listing the existing ones."""
+    base = Path(os.path.abspath(folder))
+    if is_tablet_id(tablet_id) and os.path.isdir(base / WALS / tablet_id):      # without listing thousands of others
+        metadata_root = base if metadata_dir is None else Path(os.path.abspath(metadata_dir))
+        return _files(tablet_id, base / WALS / tablet_id, metadata_root, base)
     tablets = find_tablets(folder, metadata_dir=metadata_dir)
     for tablet in tablets:
         if tablet.tablet_id == tablet_id:

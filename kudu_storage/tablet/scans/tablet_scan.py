@@ -339,7 +339,7 @@ class TabletScan:
 
     def __iter__(self) -> Iterator[ColumnBlock]:
         blocks = self._blocks()
-        return blocks if self._limit is None else _limited(blocks, self._limit)
+        return blocks if self._limit is None else limited(blocks, self._limit)
 
     def _blocks(self) -> Iterator[ColumnBlock]:
         if not self._merged:
@@ -398,7 +398,8 @@ def _position(schema: Schema, name: str) -> int:
     return position
 
 
-def _limited(blocks: Iterator[ColumnBlock], limit: int) -> Iterator[ColumnBlock]:
+def limited(blocks: Iterator[ColumnBlock], limit: int) -> Iterator[ColumnBlock]:
+    """Yield the first `limit` rows of the blocks."""
     left = limit
     if left <= 0:
         return
