@@ -228,6 +228,16 @@ def test_a_copy_keeps_column_ids_and_ranges_with_buckets_of_their_own(cluster: M
     assert "    5:f STRING NULLABLE AUTO_ENCODING DEFAULT_COMPRESSION - -," in described(cluster, "gaps 2")
 
 
+def test_a_copy_of_a_table_without_compactions_has_none_either(cluster: MiniCluster) -> None:
+    """Kudu's master describes that setting in a spelling which it does not accept."""
+    master = cluster.master_address
+    for command in (["copy", master, "types", master, "-dst_table=uncompacted", "-write_type="],
+                    ["set_extra_config", master, "uncompacted", "kudu.table.disable_compaction", "true"],
+                    ["copy", master, "uncompacted", master, "-dst_table=uncompacted 2"]):
+        assert (done := run_ours("table", *command)).returncode == 0, done.stderr
+    assert "kudu.table.disable_compaction" in run_ours("table", "get_extra_configs", master, "uncompacted 2").stdout
+
+
 def test_rows_that_are_there_are_written_as_told(cluster: MiniCluster) -> None:
     given = ("table", "copy", cluster.master_address, "types", cluster.master_address, "-dst_table=twice")
     assert run_ours(*given, "-write_type=", "-create_table_hash_bucket_nums=5").stdout == ""

@@ -39,13 +39,19 @@ async def set_properties(cluster: Cluster, name: str, deadline: Deadline, **fiel
 
     def fill(request: pb.AlterTableRequestPB) -> Sequence[int]:
         request.MergeFrom(pb.AlterTableRequestPB(**fields))
-        configs, stored = request.new_extra_configs, table.extra_configs.get(_DISABLE_COMPACTION)
+        configs, stored = request.new_extra_configs, settable_configs(table).get(_DISABLE_COMPACTION)
         if configs and stored is not None and _DISABLE_COMPACTION not in configs:
             # Kudu's master would merge in its own spelling, "0" or "1", and then fail to parse it.
-            configs[_DISABLE_COMPACTION] = "true" if stored in ("1", "true") else "false"
+            configs[_DISABLE_COMPACTION] = stored
         return ()
 
     await cluster.catalog.alter(table, fill, deadline)
+
+
+def settable_configs(table: TableInfo) -> dict[str, str]:
+    """Return a table's extra configuration as masters accept it. They describe a switch as "0" or "1"."""
+    return {name: {"0": "false", "1": "true"}.get(value, value) if name == _DISABLE_COMPACTION else value
+            for name, value in table.extra_configs.items()}
 
 
 def range_bound(table: TableInfo, text: str) -> dict[str, Any]:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from uuid import uuid4
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.client.administration.alterations import settable_configs
 from kudu_storage.client.administration.placement import PlacedTablet, tablets_of
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.cluster import statuses
@@ -52,12 +53,12 @@ async def table_for_copy(source: Cluster, table: TableInfo, target: Cluster, nam
     if found.id == table.id:
         raise statuses.cluster_error(statuses.ALREADY_PRESENT, "Destination table is the same as the source table.",
                                      advice="--dst_table")
-    _require_same(table.schema, found.schema, settings.same_ids)
+    require_same_columns(table.schema, found.schema, same_ids=settings.same_ids)
     return found
 
 
-def _require_same(source: Schema, target: Schema, same_ids: bool) -> None:
-    """Columns alike in all that concerns values."""
+def require_same_columns(source: Schema, target: Schema, *, same_ids: bool = False) -> None:
+    """Raise ClusterError unless the columns are alike in all that concerns values."""
     def shown(schema: Schema) -> list[tuple[object, ...]]:
         return [(c.name, c.type, c.nullable, c.is_key, c.precision, c.scale, c.length, c.immutable, c.auto_incrementing,
                  c.id if same_ids else None) for c in schema]
@@ -75,7 +76,7 @@ async def _make(source: Cluster, table: TableInfo, target: Cluster, name: str, s
     await target.catalog.create(
         name, schema, partitions_of(table, tablets, settings.buckets), Deadline(timeout_s),
         num_replicas=settings.num_replicas or table.num_replicas, comment=table.comment,
-        extra_configs=table.extra_configs)
+        extra_configs=settable_configs(table))
     if dropped:
         made = await target.open_table(name, Deadline(timeout_s))
         changes = TableChanges(OpenTable(made))
@@ -111,25 +112,35 @@ def partitions_of(table: TableInfo, tablets: Iterable[PlacedTablet], buckets: Se
     if any(count < 2 for count in buckets):
         raise InvalidArgument("The number of hash buckets must not be less than 2.")
 
-    def levels(dimensions: Iterable[HashDimension]) -> tuple[HashLevel, ...]:
-        return tuple(HashLevel(tuple(names[column] for column in one.columns), one.bucket_count, one.seed)
-                     for one in dimensions)
-
-    def bound(encoded: bytes) -> Row:
-        return {position: cell for position, cell in zip(cut.range_columns, cut.decode_range(encoded), strict=True)
-                if cell is not None}
-
-    hashed = levels(cut.hash_dimensions)
+    hashed = hash_levels(table, cut.hash_dimensions)
     if buckets:
         hashed = tuple(replace(level, buckets=count) for level, count in zip(hashed, buckets, strict=True))
     ranges = []
     for tablet in tablets:
         if cut.range_columns and not any(tablet.partition.hash_buckets):
             own = cut.dimensions_at(tablet.partition.range_start)
-            ranges.append(KeyRange(bound(tablet.partition.range_start), bound(tablet.partition.range_end),
-                                   hashed=None if own == cut.hash_dimensions else levels(own)))
+            ranges.append(replace(key_range(table, tablet.partition.range_start, tablet.partition.range_end),
+                                  hashed=None if own == cut.hash_dimensions else hash_levels(table, own)))
     return Partitions(hashed, tuple(names[column] for column in cut.range_columns), tuple(ranges),
                       has_none_yet=bool(cut.range_columns) and not ranges)
+
+
+def hash_levels(table: TableInfo, dimensions: Iterable[HashDimension]) -> tuple[HashLevel, ...]:
+    """Return hash dimensions with the names of the table's columns."""
+    names = table.schema.names
+    return tuple(HashLevel(tuple(names[column] for column in one.columns), one.bucket_count, one.seed)
+                 for one in dimensions)
+
+
+def key_range(table: TableInfo, start: bytes, end: bytes) -> KeyRange:
+    """Return the table's range between two encoded range keys."""
+    cut = table.partition_schema
+
+    def bound(encoded: bytes) -> Row:
+        return {position: cell for position, cell in zip(cut.range_columns, cut.decode_range(encoded), strict=True)
+                if cell is not None}
+
+    return KeyRange(bound(start), bound(end))
 
 
 def throttled(blocks: Iterable[ColumnBlock], bytes_a_second: int) -> Iterator[ColumnBlock]:
