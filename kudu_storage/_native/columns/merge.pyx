@@ -4,7 +4,7 @@
  G2  A key comes out once. Two sources with the same key contradict each other, but in a diff scan, where at most one of
      them may be live at the end: a dead one gives way.
  G3  Rows are copied in runs: as many of one source as lie below all others. A block that lies below them whole, and
-     needs no column cut off, is handed on as it is.
+     needs no column cut off, is handed on as it is, unless it is one of a diff scan's many small ones.
 """
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
@@ -23,6 +23,7 @@ from kudu_storage.errors import Contradiction, InvalidArgument
 
 cdef enum:
     BINARY_BYTES_MAX = 4 << 20          # of one block that is put together here
+    DIFF_ROWS_MIN = 1024                # of a diff scan's block that is handed on
 
 cdef enum Step:
     STEP_FULL = 0                       # the block has enough rows
@@ -259,7 +260,7 @@ cdef class BlockMerge:
         """The block of source `wanted`, if it lies below all others and nothing need be cut off; else None."""
         cdef MergeSource* source = &self.sources[self.wanted]
         if source.block == NULL or source.row or self.picked_count != source.block.column_count \
-                or not _is_below_others(self, source):
+                or (self.deleted >= 0 and source.row_count < DIFF_ROWS_MIN) or not _is_below_others(self, source):
             return None
         block = self.blocks[self.wanted]
         source.row = source.row_count

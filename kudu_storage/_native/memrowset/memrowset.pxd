@@ -55,6 +55,7 @@ cdef packed struct VersionHeader:
 
 cdef struct Leaf:
     Leaf* next
+    int64_t newest                          # a uint64 at or above the timestamps of its rows and their versions; atomic
     uint32_t count
     uint32_t rows[LEAF_CAPACITY]
     uint64_t prefixes[LEAF_CAPACITY]
@@ -86,6 +87,7 @@ cdef struct RowCursor:
     size_t lower_bytes
     const uint8_t* upper                    # first key not wanted any more, or NULL: to the end
     size_t upper_bytes
+    uint64_t since                          # leaves whose timestamps are all below this may be skipped
     Leaf* leaf                              # copied last; NULL before the first
     bint ended                              # no leaf after the copied rows is wanted
     uint32_t slot                           # of the row in hand, among the copied ones

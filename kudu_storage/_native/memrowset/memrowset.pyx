@@ -4,7 +4,7 @@ from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcmp, memcpy, memset
 
 from kudu_storage._native.base.arena cimport arena_alloc, arena_at, arena_free, arena_init
-from kudu_storage._native.base.atomics cimport store_release
+from kudu_storage._native.base.atomics cimport kudu_load, kudu_store, store_release
 from kudu_storage._native.base.posix cimport (
     pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_unlock,
 )
@@ -17,6 +17,7 @@ from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, Limit
 cdef enum:
     LAYOUT_COUNT_MAX = 0xFFF0
     STORED_BYTES_MAX = 0x7FFFFFFF       # of one row or version: offsets in it are 32-bit
+    SKIPPED_LEAVES_MAX = 512            # that a cursor passes while it holds the mutex
 
 
 # -- keys and search ---------------------------------------------------------------------------------------------------
@@ -108,6 +109,7 @@ cdef Leaf* _new_leaf(MemRowSet rows) noexcept nogil:
     cdef Leaf* leaf = <Leaf*> malloc(sizeof(Leaf))
     if leaf != NULL:
         leaf.next = NULL
+        leaf.newest = 0
         leaf.count = 0
         rows.tree_bytes += sizeof(Leaf)
     return leaf
@@ -190,6 +192,11 @@ cdef int _insert_child(MemRowSet rows, Position* position, int32_t level, uint64
     return 0
 
 
+cdef inline void _note_timestamp(Leaf* leaf, uint64_t timestamp) noexcept nogil:
+    if timestamp > <uint64_t> leaf.newest:
+        kudu_store(&leaf.newest, <int64_t> timestamp)
+
+
 cdef int _insert_key(MemRowSet rows, Position* position, const DecodedRow* row, uint32_t ref) noexcept nogil:
     cdef int status
     if not rows.shared:
@@ -204,6 +211,7 @@ cdef int _insert_into_tree(MemRowSet rows, Position* position, const DecodedRow*
     cdef Leaf* leaf = position.leaf
     cdef Leaf* right
     cdef uint32_t cut, i
+    _note_timestamp(leaf, (<RowHeader*> arena_at(&rows.arena, ref)).timestamp)
     if leaf.count < LEAF_CAPACITY:
         _leaf_put(leaf, position.slot, row.key_prefix, ref)
         rows.finger = leaf
@@ -224,6 +232,7 @@ cdef int _insert_into_tree(MemRowSet rows, Position* position, const DecodedRow*
     else:
         _leaf_put(right, position.slot - cut, row.key_prefix, ref)
         rows.finger = right
+    right.newest = leaf.newest
     right.next = leaf.next
     leaf.next = right
     return _insert_child(rows, position, rows.height - 1, right.prefixes[0], right.rows[0], right)
@@ -308,6 +317,7 @@ cdef uint32_t _new_version(MemRowSet rows, const Position* position, uint8_t kin
 cdef inline void _publish(MemRowSet rows, const Position* position, uint32_t ref) noexcept nogil:
     rows.version_count += 1
     rows.content_bytes += (<VersionHeader*> arena_at(&rows.arena, ref)).payload_bytes
+    _note_timestamp(position.leaf, (<VersionHeader*> arena_at(&rows.arena, ref)).timestamp)
     store_release(&_row_at(rows, position).newest, ref)
 
 
@@ -631,15 +641,18 @@ cdef void _cut_at_upper(RowCursor* cursor) noexcept nogil:
 cdef void _copy_leaf(RowCursor* cursor) noexcept nogil:
     """Copy what is wanted of the next leaf that has something wanted; at the end, nothing and `ended`."""
     cdef Leaf* leaf
-    cdef uint32_t first = 0, count
+    cdef uint32_t first = 0, count, skipped = 0
     if cursor.leaf != NULL:
         leaf = cursor.leaf.next
     else:
         leaf = cursor.first_leaf if cursor.lower == NULL else _leaf_of_bound(cursor)
     while leaf != NULL:
-        first = _first_wanted(cursor, leaf)
-        if first < leaf.count:
-            break
+        if skipped < SKIPPED_LEAVES_MAX and <uint64_t> kudu_load(&leaf.newest) < cursor.since:
+            skipped += 1
+        else:
+            first = _first_wanted(cursor, leaf)
+            if first < leaf.count:
+                break
         leaf = leaf.next
     cursor.slot = 0
     if leaf == NULL:

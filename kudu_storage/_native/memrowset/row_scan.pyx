@@ -106,6 +106,8 @@ cdef class RowScan:
         cdef Py_ssize_t stored
         cdef RowLayout base
         rows.start_cursor(&source.at, lower, upper)
+        if self.since is not None:
+            source.at.since = self.since.info.all_before
         for column in self.layout.schema:
             if rows.column_types.get(column.id, column.type) is not column.type:
                 raise InvalidArgument(f"column {column.name!r} (id {column.id}) is not of type {column.type.name} in all of the "

@@ -6,6 +6,7 @@ N1  A key may be in several stores, but is live in at most one. So predicates ar
 N2  The result equals a filtered full scan, whatever was pruned or skipped.
 N3  With threads, an unordered scan returns stores, and row ranges of a rowset, in any order. An ordered scan returns
     the same rows with any number of threads.
+N4  A diff scan reads only the rowsets, and the rows in them, that have a delta between its two snapshots.
 
 Does blocking I/O. May not touch: the log, or files except through rowsets.
 """
@@ -84,6 +85,9 @@ class StoreScan:
 
     def rowset(self, rowset: DiskRowSet, ranges: Sequence[tuple[int, int]] | None = None) -> Iterator[ColumnBlock]:
         rows = self.row_ranges(rowset) if ranges is None else ranges
+        if self.since is not None:
+            rows = [changed for first, end in rows
+                    for changed in rowset.changed_ranges(first, end, self.since, self.snapshot)]
         if self.limit and len(rows) == 1 and (enough := rows[0][0] + self.limit) < rows[0][1]:
             rows = [(rows[0][0], enough), (enough, rows[0][1])]     # the second is read only if rows were deleted
         if rows:
@@ -303,10 +307,12 @@ class TabletScan:
         upper = keys.upper if upper is None else upper if keys.upper is None else min(upper, keys.upper)
         only = only_key(schema, lower, upper)
         points = key_points(schema, predicates, POINTS_MAX) if only is None else [only]
-        self._rowsets = [r for r in rowsets if _may_hold(r, lower, upper, points)]
+        self._rowsets = [r for r in rowsets if _may_hold(r, lower, upper, points)
+                         and (since is None or r.may_differ(since, snapshot))]
         self._memory = list(memory)
         self._ordered = ordered
-        self._merged = ordered and len(self._rowsets) + len(self._memory) > 1
+        # The merge also gathers the scattered rows of a diff scan into blocks.
+        self._merged = ordered and len(self._rowsets) + len(self._memory) > (1 if deleted_column is None else 0)
         self.is_lookup_in_memory = only is not None and not self._rowsets
         shape = _shape(_Same(schema), None if columns is None else tuple(columns),
                        frozenset([p.column for p in keys.rest]), self._merged)

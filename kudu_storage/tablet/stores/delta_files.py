@@ -9,11 +9,13 @@ Threads share a DeltaFile; each scan has its own DeltaWindow. May not touch: blo
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Iterator
 from itertools import pairwise
 
 from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.deltas.change_list import DeltaRun, DeltaStats, decode_mvarint
+from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.rowset import read_delta_leaf
 from kudu_storage.errors import BadFormat, CorruptionError
@@ -49,11 +51,24 @@ class DeltaFile:
 
     def matters(self, snapshot: Snapshot, since: Snapshot | None = None) -> bool:
         """Return whether any delta could affect the snapshot, or the difference between the two snapshots."""
-        if self.stats is None or since is not None:
+        if self.stats is None:
             return True
         if self.undo:
-            return self.stats.max_timestamp >= snapshot.all_before
+            return self.stats.max_timestamp >= (snapshot if since is None else since).all_before
         return self.stats.min_timestamp < snapshot.all_before
+
+    def runs_between(self, since: Snapshot, snapshot: Snapshot, first: int, end: int) -> Iterator[DeltaRun]:
+        """Yield the decoded blocks of rows [first, end), unless no delta is between the two snapshots (D2)."""
+        if is_between(self.stats, since, snapshot):
+            cursor = ColumnCursor(self.reader)
+            for leaf in self.leaves_of(first, end):
+                yield self.decode(cursor, leaf)
+
+    def leaves_of(self, first: int, end: int) -> range:
+        """Return the numbers of the blocks that hold all deltas of rows [first, end)."""
+        rows = self.leaf_rows()
+        begin = max(bisect_left(rows, first) - 1, 0)        # the block before may end with deltas of `first`
+        return range(begin, max(bisect_left(rows, end), begin))
 
     def leaf_rows(self) -> list[int]:
         """The row of the first delta in each block."""
@@ -96,11 +111,17 @@ class DeltaWindow:
 
     def runs(self, first: int, end: int) -> list[DeltaRun]:
         """Return the decoded blocks that hold all deltas of rows [first, end) (D1). Raises CorruptionError."""
-        rows = self._file.leaf_rows()
-        begin = max(bisect_left(rows, first) - 1, 0)        # the block before may end with deltas of `first`
-        wanted = range(begin, max(bisect_left(rows, end), begin))
+        wanted = self._file.leaves_of(first, end)
         self._runs = {leaf: self._runs.get(leaf) or self._file.decode(self._cursor, leaf) for leaf in wanted}
         return list(self._runs.values())
+
+
+def is_between(deltas: DeltaStats | DeltaMemStore | None, since: Snapshot, snapshot: Snapshot) -> bool:
+    """Return whether `snapshot` may include one of the deltas that `since` lacks. None stands for unknown deltas."""
+    if deltas is None:
+        return True
+    lowest, highest = deltas.min_timestamp, deltas.max_timestamp
+    return lowest is not None and highest is not None and lowest < snapshot.all_before and highest >= since.all_before
 
 
 def _stats_of(reader: CFileReader) -> DeltaStats | None:

@@ -17,6 +17,7 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.predicates import ColumnTests
 from kudu_storage._native.deltas.apply import DeltaApplier
 from kudu_storage._native.deltas.change_list import DeltaCells, DeltaRun
+from kudu_storage._native.deltas.changed_rows import ChangedRows
 from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
@@ -30,7 +31,7 @@ from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, CorruptionError, KuduStorageError
 from kudu_storage.fs.block_references import rowset_blocks
 from kudu_storage.fs.blocks.block_ids import NO_BLOCK, block_name
-from kudu_storage.tablet.stores.delta_files import DeltaFile
+from kudu_storage.tablet.stores.delta_files import DeltaFile, is_between
 
 if TYPE_CHECKING:
     from kudu_storage._native.cfile.block_cache import BlockCache
@@ -293,6 +294,28 @@ class DiskRowSet:
         """The highest timestamp in the footers of its delta files, or None if it has no deltas."""
         return max((f.stats.max_timestamp for f in (*self.undo_files, *self.redo_files) if f.stats is not None),
                    default=None)
+
+    def may_differ(self, since: Snapshot, snapshot: Snapshot) -> bool:
+        """Return whether a row may have been inserted or changed between the two snapshots. Reads no file."""
+        return (any(is_between(f.stats, since, snapshot) for f in (*self.undo_files, *self.redo_files))
+                or any(is_between(store, since, snapshot) for store in self._memory_stores()))
+
+    def changed_ranges(self, first: int, end: int, since: Snapshot, snapshot: Snapshot) -> list[tuple[int, int]]:
+        """Return ranges that cover the rows of [first, end) which were inserted or changed between the two snapshots.
+
+        Raises CorruptionError, DiskError.
+        """
+        changed = ChangedRows(first, end, since, snapshot)
+        for file in (*self.undo_files, *self.redo_files):
+            for run in file.runs_between(since, snapshot, first, end):
+                changed.add_run(run)
+        for store in self._memory_stores():
+            if is_between(store, since, snapshot):
+                changed.add_memory(store)
+        return changed.ranges()
+
+    def _memory_stores(self) -> list[DeltaMemStore]:
+        return [self.memory] if self.flushing is None else [self.flushing, self.memory]
 
     def has_change_since(self, row: int, timestamp: int) -> bool:
         """Whether its files show that the row was inserted or changed at this timestamp or later."""
