@@ -759,6 +759,20 @@ class RowErrors(TabletError):
         return (type(self), (self.errors, self.count), self._state())
 
 
+# -- change streams ----------------------------------------------------------------------------------------------------
+class InvalidCheckpoint(InvalidArgument):
+    """The text is not an intact checkpoint of a change stream, or the checkpoint belongs to another table."""
+
+    kind = "invalid_checkpoint"
+
+
+class CheckpointExpired(KuduStorageError, LookupError):
+    """The table's history no longer reaches back to the checkpoint. The consumer must begin again with a snapshot."""
+
+    kind = "checkpoint_expired"
+    fault: ClassVar[Fault] = "caller"
+
+
 # -- clusters ----------------------------------------------------------------------------------------------------------
 class ClusterError(RowErrors):
     """A cluster returned an error, or none of its servers responded. The client exports it as KuduBadStatus.

@@ -6,6 +6,8 @@ are applied locally. Runs on one loop's thread.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from consensus.tablet._clean_time import CleanTimeBase
 
@@ -16,9 +18,18 @@ class CleanTime(CleanTimeBase):
     __slots__ = ()
 
     def _wake(self) -> None:
-        for future, wanted in self._waiting.items():
-            if wanted <= self.time:
+        for future, is_due in self._waiting.items():
+            if is_due():
                 _settle(future, True)
+
+    @contextmanager
+    def watching(self, is_due: Callable[[], bool], future: asyncio.Future[bool]) -> Iterator[None]:
+        """Within the block, set `future` to True if `is_due()` after `time` has advanced, and to False at end()."""
+        self._waiting[future] = is_due
+        try:
+            yield
+        finally:
+            del self._waiting[future]
 
     async def reached(self, timestamp: int, timeout_s: float) -> bool:
         """Wait until `time` reaches `timestamp`. Returns False after the timeout or end()."""
@@ -26,13 +37,12 @@ class CleanTime(CleanTimeBase):
             return True
         loop = asyncio.get_running_loop()
         future: asyncio.Future[bool] = loop.create_future()
-        self._waiting[future] = timestamp
         timer = loop.call_later(timeout_s, _settle, future, False)
         try:
-            return await future
+            with self.watching(lambda: timestamp <= self.time, future):
+                return await future
         finally:
             timer.cancel()
-            del self._waiting[future]
 
     def end(self) -> None:
         for future in self._waiting:

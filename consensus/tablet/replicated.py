@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final, cast
@@ -194,6 +195,11 @@ class ReplicatedTablet:
         return self._ended_by is None and self.member.is_leader
 
     @property
+    def has_ended(self) -> bool:
+        """Whether the replica has failed or is closed."""
+        return self._ended_by is not None
+
+    @property
     def superblock(self) -> Any:
         """The current TabletSuperBlockPB; do not change it."""
         return self.store.metadata.message
@@ -236,6 +242,11 @@ class ReplicatedTablet:
                 lag = f"is {to_micros(timestamp - clean.time) / 1e6:.3f} s behind it" if clean.time else \
                     "has not received a safe time from a leader since it started"
                 raise responses.throttled(f"Timed out waiting for timestamp {timestamp} to be safe: this replica {lag}")
+
+    def watching(self, since: int, changed: asyncio.Future[bool]) -> AbstractContextManager[None]:
+        """Within the block, complete `changed` once an operation at or after `since` is applied, or the replica ends.
+        """
+        return self._machine.clean.watching(lambda: self.rows.applied_timestamp >= since, changed)
 
     @property
     def has_caught_up(self) -> bool:

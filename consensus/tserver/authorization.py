@@ -54,6 +54,16 @@ class TableAccess:
         write.forbidden = ((0 if may.insert_privilege else _INSERTS) | (0 if may.update_privilege else _UPDATES)
                            | (0 if may.delete_privilege else _DELETES))
 
+    def check_watch(self, request: Request, asked: pb.WatchTabletsRequestPB,
+                    tablets: Sequence[ReplicatedTablet]) -> None:
+        """Check that the user may read all columns of the tablets, as a diff scan requires. Raises CallRefused."""
+        for tablet in {tablet.superblock.table_id: tablet for tablet in tablets}.values():
+            may = self._privilege(request, asked, tablet)
+            if not may.scan_privilege and not all(column.id in may.column_privileges
+                                                  and may.column_privileges[column.id].scan_privilege
+                                                  for column in tablet.superblock.schema.columns):
+                raise _refused(f"not authorized to {request.method}", RpcCode.FATAL_UNAUTHORIZED)
+
     def guarded(self, handlers: dict[str, Handler]) -> dict[str, Handler]:
         """Return the scan service's handlers with token checks in front of them."""
         return {**handlers, **{method: self._guard(method, handlers[method]) for method in _READS}}
@@ -86,8 +96,8 @@ class TableAccess:
         if not ids or not read <= {column.name for column in columns if column.id in ids}:
             raise _refused(f"not authorized to {request.method}", RpcCode.FATAL_UNAUTHORIZED)
 
-    def _privilege(self, request: Request, message: pb.WriteRequestPB | pb.NewScanRequestPB | pb.SplitKeyRangeRequestPB,
-                   tablet: ReplicatedTablet) -> pb.TablePrivilegePB:
+    def _privilege(self, request: Request, message: pb.WriteRequestPB | pb.NewScanRequestPB | pb.SplitKeyRangeRequestPB
+                   | pb.WatchTabletsRequestPB, tablet: ReplicatedTablet) -> pb.TablePrivilegePB:
         """Verify the request's token, and return the privileges that it grants."""
         if not message.HasField("authz_token"):
             raise _refused("no authorization token presented")

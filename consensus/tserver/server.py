@@ -33,6 +33,7 @@ from consensus.transport.addresses import join_address
 from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest
 from consensus.tserver.authorization import TableAccess
+from consensus.tserver.change_service import ChangeService
 from consensus.tserver.clock_check import ClockCheck
 from consensus.tserver.flags import FLAGS, MASTER_PORT, PORT, scan_options
 from consensus.tserver.heartbeats import Heartbeater
@@ -176,7 +177,8 @@ class TabletServer(Server):
         self._parts.push_async_callback(self._source.close)
         self.flags.watch(self._tune_files_and_copies)
         services = TabletServices(manager, self._reports, self._scans)
-        self.flags.watch(lambda: self._serve_data(services), _ACCESS_FLAGS)
+        changes = ChangeService(manager.running, base.clock)
+        self.flags.watch(lambda: self._serve_data(services, changes), _ACCESS_FLAGS)
         base.serve(services.admin(), Callers.SERVERS)
         base.serve(self._source.service(), Callers.SERVERS)
 
@@ -184,8 +186,8 @@ class TabletServer(Server):
         self.manager.host.files.dirs_per_tablet = self.flags["fs_target_data_dirs_per_tablet"]
         self._source.options = replace(self._source.options, idle_s=self.flags["tablet_copy_idle_timeout_sec"])
 
-    def _serve_data(self, services: TabletServices) -> None:
-        """Add or replace the service for clients. Raises Unsupported if this server cannot verify tokens."""
+    def _serve_data(self, services: TabletServices, changes: ChangeService) -> None:
+        """Add or replace the services for clients. Raises Unsupported if this server cannot verify tokens."""
         base, keyring, access = self._base, self.keyring, None
         if self.flags["tserver_enforce_access_control"]:
             if not keyring.can_make_keys:
@@ -196,6 +198,7 @@ class TabletServer(Server):
                                  self.flags["tserver_inject_invalid_authz_token_ratio"])
         base.serve(services.data(access), Callers.USERS, Ping=Callers.USERS | Callers.SERVERS,
                    ListTablets=Callers.SUPERUSERS if access else Callers.USERS)
+        base.serve(changes.service(access), Callers.USERS)
 
     # -- between its parts ---------------------------------------------------------------------------------------------
     async def start_tablet_copy(self, request: CopyRequest) -> CopyDenial | None:

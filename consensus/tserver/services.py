@@ -30,9 +30,10 @@ from kudu_storage.rpc.services import Handler, Request, Service, parse_message
 
 DATA: Final = "kudu.tserver.TabletServerService"
 ADMIN: Final = "kudu.tserver.TabletServerAdminService"
-# Supported TabletServerFeatures: predicates, padded times, quiescing, bloom filters; and the columnar layout (5).
+# Supported TabletServerFeatures: predicates, padded times, quiescing, bloom filters; the columnar layout (5);
+# and our own flag for ChangeService.
 _ADMIN_FEATURES: Final = (1, 2, 3, 6)
-_DATA_FEATURES: Final = (*_ADMIN_FEATURES, 5)
+_DATA_FEATURES: Final = (*_ADMIN_FEATURES, 5, pb.WatchTabletsRequestPB.FEATURE)
 _NO_TRANSACTIONS: Final = "this server does not support multi-row transactions"
 _log = logging.getLogger(__name__)
 _Fill = Callable[[Any, Any], Awaitable[None]]

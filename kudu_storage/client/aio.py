@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from types import TracebackType
-from typing import Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.columns.block import ColumnBlock
@@ -36,6 +36,9 @@ from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import TabletClosed, WrongLoop
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
+
+if TYPE_CHECKING:
+    from kudu_storage.client.change_stream import AsyncChangeStream
 
 _Batch = TypeVar("_Batch")
 _closing: set[asyncio.Task[None]] = set()
@@ -206,6 +209,13 @@ class Table(OpenTable):
     def scanner(self) -> Scanner:
         """Create a scanner for the table."""
         return Scanner(self)
+
+    def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0,
+                poll_interval: float = 0.5) -> AsyncChangeStream:
+        """Return the table's change stream for `async for`, with the arguments and errors of the synchronous client."""
+        from kudu_storage.client.change_stream import AsyncChangeStream
+
+        return AsyncChangeStream(self, since, follow, timeout, poll_interval)
 
     async def to_arrow(self) -> ScanResult:
         """Return all rows in memory, in a form that any Arrow library can read."""

@@ -10,7 +10,7 @@ import asyncio
 import threading
 import weakref
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kudu_storage.client.cluster.keep_alive import KEEP_ALIVE_INTERVAL_S
 from kudu_storage.errors import KuduStorageError
@@ -18,10 +18,18 @@ from kudu_storage.errors import KuduStorageError
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
     from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.table_scan import TableScan
 
 _PERIOD_S: Final = KEEP_ALIVE_INTERVAL_S / 2
 _RUN_S: Final = 0.002
+
+
+class Scan(Protocol):
+    """A table scan, or the scans of a change stream."""
+
+    @property
+    def holds_scanners(self) -> bool: ...
+
+    async def close(self) -> None: ...
 
 
 class KeepAliveThread:
@@ -30,10 +38,10 @@ class KeepAliveThread:
     def __init__(self, client: Client) -> None:
         self._client = weakref.ref(client)
         self._lock = threading.RLock()
-        self._readers: dict[TableScan, weakref.ref[object]] = {}
+        self._readers: dict[Scan, weakref.ref[object]] = {}
         self._stop: threading.Event | None = None       # of the running thread
 
-    def update(self, scan: TableScan, reader: object) -> None:
+    def update(self, scan: Scan, reader: object) -> None:
         """Start or stop keeping the scan alive, depending on whether servers hold scanners for it."""
         with self._lock:
             if not scan.holds_scanners:
@@ -46,7 +54,7 @@ class KeepAliveThread:
                     threading.Thread(target=self._run, args=(stop,), name="kudu scan keep-alive", daemon=True).start()
                     self._stop = stop
 
-    def _forget(self, scan: TableScan) -> None:
+    def _forget(self, scan: Scan) -> None:
         with self._lock:
             self._readers.pop(scan, None)
             if not self._readers and self._stop is not None:
@@ -72,7 +80,7 @@ class KeepAliveThread:
                     self._forget(scan)
 
 
-async def _run_timers_and_close(abandoned: list[TableScan]) -> None:
+async def _run_timers_and_close(abandoned: list[Scan]) -> None:
     await asyncio.gather(asyncio.sleep(_RUN_S), *(scan.close() for scan in abandoned))
 
 

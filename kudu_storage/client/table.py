@@ -23,6 +23,7 @@ from kudu_storage.common.partial_row import Record
 from kudu_storage.table.outcomes import WriteReport
 
 if TYPE_CHECKING:
+    from kudu_storage.changes import ChangeStream
     from kudu_storage.client.client import Client
     from kudu_storage.client.cluster.tables import TableInfo
     from kudu_storage.table.predicates import Predicates
@@ -141,6 +142,25 @@ class Table(OpenTable):
     def count(self) -> int:
         """Return the number of rows. No row data is transferred."""
         return self.scanner().count()
+
+    def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0,
+                poll_interval: float = 0.5) -> ChangeStream:
+        """Return the table's change stream: upserted rows, deleted keys, DDL and checkpoints.
+
+        Args:
+            since: The checkpoint to continue from. Without one, the stream begins with a snapshot of the table.
+            follow: Whether to wait for further changes. Otherwise the stream ends once it has caught up.
+            timeout: The timeout for each batch and each lookup, in seconds. It does not limit the wait for changes.
+            poll_interval: How often servers that cannot wake the stream are scanned, in seconds.
+
+        Raises:
+            InvalidCheckpoint: `since` is corrupt or belongs to another table.
+            CheckpointExpired: While iterating, if `since` is older than the table's history.
+            KuduBadStatus: While iterating. It is KuduNotFound if the table was dropped.
+        """
+        from kudu_storage.client.change_stream import TableChanges
+
+        return TableChanges(self, since, follow, timeout, poll_interval)
 
     def scan_token_builder(self) -> ScanTokenBuilder:
         """Create a builder of scan tokens, which split a scan among processes."""

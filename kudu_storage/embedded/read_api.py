@@ -7,7 +7,7 @@ from __future__ import annotations
 import datetime
 from collections.abc import Iterable
 from types import TracebackType
-from typing import Any, NoReturn, Self
+from typing import TYPE_CHECKING, Any, NoReturn, Self
 
 from kudu_storage._native.columns.row_checksum import checksum
 from kudu_storage._native.memrowset.row_scan import RowScan
@@ -24,6 +24,9 @@ from kudu_storage.tablet.scans.scanner import Scanner, hybrid_time_of, scan_view
 from kudu_storage.tablet.stores.ports import ReadClock
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
+
+if TYPE_CHECKING:
+    from kudu_storage.changes import ChangeStream
 
 _BATCH_ROWS = 4096
 
@@ -118,6 +121,25 @@ class TabletReading:
             return rows, *rows.read_point(rows.latest)
         moment = hybrid_time_of(at)
         return rows, *rows.read_point(lambda: clock.snapshot_at(moment))
+
+    def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0) -> ChangeStream:
+        """Return the tablet's change stream: upserted rows, deleted keys, schema changes and checkpoints.
+
+        The stream of a read-only tablet sees later writes after each `refresh()`.
+
+        Args:
+            since: The checkpoint to continue from. Without one, the stream begins with a snapshot of the tablet.
+            follow: Whether to wait for further changes. Otherwise the stream ends once it has caught up.
+            timeout: How long to wait for operations in flight, in seconds. It does not limit the wait for changes.
+
+        Raises:
+            InvalidCheckpoint: `since` is corrupt or belongs to another tablet.
+            CheckpointExpired: While iterating, if `since` is older than the tablet's history.
+        """
+        from kudu_storage.embedded.change_stream import TabletChanges
+
+        self._rows.require_usable()
+        return TabletChanges(lambda: self._source, self.table_name, since, follow, timeout)
 
     def now(self) -> int:
         """Return a hybrid time after all operations so far and before all later ones, for `set_snapshot()`."""

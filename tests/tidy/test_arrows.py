@@ -18,6 +18,7 @@ ARROWS = {
     "kudu_storage": {
         "errors": "", "common": "", "protos": "", "_native": "",
         "table": "_native",
+        "changes": "_native table",
         "row_files": "_native table",
         "fs": "_native",
         "wal": "_native fs",
@@ -27,11 +28,11 @@ ARROWS = {
         "replay": "_native table fs wal cfile tablet",
         "bootstrap": "replay",
         "lifecycle": "_native fs wal tablet replay",
-        "embedded": "_native table fs wal cfile tablet copies replay lifecycle",
+        "embedded": "_native table changes fs wal cfile tablet copies replay lifecycle",
         "replicated": "_native fs wal tablet copies replay lifecycle",
         "rpc": "_native",
         "rebalancing": "",
-        "client": "_native table rebalancing rpc",
+        "client": "_native table changes rebalancing rpc",
         "cli": "_native table row_files fs wal cfile tablet copies replay embedded rebalancing rpc client",
     },
     "consensus": {

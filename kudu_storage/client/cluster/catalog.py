@@ -144,12 +144,16 @@ class Catalog:
             await TableChange(self._masters, deadline).alter(request, fill(request))
         except ClusterError as error:
             if getattr(error, "repeated", False):
-                await self._until_done("IsAlterTableDone", table.id, deadline)
+                await self.until_altered(table.id, deadline)
                 self._cluster.locations.forget(table.id)
                 error.advice = "open the table again: an earlier attempt got no response, and may have altered it"
             raise
-        await self._until_done("IsAlterTableDone", table.id, deadline)
+        await self.until_altered(table.id, deadline)
         self._cluster.locations.forget(table.id)
+
+    async def until_altered(self, table_id: str, deadline: Deadline) -> None:
+        """Wait until no alteration of the table is in progress."""
+        await self._until_done("IsAlterTableDone", table_id, deadline)
 
     async def statistics(self, table_id: str, deadline: Deadline) -> pb.GetTableStatisticsResponsePB:
         """Return the table's size on disk and its live row count."""

@@ -46,16 +46,17 @@ class TableScan:
     Args:
         tablets: The tablets to read, in order. By default, those that may have matching rows.
         at_once: How many tablets are read at a time. A scan with a limit or in key order reads one.
+        interleaved: Whether several tablets are read at a time even if each is read in key order.
     """
 
     def __init__(self, cluster: Cluster, table: TableInfo, spec: ScanSpec, *, tablets: list[Tablet] | None = None,
-                 at_once: int = AT_ONCE) -> None:
+                 at_once: int = AT_ONCE, interleaved: bool = False) -> None:
         self.spec = spec
         self.metrics = Metrics()
         self.server: TabletServer | None = None         # that gave the last batch
         self.snapshot = spec.snapshot
         self.cluster, self._table = cluster, table
-        self._at_once = 1 if spec.by_key or spec.limit is not None else at_once
+        self._at_once = 1 if (spec.by_key and not interleaved) or spec.limit is not None else at_once
         self._waiting: deque[Tablet] | None = None if tablets is None else deque(tablets)
         self.has_ended = False                          # next_batch() has returned None after the last row
         self._reading: list[TabletScan] = []            # the least recently read is first

@@ -51,6 +51,7 @@ _UNORDERED, _ORDERED = 1, 2
 LEADER_ONLY, CLOSEST_REPLICA, FIRST_REPLICA = 1, 2, 3
 # kudu.tserver.TabletServerFeatures, and the flag of a request
 _COLUMN_PREDICATES, _COLUMNAR_LAYOUT, _COLUMNAR_ROWS = 1, 5, 2
+_IS_DELETED: Final = 18     # kudu.DataType of a diff scan's virtual column
 BATCH_BYTES: Final = 1 << 20
 BATCH_BYTES_MAX: Final = 8 << 20
 
@@ -66,7 +67,7 @@ class ScanSpec:
     upper_key: bytes = b""                      # empty: open
     read_mode: int = LATEST
     snapshot: int | None = None
-    since: int | None = None                    # a diff scan from then on
+    since: int | None = None                    # a diff scan from then on; an extra last column is IS_DELETED
     limit: int | None = None
     by_key: bool = False                        # and therefore able to go on elsewhere
     batch_bytes: int = BATCH_BYTES
@@ -358,6 +359,8 @@ class TabletScan:
                 new.read_mode = YOUR_WRITES
         if spec.since is not None:
             new.snap_start_timestamp = spec.since
+            if spec.columns and self._table.schema.find((last := new.projected_columns[-1]).name) is None:
+                last.type, last.read_default_value = _IS_DELETED, b"\0"
         self._propagated = self._cluster.propagation.timestamp_for(self.tablet, server)
         if self._propagated:
             new.propagated_timestamp = self._propagated

@@ -68,6 +68,7 @@ class TabletMap:
     def __init__(self, table: TableInfo, tablets: Sequence[Tablet], made_at: float) -> None:
         self.tablets = tuple(tablets)
         self.made_at = made_at              # by the loop's clock
+        self.table = table                  # as the master described it after the tablets (T3)
         self.partition_schema = table.partition_schema
         self.router = router_of(table, self.tablets)
 

@@ -1,0 +1,175 @@
+"""The rules of a change stream: which events a round has, and what it reads of each tablet. Pure.
+
+A round takes the consumer from its snapshot to a later one. The caller picks the later timestamp, *then* looks the
+table up, calls begin(), passes the rows of its scans to add_rows(), and calls finish(). After a failure it begins
+again.
+
+ N1  Each checkpoint describes what the consumer holds when it is yielded.
+ N2  Before a round's first event comes a checkpoint that also names the round's end and its new tablets. From then on
+     the round is repeated with that end, also after a restart. A diff scan up to a later time would omit a row that was
+     inserted and deleted in between, which the consumer may already have.
+ N3  Kudu gives DDL no timestamp, so tablets and columns are compared by ID, and IDs are never reused. A tablet that the
+     consumer lacks is read in full. A tablet that is gone drops its range, whose other tablets are then read in full.
+ N4  Applying a round again, or after a part of it, has the same result as applying it once.
+"""
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.columns.filter import BlockFilter
+from kudu_storage.changes.checkpoints import Bounds, Position, checkpoint_of, position_of
+from kudu_storage.changes.events import Deleted, Event, RangeAdded, RangeDropped, SchemaChanged, Upserted
+from kudu_storage.common.hybrid_time import to_datetime
+from kudu_storage.common.partition import PartitionSchema
+from kudu_storage.common.schema import Schema, with_deleted_column
+from kudu_storage.errors import CheckpointExpired, InvalidCheckpoint
+from kudu_storage.table.result import ScanResult
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    """A table at one moment: its name, its schema and partitioning, and the range of each tablet by ID."""
+
+    table_name: str
+    partitions: PartitionSchema
+    tablets: Mapping[str, Bounds]
+
+    @property
+    def schema(self) -> Schema:
+        return self.partitions.schema
+
+
+@dataclass(frozen=True, slots=True)
+class Round:
+    """What to read at the snapshot `until`: all rows of the tablets `in_full`, and the changes `since` of `by_diff`."""
+
+    layout: Layout
+    since: int
+    until: int
+    in_full: tuple[str, ...]
+    by_diff: tuple[str, ...]
+
+
+class Rounds:
+    """The state of one stream.
+
+    Attributes:
+        events: What the consumer has yet to take.
+        position: The position of the last checkpoint, and the current round's end.
+        is_pinned: Whether the consumer may have events of the current round, which must then keep its end (N2).
+        has_ended: Whether a stream that does not follow the table has caught up.
+
+    Raises:
+        InvalidCheckpoint: `since` is corrupt or belongs to another table.
+    """
+
+    def __init__(self, table_id: str, table_name: str, since: str | None, *, follow: bool) -> None:
+        self.position = position = Position(table_id) if since is None else position_of(since)
+        if position.table_id != table_id:
+            raise InvalidCheckpoint(
+                f"the checkpoint belongs to table {position.table_name!r} with ID {position.table_id}, but this is "
+                f"table {table_name!r} with ID {table_id}",
+                advice="that table, or since=None to begin with a snapshot if it was dropped and created again")
+        self.events: deque[Event] = deque()
+        self.is_pinned = self._is_resumed = bool(position.until)
+        self.has_ended = False
+        self.follows = follow
+        self._schema = position.schema      # as the consumer was last told
+        # A consumer that stopped within a round may have applied any schema change, so it is told the schema again.
+        self._table_name = None if self._is_resumed else position.table_name
+
+    @property
+    def column_id_max(self) -> int:
+        """The highest column ID that the stream has seen."""
+        return max(self.position.column_id_max, -1 if self._schema is None else newest_column_id(self._schema))
+
+    def is_current(self, layout: Layout) -> bool:
+        """Return whether the table has the name, schema and tablets of the last checkpoint."""
+        position = self.position
+        return layout.tablets == position.tablets and self._is_told(layout)
+
+    def _is_told(self, layout: Layout) -> bool:
+        return layout.table_name == self._table_name and layout.schema == self._schema
+
+    def begin(self, until: int, layout: Layout) -> Round:
+        """Begin a round, or begin it again, and queue its DDL events. A pinned round ignores `until`."""
+        position = self.position
+        if not self.is_pinned:
+            new = {one: bounds for one, bounds in layout.tablets.items() if one not in position.tablets}
+            self.position = position = replace(position, until=max(until, position.timestamp), new_tablets=new)
+        known = {**position.tablets, **position.new_tablets}
+        is_all_dropped = self._has_revived_column(layout.schema)
+        dropped = {bounds for one, bounds in known.items() if is_all_dropped or one not in layout.tablets}
+        read = {one: bounds for one, bounds in layout.tablets.items() if one in known}
+        by_diff = {one: bounds for one, bounds in read.items() if one in position.tablets and bounds not in dropped}
+        if not self._is_told(layout):
+            self._queue(SchemaChanged(layout.schema, self._schema, layout.table_name))
+            self._schema, self._table_name = layout.schema, layout.table_name
+        for bounds in sorted(dropped):
+            self._queue(RangeDropped(bounds, layout.partitions))
+        for bounds in sorted(set(read.values()) - set(by_diff.values())):
+            self._queue(RangeAdded(bounds, layout.partitions))
+        return Round(replace(layout, tablets=read), position.timestamp, position.until,
+                     tuple(one for one in read if one not in by_diff), tuple(by_diff))
+
+    def _has_revived_column(self, schema: Schema) -> bool:
+        """Return whether a column is back that the consumer has dropped, because a deposed master did not know it."""
+        held = {column.id for column in self.position.schema or ()}
+        return any(column.id not in held and (column.id or 0) <= self.position.column_id_max for column in schema)
+
+    def add_rows(self, block: ColumnBlock) -> None:
+        """Queue rows of the round's schema, or of its diff_schema()."""
+        schema = self._schema
+        assert schema is not None
+        if len(block.schema) > len(schema):
+            keys = _chosen(block, Schema(schema.key_columns), is_deleted=True)
+            if len(keys):
+                self._queue(Deleted(ScanResult(keys.schema, [keys])))
+            block = _chosen(block, schema, is_deleted=False)
+        if len(block):
+            self._queue(Upserted(ScanResult(schema, [block])))
+
+    def finish(self, round_: Round) -> None:
+        """Queue the checkpoint that ends a round."""
+        layout = round_.layout
+        self.position = Position(self.position.table_id, layout.table_name, layout.schema, self.column_id_max,
+                                 round_.until, layout.tablets)
+        self.events.append(checkpoint_of(self.position))
+        self.has_ended = not self.follows and not self._is_resumed
+        self.is_pinned = self._is_resumed = False
+
+    def expired(self, why: str) -> CheckpointExpired:
+        """Return the error for a round whose oldest timestamp is below the ancient history mark."""
+        position = self.position
+        what = ("the stream's first snapshot took longer than the table's history is kept" if position.schema is None
+                else f"the checkpoint of {to_datetime(position.timestamp):%Y-%m-%d %H:%M:%S} UTC is older than the "
+                     "table's history, so some changes since then are no longer known")
+        return CheckpointExpired(f"{what} ({why})", advice="since=None to begin again with a snapshot, and a longer "
+                                                           "history")
+
+    def _queue(self, event: Event) -> None:
+        if not self.is_pinned and self.position.schema is not None:
+            self.events.append(checkpoint_of(self.position))        # N2
+        self.is_pinned = True
+        self.events.append(event)
+
+
+def newest_column_id(schema: Schema) -> int:
+    return max(column.id or 0 for column in schema)
+
+
+def diff_schema(schema: Schema) -> Schema:
+    """Return the columns of a diff scan: those of `schema`, and IS_DELETED under a name that none of them has."""
+    name = "is_deleted"
+    while schema.find(name) is not None:
+        name += "_"
+    return with_deleted_column(schema, name)
+
+
+def _chosen(block: ColumnBlock, columns: Schema, *, is_deleted: bool) -> ColumnBlock:
+    """Return the leading `columns` of a diff scan's deleted or live rows."""
+    test = (len(block.schema) - 1, "eq", (bytes([is_deleted]),))
+    return BlockFilter(block.schema, columns, [test]).apply(block)

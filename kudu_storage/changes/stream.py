@@ -1,0 +1,98 @@
+"""The iterator that `changes()` returns, for sources whose methods block."""
+from __future__ import annotations
+
+import asyncio
+import math
+import threading
+from typing import Any, Final, NoReturn, Self
+
+from kudu_storage.changes.events import Event
+from kudu_storage.changes.rounds import Rounds
+from kudu_storage.common.arguments import seconds
+from kudu_storage.errors import InvalidArgument, WrongType
+
+# How often a stream without changes yields a checkpoint, so that the stored one does not expire.
+IDLE_CHECKPOINT_S: Final = 5.0
+
+
+class ChangeStream:
+    """The events of a table, for `for` and `async for`. Use it as a context manager, or call close().
+
+    An error, Ctrl-C or a cancellation loses no event: the next call continues. `async for` waits in a thread.
+    """
+
+    def __init__(self, rounds: Rounds) -> None:
+        self._rounds = rounds
+        self._lock = threading.RLock()      # held during a step
+        self._is_closed = False
+
+    def _step(self) -> None:
+        """Make some progress, which may queue events. A wait for changes ends after about a second."""
+        raise NotImplementedError
+
+    def _release(self) -> None:
+        """End the scans in progress."""
+        raise NotImplementedError
+
+    @property
+    def _needs_step(self) -> bool:
+        return not (self._rounds.events or self._rounds.has_ended or self._is_closed)
+
+    def _step_if_needed(self) -> None:
+        with self._lock:
+            if self._needs_step:
+                self._step()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Event:
+        while self._needs_step:
+            self._step_if_needed()
+        if self._is_closed or not self._rounds.events:
+            raise StopIteration
+        return self._rounds.events.popleft()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Event:
+        while self._needs_step:
+            await asyncio.to_thread(self._step_if_needed)
+        if self._is_closed or not self._rounds.events:
+            raise StopAsyncIteration
+        return self._rounds.events.popleft()
+
+    def close(self) -> None:
+        """End the stream. Any thread may call this; a loop that waits for the next event then ends too."""
+        self._is_closed = True
+        with self._lock:
+            self._release()
+
+    async def aclose(self) -> None:
+        """Like close(), without blocking the event loop."""
+        self._is_closed = True
+        await asyncio.to_thread(self.close)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    def __reduce__(self) -> NoReturn:
+        raise WrongType("a change stream cannot be pickled or copied", advice="send its last checkpoint instead")
+
+
+def positive_seconds(value: Any, what: str) -> float:
+    """Validate a duration. Raises InvalidArgument or WrongType."""
+    number = seconds(value, what)
+    if number is None or not 0 < number < math.inf:
+        raise InvalidArgument(f"{what} must be a positive number of seconds, not {value!r}")
+    return number

@@ -1,0 +1,105 @@
+"""The change streams of the synchronous and the asyncio client. cluster/change_feed.py does their work."""
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Self
+
+from kudu_storage._native.base.uninterrupted import finalizer
+from kudu_storage.changes.events import Event
+from kudu_storage.changes.rounds import Rounds
+from kudu_storage.changes.stream import ChangeStream, positive_seconds
+from kudu_storage.client.cluster import statuses
+from kudu_storage.client.cluster.change_feed import ChangeFeed
+from kudu_storage.client.keep_alive_thread import keep_alive_thread_of
+
+if TYPE_CHECKING:
+    from kudu_storage.client import aio
+    from kudu_storage.client.table import Table
+
+_closing: set[asyncio.Task[None]] = set()
+
+
+def _feed_of(table: Table | aio.Table, since: str | None, follow: bool, timeout: float,
+             poll_interval: float) -> ChangeFeed:
+    return ChangeFeed(table.client.cluster, table.info, Rounds(table.id, table.name, since, follow=follow),
+                      timeout_s=positive_seconds(timeout, "timeout"),
+                      poll_interval_s=positive_seconds(poll_interval, "poll_interval"))
+
+
+class TableChanges(ChangeStream):
+    """The change stream of the synchronous client."""
+
+    def __init__(self, table: Table, since: str | None, follow: bool, timeout: float, poll_interval: float) -> None:
+        self._client = table.client
+        self._feed = _feed_of(table, since, follow, timeout, poll_interval)
+        super().__init__(self._feed.rounds)
+
+    def _step(self) -> None:
+        if self._feed.cluster is not self._client.cluster:
+            raise statuses.cluster_error(
+                statuses.ILLEGAL_STATE,
+                "this change stream was opened before a fork, and belongs to the parent process",
+                advice="changes(since=...) with its last checkpoint, in the process that reads it")
+        try:
+            self._client.run(self._step_and_send())
+        finally:
+            keep_alive_thread_of(self._client).update(self._feed, self)
+
+    async def _step_and_send(self) -> None:
+        await self._feed.step()
+        await asyncio.sleep(0)      # send the read-ahead requests before the loop stops
+
+    def _release(self) -> None:
+        if not self._client.is_shut_down and self._feed.cluster is self._client.cluster:
+            self._client.run(self._feed.close())
+            keep_alive_thread_of(self._client).update(self._feed, self)
+
+
+class AsyncChangeStream:
+    """The events of a table, for `async for`. Use it with `async with`, or call aclose().
+
+    An error or a cancellation loses no event: the next call continues.
+    """
+
+    def __init__(self, table: aio.Table, since: str | None, follow: bool, timeout: float, poll_interval: float) -> None:
+        self._is_closed = True      # for __del__, should an argument be invalid
+        self._client, self._loop = table.client, asyncio.get_running_loop()
+        self._feed = _feed_of(table, since, follow, timeout, poll_interval)
+        self._turn = asyncio.Lock()         # held during a step
+        self._is_closed = False
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Event:
+        rounds = self._feed.rounds
+        async with self._turn:
+            while not (rounds.events or rounds.has_ended or self._is_closed):
+                _ = self._client.cluster        # raises for a closed client, and on another event loop
+                await self._feed.step()
+        if self._is_closed or not rounds.events:
+            raise StopAsyncIteration
+        return rounds.events.popleft()
+
+    async def aclose(self) -> None:
+        """End the stream. A task that waits for the next event then leaves its loop."""
+        self._is_closed = True
+        async with self._turn:
+            await self._feed.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    @finalizer
+    def __del__(self) -> None:
+        if not self._is_closed and not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(_close, self._feed)
+
+
+def _close(feed: ChangeFeed) -> None:
+    closing = asyncio.create_task(feed.close(), name="close a change stream")
+    _closing.add(closing)       # a loop holds its tasks weakly
+    closing.add_done_callback(_closing.discard)

@@ -1,0 +1,204 @@
+"""The rounds of a change stream on a cluster. Its rules are in changes/rounds.py.
+
+ F1  A round's end is picked before the master lists the tablets, so no tablet with earlier rows is missed.
+ F2  A server matches a scan's columns by name, and its schema may be newer than the one that the master reports during
+     an alteration. So a round that had events ends only when no alteration is in progress and the schema is still the
+     round's. Otherwise the round is repeated, which replaces any values that came from the wrong column.
+ F3  A scan that fails because a tablet or a column is gone repeats the round too. Other errors reach the consumer, and
+     its next call repeats the round.
+ F4  A step that is cancelled loses nothing.
+ F5  Memory holds one batch for each tablet that is being read.
+Runs on the event loop.
+"""
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+from kudu_storage.changes.rounds import Layout, Round, Rounds, diff_schema, newest_column_id
+from kudu_storage.changes.stream import IDLE_CHECKPOINT_S
+from kudu_storage.client.cluster import statuses
+from kudu_storage.client.cluster.change_watch import ChangeWatch
+from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.table_scan import TableScan
+from kudu_storage.client.cluster.tables import TableInfo
+from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
+from kudu_storage.client.cluster.tablets import Tablet
+from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.errors import ClusterError, KuduInvalidArgument, KuduNotFound
+
+if TYPE_CHECKING:
+    from kudu_storage.client.cluster.cluster import Cluster
+
+# How often a waiting stream asks the master for new ranges and schemas.
+_LOOK_UP_S: Final = 1.0
+# The least time from one round's start to the next, which bounds a busy stream's load on the master.
+_ROUND_S_MIN: Final = 0.01
+_TABLETS_AT_ONCE: Final = 8
+# Kudu has no error code for this. Its backup job looks for the same words.
+_ANCIENT: Final = "ancient history mark"
+
+
+@dataclass(slots=True)
+class _Reading:
+    """A round in progress. `unchecked` has the tablets that are scanned last, unless their servers rule out changes."""
+
+    round: Round
+    scans: list[TableScan]
+    unchecked: list[Tablet]
+
+
+class ChangeFeed:
+    """Queues the events of one table in `rounds`."""
+
+    def __init__(self, cluster: Cluster, table: TableInfo, rounds: Rounds, *, timeout_s: float,
+                 poll_interval_s: float) -> None:
+        self.cluster, self._table, self.rounds = cluster, table, rounds
+        self._timeout_s, self._poll_interval_s = timeout_s, poll_interval_s
+        self._watch = ChangeWatch(cluster, table)
+        self._tablets: dict[str, Tablet] = {}
+        self._reading: _Reading | None = None
+        self._is_due = True                 # the next round begins without a wait
+        self._began_at = self._looked_up_at = 0.0       # by the loop's clock
+
+    @property
+    def holds_scanners(self) -> bool:
+        """Whether servers may have scanners for it. Any thread may ask."""
+        return (reading := self._reading) is not None and any(scan.holds_scanners for scan in reading.scans.copy())
+
+    async def step(self) -> None:
+        """Wait for changes, begin a round, read a batch or end the round. Raises ClusterError or CheckpointExpired."""
+        if (reading := self._reading) is None:
+            await (self._begin() if self._is_due else self._wait())
+            return
+        try:
+            await self._read(reading)
+        except Exception as error:
+            await self._abandon()
+            if isinstance(error, KuduInvalidArgument) and _ANCIENT in error.detail:
+                raise self.rounds.expired(error.detail) from None
+            if not isinstance(error, KuduInvalidArgument | KuduNotFound) or not await self._was_altered(reading.round):
+                raise
+
+    async def close(self) -> None:
+        self._watch.close()
+        await self._abandon()
+
+    async def _abandon(self) -> None:
+        reading, self._reading, self._is_due = self._reading, None, True
+        if reading is not None:
+            await asyncio.gather(*(scan.close() for scan in reading.scans))
+
+    # -- between rounds ------------------------------------------------------------------------------------------------
+    async def _wait(self) -> None:
+        """Wait until a round is due, or it is time to ask the master again."""
+        now = asyncio.get_running_loop().time
+        if now() >= self._looked_up_at + _LOOK_UP_S and not self.rounds.is_current(await self._look_up()):
+            self._is_due = True
+            return
+        if (pause_s := self._began_at + _ROUND_S_MIN - now()) > 0:
+            await asyncio.sleep(pause_s)
+        tablets = list(self._tablets.values())
+        is_watched = await self._watch.covers(tablets)
+        due_at = self._began_at + (IDLE_CHECKPOINT_S if is_watched else self._poll_interval_s)
+        wait_s = min(due_at, self._looked_up_at + _LOOK_UP_S) - now()
+        is_woken = await self._watch.wait(tablets, self.rounds.position.timestamp, max(wait_s, 0.0))
+        self._is_due = is_woken or now() >= due_at
+
+    async def _look_up(self) -> Layout:
+        """Ask the master for the table as it is now."""
+        now = asyncio.get_running_loop().time()
+        try:
+            found = await self.cluster.locations.map_of(self._table, Deadline(self._timeout_s), newer_than=now)
+        except KuduNotFound as error:
+            raise self._dropped() from error
+        self._table, self._looked_up_at = found.table, now
+        self._tablets = {tablet.id: tablet for tablet in found.tablets}
+        return Layout(found.table.name, found.partition_schema, {
+            tablet.id: (tablet.partition.range_start, tablet.partition.range_end) for tablet in found.tablets})
+
+    def _dropped(self) -> ClusterError:
+        return statuses.cluster_error(statuses.NOT_FOUND, f"table {self._table.name!r} with ID {self._table.id} was "
+                                                          "dropped, so its change stream has ended")
+
+    # -- a round -------------------------------------------------------------------------------------------------------
+    async def _begin(self) -> None:
+        self._began_at = asyncio.get_running_loop().time()
+        until = 0 if self.rounds.is_pinned else await self._pick_end()
+        layout = await self._look_up()      # F1
+        await self._require_safe_diff_scans(layout)
+        round_ = self.rounds.begin(until, layout)
+        woken = self._watch.take_woken()
+        scans = [self._scan(round_, self._named(one for one in round_.by_diff if one in woken), is_diff=True),
+                 self._scan(round_, self._named(round_.in_full), is_diff=False)]
+        self._reading = _Reading(round_, scans, self._named(one for one in round_.by_diff if one not in woken))
+
+    async def _pick_end(self) -> int:
+        """Return a time after all writes that this client has made or was woken by."""
+        if not self._watch.was_woken:
+            if not self._tablets:
+                await self._look_up()
+            if self._tablets:
+                await self.cluster.now(list(self._tablets.values()), Deadline(self._timeout_s))
+            else:       # all ranges were dropped, so no tablet server is there to ask
+                return max(self.cluster.latest_timestamp + 1, from_micros(time.time_ns() // 1000))
+        return self.cluster.latest_timestamp + 1
+
+    async def _require_safe_diff_scans(self, layout: Layout) -> None:
+        """Refuse to send a diff scan that may crash a server of Apache Kudu.
+
+        It gives IS_DELETED the ID after the schema's highest, and reads a dropped column with that ID from disk.
+        """
+        position = self.rounds.position
+        if self.rounds.column_id_max > newest_column_id(layout.schema) and not await self._watch.is_ours(
+                self._named(one for one in position.tablets if one in layout.tablets)):
+            raise statuses.cluster_error(
+                statuses.NOT_SUPPORTED, f"the newest column of table {layout.table_name!r} was dropped, after which a "
+                "diff scan can crash the tablet servers of Apache Kudu", intact="the last checkpoint stays valid",
+                advice="add any nullable column to the table, then continue")
+
+    def _named(self, tablet_ids: Iterable[str]) -> list[Tablet]:
+        return [self._tablets[one] for one in tablet_ids]
+
+    def _scan(self, round_: Round, tablets: list[Tablet], *, is_diff: bool) -> TableScan:
+        schema = round_.layout.schema
+        spec = ScanSpec(schema, read_mode=AT_SNAPSHOT, snapshot=round_.until, by_key=True, cache_blocks=is_diff,
+                        timeout_s=self._timeout_s)
+        if is_diff:
+            spec = replace(spec, columns=diff_schema(schema), since=round_.since)
+        return TableScan(self.cluster, self._table, spec, tablets=tablets, at_once=_TABLETS_AT_ONCE,
+                         interleaved=True)
+
+    async def _read(self, reading: _Reading) -> None:
+        round_ = reading.round
+        if reading.scans:
+            if (block := await reading.scans[0].next_batch()) is None:
+                del reading.scans[0]
+            else:
+                self.rounds.add_rows(block)
+        elif reading.unchecked:
+            changed = await self._watch.maybe_changed(reading.unchecked, round_.since, round_.until)
+            reading.scans, reading.unchecked = [self._scan(round_, changed, is_diff=True)], []
+        elif self.rounds.is_pinned and (await self._settled_table()).schema != round_.layout.schema:      # F2
+            self._reading = None
+        else:
+            self.rounds.finish(round_)
+            self._reading, self._is_due = None, not self.rounds.follows
+
+    async def _settled_table(self) -> TableInfo:
+        """Return the table once all its tablets have the same schema."""
+        deadline = Deadline(self._timeout_s)
+        try:
+            await self.cluster.catalog.until_altered(self._table.id, deadline)
+            return await self.cluster.open_table(self._table.name, deadline, table_id=self._table.id)
+        except KuduNotFound as error:
+            raise self._dropped() from error
+
+    async def _was_altered(self, round_: Round) -> bool:
+        """Return whether the table has another schema than the round, or has lost one of its tablets."""
+        await self._settled_table()
+        layout = await self._look_up()
+        return layout.schema != round_.layout.schema or not round_.layout.tablets.keys() <= layout.tablets.keys()
