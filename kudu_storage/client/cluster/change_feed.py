@@ -38,8 +38,11 @@ _LOOK_UP_S: Final = 1.0
 # The least time from one round's start to the next, which bounds a busy stream's load on the master.
 _ROUND_S_MIN: Final = 0.01
 _TABLETS_AT_ONCE: Final = 8
-# Kudu has no error code for this. Its backup job looks for the same words.
-_ANCIENT: Final = "ancient history mark"
+
+
+def is_ancient(error: Exception) -> bool:
+    """Return whether a scan has failed because its snapshot is too old. Kudu has no error code for that."""
+    return isinstance(error, KuduInvalidArgument) and "ancient history mark" in error.detail
 
 
 @dataclass(slots=True)
@@ -78,8 +81,8 @@ class ChangeFeed:
             await self._read(reading)
         except Exception as error:
             await self._abandon()
-            if isinstance(error, KuduInvalidArgument) and _ANCIENT in error.detail:
-                raise self.rounds.expired(error.detail) from None
+            if is_ancient(error):
+                raise self.rounds.expired(str(error)) from None
             if not isinstance(error, KuduInvalidArgument | KuduNotFound) or not await self._was_altered(reading.round):
                 raise
 
