@@ -54,10 +54,11 @@ nav:
   - quickstart.md
   - Use a cluster: [client.md, row_files.md, cluster.md, testing.md, spark.md]
   - Embed: [embedding.md, log.md, replica.md, rpc.md]
-  - Operate: [operations.md, tserver.md, master.md, rebalancing.md, repair.md, monitoring.md, metrics.md, security.md, scaling.md, commands.md, replay.md, tablet_copy.md]
+  - Operate: [operations.md, backup.md, tserver.md, master.md, rebalancing.md, repair.md, monitoring.md, metrics.md, security.md, scaling.md, commands.md, replay.md, tablet_copy.md]
   - Reference:
       - reference/client.md
       - reference/aio.md
+      - reference/backup.md
       - reference/schema.md
       - reference/tablet.md
       - reference/log.md

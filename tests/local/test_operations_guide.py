@@ -102,7 +102,8 @@ def test_each_alert_has_its_entry():
 
 
 def test_the_flags_that_the_text_names_exist():
-    known = "".join(succeeds(*command.split(), "--help") for command in ("master run", "tserver run", "tserver list"))
+    known = "".join(succeeds(*command.split(), "--help") for command in ("master run", "tserver run", "tserver list",
+                                                                         "table backup", "table restore"))
     named = set(re.findall(r"`(--\w+)", PAGE))
     assert named and named <= set(re.findall(r"--\w+", known))
 
@@ -157,6 +158,19 @@ def test_a_rolling_restart_fails_no_write(cluster):
 def test_the_doctor_finds_a_healthy_cluster_healthy(cluster):
     wait_for_ksck(cluster)
     assert "healthy" in run_script(SCRIPTS["Responding to alerts"], MASTERS=cluster.master_addresses)
+
+
+def test_all_tables_are_backed_up_and_one_is_restored(cluster, tmp_path):
+    variables = {"MASTERS": cluster.master_addresses, "BACKUPS": str(tmp_path), "TABLE": "events"}
+    assert "full backup of events" in run_script(SCRIPTS["Backing up all tables"], **variables)
+    assert "incremental backup of events" in run_script(SCRIPTS["Backing up all tables"], **variables)
+    with cluster.connect() as client:
+        before = client.table("events")
+        run_script(SCRIPTS["Restoring a table"], **variables)
+        assert client.table("events.replaced").id == before.id and client.table("events").count() == before.count()
+        client.delete_table("events")
+        client.new_table_alterer(client.table("events.replaced")).rename("events").alter()
+    wait_for_ksck(cluster)
 
 
 def test_a_tablet_server_is_retired_and_a_new_one_gets_its_share(cluster):

@@ -33,7 +33,8 @@ ARROWS = {
         "rpc": "_native",
         "rebalancing": "",
         "client": "_native table changes rebalancing rpc",
-        "cli": "_native table row_files fs wal cfile tablet copies replay embedded rebalancing rpc client",
+        "backup": "_native table changes client",
+        "cli": "_native table row_files fs wal cfile tablet copies replay embedded rebalancing rpc client backup",
     },
     "consensus": {
         "raft": "",

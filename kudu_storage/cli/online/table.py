@@ -7,6 +7,7 @@ import click
 
 from kudu_storage.cli.online.command import OnlineGroup
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
+from kudu_storage.cli.online.table_backup import backup, restore
 from kudu_storage.cli.online.table_changes import (
     add_column,
     add_range_partition,
@@ -34,15 +35,15 @@ _with_list_format = click.option(
 
 @click.group("table", cls=OnlineGroup)
 def table() -> None:
-    """Create, alter, drop, scan, import and export tables.
+    """Create, alter, drop, scan, import, export, back up and restore tables.
 
     MASTERS is a comma-separated list of master addresses (`host:port`), or `@name` for a cluster defined in
     $KUDU_CONFIG/kudurc.
     """
 
 
-for command in (copy, export, import_, scan, rename_table, recall, add_column, delete_column, rename_column,
-                add_range_partition, drop_range_partition, *PROPERTY_COMMANDS):
+for command in (backup, restore, copy, export, import_, scan, rename_table, recall, add_column, delete_column,
+                rename_column, add_range_partition, drop_range_partition, *PROPERTY_COMMANDS):
     table.add_command(command)
 
 

@@ -43,12 +43,15 @@ if TYPE_CHECKING:
 @click.option("--table_copy_throttler_burst_factor", type=float, hidden=True, expose_value=False)
 @click.option("--read_latest", is_flag=True,
               help="Copy the latest rows instead of a snapshot. This needs no leader, but a follower may lack rows.")
+@click.option("--follow", is_flag=True,
+              help="Keep copying changes of rows, columns and ranges until interrupted, and show the lag. Running the "
+                   "command again resumes the copy.")
 @click.option("--quiet", is_flag=True, help="Do not show progress.")
 @with_scan_options
 @with_connection
 def copy(masters: tuple[Address, ...], table_name: str, dest_master_addresses: tuple[Address, ...], dst_table: str,
          write_type: str, create_table: bool, create_table_hash_bucket_nums: str, create_table_replication_factor: int,
-         strict_column_id: bool, bytes_a_second: int, read_latest: bool, quiet: bool, scan: ScanOptions,
+         strict_column_id: bool, bytes_a_second: int, read_latest: bool, follow: bool, quiet: bool, scan: ScanOptions,
          connection: Connection) -> None:
     """Copy the rows of a TABLE to another table, in the same or another cluster, creating it if necessary."""
     from kudu_storage.client.administration.table_copy import CopySettings, table_for_copy
@@ -59,6 +62,12 @@ def copy(masters: tuple[Address, ...], table_name: str, dest_master_addresses: t
                                  param_hint="--create_table_hash_bucket_nums")
     settings = CopySettings(create_table, max(create_table_replication_factor, 0) or None,
                             [int(part) for part in buckets], strict_column_id)
+    if follow:
+        from kudu_storage.cli.online.table_follow import follow_table
+
+        follow_table(masters, table_name, dest_master_addresses, dst_table or table_name, settings, connection,
+                     quiet=quiet)
+        return
     with ExitStack() as opened:
         source = opened.enter_context(connection.open(masters))
         target = source if dest_master_addresses == masters else opened.enter_context(

@@ -1,0 +1,11 @@
+"""Backups of a cluster's tables, in the layout of Kudu's backup job.
+
+    backup_table(client.table("metrics"), "/backups")
+    restore_table(client, "/backups", new_table_name="metrics_restored")
+"""
+from __future__ import annotations
+
+from kudu_storage.backup.backing_up import Backup, backup_table
+from kudu_storage.backup.restoring import restore_table
+
+__all__ = ["Backup", "backup_table", "restore_table"]

@@ -1,0 +1,186 @@
+"""Finds the backups in a directory, and the chain of them that a restore applies: a full one, then incremental ones.
+
+ C1  A chain ends with the newest backup that was asked for. If that one cannot be restored, that is an error; an older
+     state is never restored in its place.
+ C2  Only the backups of that chain are read, so a corrupt one outside of it does no harm.
+ C3  A directory without metadata is an unfinished backup of Kudu's job, and is ignored. Ours are never seen unfinished
+     (staging.S1), so one of ours that lacks a file is corrupt.
+"""
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final, TypeVar
+from urllib.parse import unquote_plus
+
+from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage.backup import layout
+from kudu_storage.backup.manifest import FileSum, Manifest
+from kudu_storage.backup.metadata import Metadata, decode_metadata
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import (
+    BadChecksum,
+    CorruptionError,
+    DiskError,
+    InvalidArgument,
+    KuduStorageError,
+    NotFound,
+)
+
+_Parsed = TypeVar("_Parsed")
+_JSON_BYTES_MAX: Final = 256 * MIB      # a tablet takes some 300 bytes
+Backups = dict[int, Path]               # the directories of a table's backups, by the time at which they end
+
+
+@dataclass(frozen=True, slots=True)
+class StoredBackup:
+    """A backup whose files are all present. One that Kudu's job wrote has no manifest."""
+
+    path: Path
+    metadata: Metadata
+    manifest: Manifest | None
+    parts: tuple[Path, ...]
+
+    @property
+    def is_incremental(self) -> bool:
+        return self.metadata.from_ms > 0
+
+    def verify(self) -> None:
+        """Read all parts, and compare them with their checksums. Raises BadChecksum or DiskError."""
+        if self.manifest is not None:
+            with _reading(self.path):
+                for part in self.parts:
+                    if file_sum(part) != self.manifest.files[part.name]:
+                        raise BadChecksum("the file does not match its checksum", path=str(part))
+
+
+def file_sum(path: Path) -> FileSum:
+    """Read a file, and return its size and checksum. Raises OSError."""
+    with open(path, "rb") as file:
+        checksum = 0
+        while chunk := file.read(MIB):
+            checksum = crc32c(chunk, checksum)
+        return FileSum(file.tell(), checksum)
+
+
+def backups_in(root: Path, table_id: str | None = None) -> dict[str, Backups]:
+    """Return the backups of all tables, or of one, by table ID. Raises NotFound or DiskError."""
+    found: dict[str, Backups] = {}
+    if not os.path.isdir(root):
+        raise NotFound("there is no such directory", path=str(root))
+    with _reading(root):
+        for directory in sorted(root.iterdir()):
+            named = layout.TABLE_DIRECTORY.fullmatch(directory.name)
+            if named is None or table_id not in (None, named["id"]) or not directory.is_dir():
+                continue
+            for path in directory.iterdir():
+                if layout.BACKUP_DIRECTORY.fullmatch(path.name) and path.is_dir() and any(
+                        name == layout.METADATA or _is_ours(name) for name in os.listdir(path)):        # C3
+                    found.setdefault(named["id"], {})[int(path.name)] = path
+    return found
+
+
+def backups_of(root: Path, table_name: str | None, at_ms: int | None) -> Backups:
+    """Return the backups up to a time of the table that then had this name, or of the only table.
+
+    Of several tables that had the name, the one with the newest backup is meant. Raises NotFound or InvalidArgument.
+    """
+    tables = list(backups_in(root).values())
+    if not tables:
+        raise NotFound("the directory has no complete backup", path=str(root),
+                       advice="the directory that the backup was written to, which has a subdirectory for each table")
+    if at_ms is not None:
+        first_ms = min(map(min, tables))
+        if at_ms < first_ms:
+            raise NotFound(f"there is no backup at or before that time; the first is of {layout.time_text(first_ms)}",
+                           path=str(root))
+        tables = [{to_ms: path for to_ms, path in backups.items() if to_ms <= at_ms} for backups in tables]
+    by_name = {backups[max(backups)].parent.name.partition("-")[2]: backups
+               for backups in sorted(filter(None, tables), key=max)}
+    advice = f"--table with one of {', '.join(repr(unquote_plus(name)) for name in sorted(by_name))}"
+    if table_name is None:
+        if len(by_name) > 1:
+            raise InvalidArgument("the directory has backups of several tables", path=str(root), advice=advice)
+        return next(iter(by_name.values()))
+    if layout.encoded_name(table_name) not in by_name:
+        raise NotFound(f"there is no backup of table {table_name!r}{'' if at_ms is None else ' at that time'}",
+                       path=str(root), advice=advice)
+    return by_name[layout.encoded_name(table_name)]
+
+
+def newest_chain(backups: Mapping[int, Path]) -> list[StoredBackup]:
+    """Return the chain that ends with the newest backup, oldest first. Raises CorruptionError or DiskError."""
+    chain = [open_backup(backups[max(backups)])]
+    while from_ms := chain[-1].metadata.from_ms:
+        if from_ms not in backups:
+            raise CorruptionError(f"this incremental backup continues the backup {from_ms} "
+                                  f"({layout.time_text(from_ms)}), which is missing or unfinished",
+                                  path=str(chain[-1].path))
+        chain.append(open_backup(backups[from_ms]))
+    return chain[::-1]
+
+
+def open_backup(path: Path) -> StoredBackup:
+    """Read a backup's metadata, and check the names and sizes of its files. Raises CorruptionError or DiskError."""
+    with _reading(path):
+        names = set(os.listdir(path))
+        parts = sorted(name for name in names if not name.startswith((".", "_")))
+        manifest = None
+        if any(map(_is_ours, names)):
+            _require_files(path, names, {layout.MANIFEST})
+            manifest = _parse(path / layout.MANIFEST, Manifest.decode)
+            _require_files(path, names, set(manifest.files))
+            _require_listed(path, parts, manifest)
+        else:       # Hadoop keeps a checksum file beside each part on a local disk
+            _require_files(path, names, {name[1:-4] for name in names if name.startswith(".part-")
+                                         and name.endswith(".crc")})
+        metadata = _parse(path / layout.METADATA, decode_metadata)
+    definition = metadata.definition
+    if path.name != str(metadata.to_ms) or not path.parent.name.startswith(f"{definition.table.id}-"):
+        raise CorruptionError(f"the directory holds another backup than its name says: {metadata.to_ms} of table "
+                              f"{definition.table.id}", path=str(path))
+    if manifest is not None:
+        metadata = replace(metadata, definition=replace(definition, table=manifest.completed(definition.table)))
+    return StoredBackup(path, metadata, manifest, tuple(path / name for name in parts))
+
+
+def _is_ours(name: str) -> bool:
+    return name == layout.MANIFEST or name.endswith(layout.OUR_PART_SUFFIX)
+
+
+def _require_files(path: Path, present: set[str], wanted: set[str]) -> None:
+    if missing := sorted(wanted - present):
+        raise CorruptionError(f"the backup lacks {', '.join(missing)}", path=str(path))
+
+
+def _require_listed(path: Path, parts: list[str], manifest: Manifest) -> None:
+    for name in parts:
+        if name not in manifest.files:
+            raise CorruptionError("the file does not belong to the backup", path=str(path / name))
+        if (size := (path / name).stat().st_size) != (wanted := manifest.files[name].size_bytes):
+            raise CorruptionError(f"the file has {size} bytes instead of {wanted}", path=str(path / name))
+    if file_sum(path / layout.METADATA) != manifest.files[layout.METADATA]:
+        raise BadChecksum("the file does not match its checksum", path=str(path / layout.METADATA))
+
+
+def _parse(path: Path, decode: Callable[[bytes], _Parsed]) -> _Parsed:
+    if path.stat().st_size > _JSON_BYTES_MAX:
+        raise CorruptionError(f"the file is larger than {_JSON_BYTES_MAX} bytes", path=str(path))
+    try:
+        return decode(path.read_bytes())
+    except KuduStorageError as error:
+        error.path = str(path)
+        raise
+
+
+@contextmanager
+def _reading(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except KuduStorageError:
+        raise
+    except OSError as error:
+        raise DiskError(f"cannot read the backup: {error.strerror}", path=str(error.filename or path)) from error

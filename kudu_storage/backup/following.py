@@ -1,0 +1,248 @@
+"""Keeps a table in step with another one, by applying that table's change stream: `table copy --follow`.
+
+ F1  Each checkpoint is stored after the events before it are applied, and before any later one is. Applying events
+     again does no harm, so a run may end at any moment.
+ F2  The columns that an alteration leads to are stored before it is sent, so the next run can tell if it was applied.
+ F3  A table is taken as a target only if it is empty, or an earlier run has copied the same source into it.
+ F4  Once it has begun, a run outlasts any failure that may pass, by resuming from the stored checkpoint.
+"""
+from __future__ import annotations
+
+import datetime
+import threading
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from kudu_storage._native.columns.arrow import ArrowStream
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.backup.copy_columns import attribute_steps, column_steps, paired, recognized
+from kudu_storage.backup.copy_state import CopyState, StateRow
+from kudu_storage.backup.definition import (
+    Step,
+    add_range_step,
+    all_mutable,
+    alter,
+    create_like,
+    definition_of,
+    open_table,
+)
+from kudu_storage.backup.rows import RowCount, write_all
+from kudu_storage.changes import Checkpoint, Deleted, RangeAdded, RangeDropped, SchemaChanged, Upserted
+from kudu_storage.client.administration.table_copy import CopySettings, hash_levels, key_range, require_same_columns
+from kudu_storage.client.cluster import statuses
+from kudu_storage.common.schema import Schema
+from kudu_storage.errors import CheckpointExpired, ClusterError, KuduNotFound
+from kudu_storage.protos import pb
+
+if TYPE_CHECKING:
+    from kudu_storage.changes.checkpoints import Bounds
+    from kudu_storage.changes.events import Event
+    from kudu_storage.client.client import Client
+    from kudu_storage.client.table import Table
+
+# The errors that another attempt would only repeat.
+_FINAL: Final = frozenset({statuses.NOT_FOUND, statuses.NOT_SUPPORTED, statuses.INVALID_ARGUMENT, statuses.CORRUPTION,
+                           statuses.ALREADY_PRESENT, statuses.NOT_AUTHORIZED, statuses.CONFIGURATION_ERROR})
+_RETRY_S: Final = 1.0
+# The pause after each round of changes, which bounds the rate of checkpoints that the target's cluster must store.
+_ROUND_PAUSE_S: Final = 0.1
+
+
+class Follower:
+    """One run. Other threads may read its attributes, and call stop().
+
+    Attributes:
+        copied_until: The time of the source's snapshot that the target has reached. None during the first snapshot.
+        count: The rows that this run has written or deleted.
+        trouble: The failure that it is trying to get past.
+    """
+
+    def __init__(self, source: Client, table_name: str, target: Client, target_name: str, settings: CopySettings,
+                 timeout_s: float) -> None:
+        self._source, self._table_name, self._target, self._target_name = source, table_name, target, target_name
+        self._settings, self.timeout_s = settings, timeout_s
+        self._stopping = threading.Event()
+        self._target_id: str | None = None      # once the run has begun
+        self.copied_until: datetime.datetime | None = None
+        self.count = RowCount()
+        self.trouble: ClusterError | None = None
+
+    def stop(self) -> None:
+        """Make run() return after the next event."""
+        self._stopping.set()
+
+    def run(self) -> None:
+        """Copy changes until stop(). Raises ClusterError, or CheckpointExpired if the target is too far behind."""
+        while not self._stopping.is_set():
+            try:
+                self.follow_once()
+            except CheckpointExpired as error:
+                error.advice = f"drop table {self._target_name!r} and copy it again, with a longer history"
+                raise
+            except ClusterError as error:
+                if self._target_id is None or error.code in _FINAL:
+                    raise
+                self.trouble = error
+                self._stopping.wait(_RETRY_S)
+
+    def follow_once(self) -> None:
+        """Resume from the stored checkpoint, and copy changes until stop() or the first error."""
+        table = self._open_target()
+        row = StateRow(table, self.timeout_s)
+        state = row.stored()
+        source = self._open_source(state)
+        target = _Target(table, source, row, state or self._first_state(source, table), self.timeout_s, self.count)
+        self._target_id = table.id
+        since = target.state.checkpoint
+        self.copied_until = None if since is None else since.time
+        with source.changes(since, timeout=self.timeout_s) as events:
+            for event in events:
+                target.apply(event)
+                if isinstance(event, Checkpoint) and event.time != self.copied_until:
+                    self.copied_until, self.trouble = event.time, None
+                    self._stopping.wait(_ROUND_PAUSE_S)
+                elif isinstance(event, Upserted | Deleted):
+                    self.trouble = None
+                if self._stopping.is_set():
+                    return
+
+    def _open_target(self) -> Table:
+        target, name = self._target, self._target_name
+        try:
+            return open_table(target, name, self.timeout_s, self._target_id)
+        except KuduNotFound:
+            if self._target_id is not None or not self._settings.create:
+                raise statuses.cluster_error(statuses.NOT_FOUND, f"Table {name} does not exist in the destination "
+                                                                 "cluster.") from None
+        found = self._source.run(definition_of(self._source.cluster, self._source.table(self._table_name).info,
+                                               self.timeout_s))
+        wanted = replace(found.table, name=name, schema=all_mutable(found.table.schema),
+                         num_replicas=self._settings.num_replicas or found.table.num_replicas)
+        partitions = found.partitions(self._settings.buckets)
+        return target.table_from(target.run(create_like(target.cluster, wanted, partitions, self.timeout_s)))
+
+    def _open_source(self, state: CopyState | None) -> Table:
+        """Open the source. It may have been renamed since the target began to follow it."""
+        source, name = self._source, self._table_name
+        if state is None:
+            return source.table(name)
+        if self._target_id is None and source.table_exists(name) and source.table(name).id != state.source_id:
+            raise statuses.cluster_error(
+                statuses.ALREADY_PRESENT, f"table {self._target_name!r} is a copy of another table than {name!r}, with "
+                f"ID {state.source_id}", advice="that table, another --dst_table, or drop the copy")
+        return open_table(source, name, self.timeout_s, state.source_id)
+
+    def _first_state(self, source: Table, target: Table) -> CopyState:
+        """Check a table that has not been a target before (F3)."""
+        if source.id == target.id:
+            raise statuses.cluster_error(statuses.ALREADY_PRESENT, "Destination table is the same as the source table.",
+                                         advice="--dst_table")
+        require_same_columns(all_mutable(source.schema), all_mutable(target.schema))
+        if source.info.partition_schema.range_columns != target.info.partition_schema.range_columns:
+            raise statuses.cluster_error(statuses.NOT_SUPPORTED, f"table {target.name!r} has other range partition "
+                                                                 "columns than the source, so it cannot get its ranges")
+        if _has_rows(target):
+            raise statuses.cluster_error(
+                statuses.ALREADY_PRESENT, f"table {target.name!r} has rows, and --follow did not copy them",
+                advice="an empty table, or a --dst_table that does not exist yet")
+        return CopyState(source.id, paired(source.schema, target.schema))
+
+
+def _has_rows(table: Table) -> bool:
+    return table.scan(limit=1).set_read_mode("snapshot").count() > 0
+
+
+class _Target:
+    """Applies events to the target table. Its methods raise ClusterError."""
+
+    def __init__(self, table: Table, source: Table, row: StateRow, state: CopyState, timeout_s: float,
+                 count: RowCount) -> None:
+        self._client, self._table, self._row, self._timeout_s, self._count = table.client, table, row, timeout_s, count
+        self._source_hashing = source.info.partition_schema.hash_dimensions
+        self._is_own = False        # the last thing done was to store the state, which proves it
+        self.state = self._with_current_columns(state)
+        row.take_over(self.state)
+
+    def apply(self, event: Event) -> None:
+        if isinstance(event, Checkpoint):
+            self._store(replace(self.state, checkpoint=event))
+            return
+        if not self._is_own:
+            self._row.require_own()
+        self._is_own = False
+        match event:
+            case Upserted(rows):
+                self._write(rows.schema, rows.blocks, "upsert")
+            case Deleted(keys):
+                self._write(keys.schema, keys.blocks, "delete_ignore")
+            case SchemaChanged(schema, previous):
+                if previous is None and _has_rows(self._table):
+                    self._drop_ranges((b"", b""))
+                self._alter_columns(schema)
+            case RangeDropped():
+                self._drop_ranges(event.encoded)
+            case RangeAdded():
+                self._add_range(event)
+
+    def _store(self, state: CopyState) -> None:
+        self._row.store(state)
+        self.state, self._is_own = state, True
+
+    def _write(self, schema: Schema, blocks: Iterable[ColumnBlock], kind: str) -> None:
+        stream = ArrowStream(schema, blocks, strings_as_binary=True)        # text need not be UTF-8
+        write_all(self._client, self._table.info, stream, kind, self._timeout_s, self._count)
+
+    def _alter(self, steps: list[Step]) -> None:
+        if steps:
+            self._table = self._client.table_from(self._client.run(alter(
+                self._client.cluster, self._table.info, pb.AlterTableRequestPB(alter_schema_steps=steps),
+                self._timeout_s)))
+
+    # -- columns -------------------------------------------------------------------------------------------------------
+    def _with_current_columns(self, state: CopyState) -> CopyState:
+        columns = recognized(self._table.schema, state.columns, state.altered_columns)
+        if columns is None:
+            raise statuses.cluster_error(
+                statuses.NOT_SUPPORTED, f"table {self._table.name!r} was altered by something other than --follow: it "
+                f"has the columns {self._table.schema.names}, and was left with {[one.name for one in state.columns]}",
+                advice="undo a rename or an added column; otherwise drop the table and copy it again")
+        return replace(state, columns=columns, altered_columns=())
+
+    def _alter_columns(self, source: Schema) -> None:
+        steps, altered = column_steps(self.state.columns, source)
+        if steps:
+            self._store(replace(self.state, altered_columns=altered))       # F2
+            self._alter(steps)
+            self._store(self._with_current_columns(self.state))
+        self._alter(attribute_steps(self._table.schema, source))
+
+    # -- ranges --------------------------------------------------------------------------------------------------------
+    def _ranges_within(self, bounds: Bounds) -> list[Bounds]:
+        """Return the target's ranges that overlap these bounds."""
+        tablets = self._client.run(definition_of(self._client.cluster, self._table.info, self._timeout_s)).tablets
+        return sorted({(one.range_start, one.range_end) for one in tablets.values()
+                       if (not bounds[1] or one.range_start < bounds[1])
+                       and (not one.range_end or bounds[0] < one.range_end)})
+
+    def _drop_ranges(self, bounds: Bounds) -> None:
+        table = self._table
+        if not table.info.partition_schema.range_columns:       # it has no range to drop
+            keys = table.scan(columns=table.schema.primary_keys()).set_fault_tolerant()
+            self._write(keys.schema, keys.blocks(), "delete_ignore")
+            return
+        steps = []
+        for start, end in self._ranges_within(bounds):
+            steps.append(Step(type=pb.AlterTableRequestPB.DROP_RANGE_PARTITION))
+            key_range(table.info, start, end).put(table.info.client_schema, steps[-1].drop_range_partition.range_bounds)
+        self._alter(steps)
+
+    def _add_range(self, added: RangeAdded) -> None:
+        if (present := self._ranges_within(added.encoded)) == [added.encoded]:
+            return
+        if present:     # the target was created with other ranges, which are empty
+            self._drop_ranges(added.encoded)
+        table, hashing = self._table.info, added.hash_dimensions
+        self._alter([add_range_step(table, replace(
+            key_range(table, *added.encoded),
+            hashed=None if hashing == self._source_hashing else hash_levels(table, hashing)))])

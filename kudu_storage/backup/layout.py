@@ -1,0 +1,40 @@
+"""The names in a directory of backups. Pure.
+
+    ROOT/TABLE_ID-TABLE_NAME/TO_MS/.kudu-metadata.json      the table's definition, and the times of the backup
+                                   .kudu-storage.json       the manifest, which Kudu's job does not write
+                                   part-*.parquet           the rows
+
+Spark takes every file whose name begins with neither a dot nor an underscore for a part.
+"""
+from __future__ import annotations
+
+import datetime
+import re
+from typing import Final
+from urllib.parse import quote_plus
+
+METADATA: Final = ".kudu-metadata.json"
+MANIFEST: Final = ".kudu-storage.json"
+OUR_PART_SUFFIX: Final = ".kudu-storage.parquet"
+TABLE_DIRECTORY: Final = re.compile(r"(?P<id>[0-9a-f]{32})-(?P<name>.+)")
+BACKUP_DIRECTORY: Final = re.compile(r"[1-9][0-9]{0,13}")
+_NAME_BYTES_MAX: Final = 255 - 33       # what a file name has left beside the table's ID
+
+
+def encoded_name(table_name: str) -> str:
+    """Encode a table's name as Java's URLEncoder does, and cut it to fit into a directory's name."""
+    return quote_plus(table_name, safe="*").replace("~", "%7E")[:_NAME_BYTES_MAX]
+
+
+def part_name(number: int, tablet_id: str) -> str:
+    return f"part-{number:05d}-{tablet_id}{OUR_PART_SUFFIX}"
+
+
+def time_of(ms: int) -> datetime.datetime:
+    """Convert milliseconds since 1970 to a time in UTC."""
+    return datetime.datetime.fromtimestamp(0, datetime.UTC) + datetime.timedelta(milliseconds=ms)
+
+
+def time_text(ms: int) -> str:
+    """Format a time as `table restore --at` takes it."""
+    return time_of(ms).isoformat(timespec="milliseconds").replace("+00:00", "Z")

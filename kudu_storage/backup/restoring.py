@@ -1,0 +1,154 @@
+"""Restores a table from a chain of backups.
+
+ E1  The rows are written to a table under a temporary name, which gets its own name only when it is complete.
+ E2  A restore that fails drops that table. If it was killed, the next restore to the same name does.
+"""
+from __future__ import annotations
+
+import datetime
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage.backup import layout
+from kudu_storage.backup.chains import StoredBackup, backups_of, newest_chain
+from kudu_storage.backup.definition import add_ranges, all_mutable, alter, create_like
+from kudu_storage.backup.replaying import Replay
+from kudu_storage.backup.rows import Progress, RowCount, write_all
+from kudu_storage.changes.stream import positive_seconds
+from kudu_storage.client.cluster import statuses
+from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.common.extras import import_pyarrow
+from kudu_storage.errors import ClusterError, CorruptionError, InvalidArgument, KuduNotFound, WrongType
+from kudu_storage.protos import pb
+
+if TYPE_CHECKING:
+    from kudu_storage.client.client import Client
+    from kudu_storage.client.cluster.cluster import Cluster
+    from kudu_storage.client.cluster.tables import TableInfo
+    from kudu_storage.client.table import Table
+
+_NAME_BYTES_KEPT: Final = 200       # of the 256 that masters allow
+_CLEAN_UP_S: Final = 10.0
+
+
+def restore_table(client: Client, directory: str | os.PathLike[str], table_name: str | None = None, *,
+                  new_table_name: str | None = None, at: datetime.datetime | None = None,
+                  n_replicas: int | None = None, restore_owner: bool = True, timeout: float = 60.0,
+                  progress: Progress | None = None) -> Table:
+    """Create a table from its backups, with its schema, partitions and rows, and return it.
+
+    Args:
+        client: A client of the cluster to restore into.
+        directory: The root of the backups, as given to backup_table() or to Kudu's backup job.
+        table_name: The name that the table had in the backup. It is needed only if the directory has several tables.
+        new_table_name: The name of the new table. The default is the name in the backup.
+        at: Restore the last backup at or before this time (UTC if it has no zone). The default is the newest.
+        n_replicas: The replication factor. The default is that in the backup.
+        restore_owner: Whether the table gets the owner in the backup. Otherwise the current user owns it.
+        timeout: The timeout for each request to the cluster, in seconds.
+        progress: A function that is called now and then with the number of rows written so far.
+
+    Raises:
+        NotFound: The directory has no such backup.
+        CorruptionError: The backup, or one that it depends on, is missing or corrupt. No table is left.
+        KuduBadStatus: The table already exists, or the cluster did not accept it or its rows.
+        MissingExtra: pyarrow is not installed.
+    """
+    if at is not None and not isinstance(at, datetime.datetime):
+        raise WrongType(f"at must be a datetime, not {at!r:.80}")
+    at_ms = None if at is None else (at.replace(tzinfo=at.tzinfo or datetime.UTC)
+                                     - layout.time_of(0)) // datetime.timedelta(milliseconds=1)
+    return restore_chain(client, chain_to_restore(Path(directory), table_name, at_ms), new_table_name=new_table_name,
+                         n_replicas=n_replicas, restore_owner=restore_owner,
+                         timeout_s=positive_seconds(timeout, "timeout"), count=RowCount(progress))
+
+
+def chain_to_restore(root: Path, table_name: str | None, at_ms: int | None) -> list[StoredBackup]:
+    """Find the backups to apply. If they are incomplete, the error names the newest time whose backups are not."""
+    import_pyarrow()
+    backups = backups_of(root, table_name, at_ms)
+    try:
+        return newest_chain(backups)
+    except CorruptionError as error:
+        while len(backups) > 1 and error.advice is None:
+            del backups[max(backups)]
+            with suppress(CorruptionError):
+                error.advice = _earlier(newest_chain(backups)[-1].metadata.to_ms)
+        raise
+
+
+def _earlier(to_ms: int) -> str:
+    return f"--at {layout.time_text(to_ms)}, which restores an earlier state"
+
+
+def restore_chain(client: Client, chain: Sequence[StoredBackup], *, new_table_name: str | None, n_replicas: int | None,
+                  restore_owner: bool, timeout_s: float, count: RowCount) -> Table:
+    """Create the table of a chain. See restore_table()."""
+    definition = chain[-1].metadata.definition
+    stored, partitions, replay = definition.table, definition.partitions(), Replay(chain)
+    name = stored.name if new_table_name is None else new_table_name
+    if not name or (n_replicas is not None and n_replicas < 1):
+        raise InvalidArgument("the new table needs a name and at least one replica")
+    if client.table_exists(name):
+        raise statuses.cluster_error(statuses.ALREADY_PRESENT, f"table {name!r} already exists",
+                                     advice="--new_table_name, or drop or rename that table first")
+    _verify(chain)
+    wanted = replace(stored, name=_temporary_name(name), schema=all_mutable(stored.schema),
+                     num_replicas=n_replicas or stored.num_replicas)
+    client.run(_drop(client.cluster, wanted.name, None, timeout_s))
+    table = None
+    try:
+        table = client.run(create_like(client.cluster, wanted, partitions, timeout_s))
+        client.run(add_ranges(client.cluster, table, partitions.ranges[1:], timeout_s))
+        for backup in chain:
+            write_all(client, table, replay.deletes(backup), "delete_ignore", timeout_s, count)
+            write_all(client, table, replay.upserts(backup), "upsert", timeout_s, count)
+        return client.table_from(client.run(alter(
+            client.cluster, table, _completion(stored, name, restore_owner=restore_owner), timeout_s)))
+    except BaseException as error:
+        try:
+            client.run(_drop(client.cluster, wanted.name, table and table.id, min(timeout_s, _CLEAN_UP_S)))
+        except ClusterError:
+            error.add_note(f"the incomplete table {wanted.name!r} may remain; the next restore of {name!r} drops it")
+        if isinstance(error, ClusterError | CorruptionError):
+            error.intact = None     # it counted rows that are gone now
+        raise
+
+
+def _verify(chain: Sequence[StoredBackup]) -> None:
+    for backup in chain:
+        try:
+            backup.verify()
+        except CorruptionError as error:
+            error.advice = _earlier(backup.metadata.from_ms) if backup.is_incremental else None
+            raise
+
+
+def _temporary_name(name: str) -> str:
+    encoded = name.encode()
+    return f"{encoded[:_NAME_BYTES_KEPT].decode(errors='ignore')}_incomplete_restore_{crc32c(encoded):08x}"
+
+
+def _completion(stored: TableInfo, name: str, *, restore_owner: bool) -> pb.AlterTableRequestPB:
+    """Return the one alteration that makes the temporary table the restored one (E1)."""
+    request = pb.AlterTableRequestPB(new_table_name=name)
+    if restore_owner and stored.owner:
+        request.new_table_owner = stored.owner
+    for column in stored.schema:
+        if column.immutable and not column.is_key:
+            request.alter_schema_steps.add(type=request.ALTER_COLUMN,
+                                           alter_column={"delta": {"name": column.name, "immutable": True}})
+    return request
+
+
+async def _drop(cluster: Cluster, name: str, table_id: str | None, timeout_s: float) -> None:
+    """Drop the temporary table, if there is one. With `table_id`, spare that of a restore which began later."""
+    deadline = Deadline(timeout_s)
+    with suppress(KuduNotFound):
+        if table_id in (None, (await cluster.open_table(name, deadline)).id):
+            await cluster.catalog.delete(name, deadline, reserve_s=0)

@@ -1,0 +1,199 @@
+"""`table copy --follow`: the target comes to equal the source, wherever a run ends."""
+from __future__ import annotations
+
+import itertools
+import os
+import pty
+import re
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from both_engines import new_cluster
+from commands import refusal
+from oracle import wait_for
+from table_histories import HISTORIES, altered, contents, rows_of, write
+
+import kudu_storage.client as kudu
+from consensus.local.tables import create_table
+from kudu_storage.backup import following
+from kudu_storage.backup.copy_state import StateRow
+from kudu_storage.backup.following import Follower
+from kudu_storage.client.administration.table_copy import CopySettings
+from kudu_storage.errors import KuduNotSupported
+
+
+@pytest.fixture(scope="module")
+def clusters():
+    with new_cluster("ours", 1) as source, new_cluster("ours", 1) as target:
+        yield source, target
+
+
+@pytest.fixture
+def clients(clusters):
+    with clusters[0].connect() as source, clusters[1].connect() as target:
+        yield source, target
+
+
+@pytest.fixture(autouse=True)
+def no_pauses(monkeypatch):
+    monkeypatch.setattr(following, "_ROUND_PAUSE_S", 0)
+    monkeypatch.setattr(following, "_RETRY_S", 0.05)
+
+
+class Killed(BaseException):
+    pass
+
+
+def catch_up(clients, name, target_name, *, killed_at=None, follower=None):
+    """Run a follower until its stream has nothing more. It may be killed before its nth write. Returns whether not."""
+    source, target = clients
+    calls = itertools.count()
+
+    def mortal(function):
+        def call(*arguments):
+            if next(calls) == killed_at:
+                raise Killed
+            return function(*arguments)
+        return call
+
+    real_changes = kudu.Table.changes
+    follower = follower or Follower(source, name, target, target_name, CopySettings(), 60)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(kudu.Table, "changes", lambda table, since, **options: real_changes(table, since, follow=False,
+                                                                                           **options))
+        for owner, function in ((StateRow, "take_over"), (StateRow, "store"), (following, "alter"),
+                                (following, "write_all")):
+            patch.setattr(owner, function, mortal(getattr(owner, function)))
+        try:
+            follower.follow_once()
+        except Killed:
+            return False
+    return True
+
+
+def assert_equal(source, target):
+    assert contents(target, with_owner=False) == contents(source, with_owner=False)
+
+
+@pytest.mark.parametrize("history", HISTORIES)
+def test_a_copy_follows_its_source_however_often_it_is_killed(clients, history):
+    """Each attempt gets one write further, and the source's name is the first one throughout."""
+    source, target = clients
+    name, first_name = history.__name__, None
+    for current in history(source, name):
+        first_name = first_name or current
+        kills = next(count for count in itertools.count() if catch_up(clients, first_name, name, killed_at=count))
+        assert kills >= 3
+        assert_equal(source.table(current), target.table(name))
+
+
+def test_a_row_that_a_killed_run_copied_is_gone_once_the_source_has_deleted_it(clients):
+    source, target = clients
+    table = create_table(source, "short lived", {"id": "int64 key"},
+                         partitioning=kudu.Partitioning().add_hash_partitions("id", 2))
+    for key in range(2):        # during the first snapshot, and during a later round
+        write(table, "insert", {"id": key})
+        for count in itertools.count():
+            assert not catch_up(clients, table.name, table.name, killed_at=count)
+            if rows_of(target.table(table.name)):
+                break
+        write(table, "delete", {"id": key})
+        assert catch_up(clients, table.name, table.name) and rows_of(target.table(table.name)) == []
+
+
+def test_columns_are_followed_by_their_ids(clients):
+    source, target = clients
+    table = altered(create_table(source, "columns", {"id": "int64 key", "a": "string", "b": "string", "c": "int8"}),
+                    lambda it: it.alter_column("b").immutable())
+    write(table, "insert", (1, "a", "b", 1), (2, "a", "b", 2))
+    catch_up(clients, "columns", "columns")
+    write(table, "delete", {"id": 2})
+    write(table, "insert", (2, "a", "another immutable value", 2))
+    table = altered(table, lambda it: (it.alter_column("a", "x"), it.alter_column("b", "a"), it.alter_column("x", "b"),
+                                       it.alter_column("id", "key"), it.drop_column("c"),
+                                       it.add_column("c", kudu.int8, default=5)))
+    table = altered(table, lambda it: (it.alter_column("c").default(6).comment("six"), it.alter_column("a").mutable()))
+    next(count for count in itertools.count() if catch_up(clients, "columns", "columns", killed_at=count))
+    assert_equal(table, target.table("columns"))
+
+    altered(target.table("columns"), lambda it: (it.drop_column("c"), it.add_column("c", kudu.int8)))
+    with pytest.raises(KuduNotSupported, match="was altered by something other than --follow"):
+        catch_up(clients, "columns", "columns")
+
+
+def test_a_table_that_is_not_a_copy_of_the_source_is_left_alone(clusters, clients):
+    source, target = clients
+    columns = {"id": "int64 key", "v": "string"}
+    write(create_table(source, "guarded", columns), "insert", (1, "source"))
+    create_table(source, "other source", columns)
+    create_table(target, "other schema", {**columns, "v": "int8"})
+    create_table(target, "other ranges", columns, partitioning=kudu.Partitioning().add_hash_partitions("id", 2))
+    write(create_table(target, "filled", columns), "insert", (2, "target"))
+    create_table(target, "prepared", columns, partitioning=kudu.Partitioning().add_hash_partitions("id", 2)
+                 .set_range_partition_columns("id").add_range_partition({"id": 5}, {"id": 9}))
+    catch_up(clients, "guarded", "prepared")
+    assert rows_of(target.table("prepared")) == rows_of(source.table("guarded"))
+
+    def refused(name, *options, to=clusters[1]):
+        return refusal("table", "copy", clusters[0].master_addresses, name, to.master_addresses, "--follow", *options)
+
+    assert "schema differs" in refused("guarded", "--dst_table=other schema")
+    assert "other range partition columns" in refused("guarded", "--dst_table=other ranges")
+    assert "has rows" in refused("guarded", "--dst_table=filled")
+    assert "is a copy of another table" in refused("other source", "--dst_table=prepared")
+    assert "does not exist" in refused("guarded", "--nocreate_table")
+    assert "same as the source" in refused("guarded", to=clusters[0])
+    assert "--predicates cannot be used with --follow" in refused("guarded", '--predicates=["AND"]')
+    assert target.table("filled").scanner().read_all_tuples() == [(2, "target")]
+
+
+def test_a_run_outlasts_outages_of_both_clusters(clusters, clients):
+    source, target = clients
+    table = create_table(source, "outages", {"id": "int64 key"})
+    follower = Follower(source, "outages", target, "outages", CopySettings(), 60)
+    catch_up(clients, "outages", "outages", follower=follower)
+    follower.timeout_s = 1
+    with ThreadPoolExecutor(1) as thread:
+        run = thread.submit(follower.run)
+        try:
+            for key, cluster in enumerate(clusters):
+                cluster.pause(*cluster.servers)
+                if key:
+                    write(table, "insert", {"id": 9})
+                wait_for("a failure", lambda: follower.trouble is not None or run.done())
+                cluster.resume(*cluster.servers)
+                write(table, "insert", {"id": key})
+                wait_for("the rows", lambda: run.done() or (
+                    follower.trouble is None and rows_of(target.table("outages")) == rows_of(table)))
+                assert not run.done(), run.exception()
+        finally:
+            follower.stop()
+            for cluster in clusters:
+                cluster.restore()
+        source.delete_table("outages")      # so that the run need not wait for an event
+
+
+def test_the_command_shows_its_lag_and_ends_when_another_run_takes_over(clusters, clients):
+    table = create_table(clients[0], "shown", {"id": "int64 key"})
+    write(table, "insert", {"id": 1})
+    screen, terminal = pty.openpty()
+    with subprocess.Popen([sys.executable, "-m", "kudu_storage", "table", "copy", clusters[0].master_addresses, "shown",
+                           clusters[1].master_addresses, "--follow"], stderr=terminal) as command:
+        os.close(terminal)
+
+        def read_until(pattern):
+            shown = ""
+            while not re.search(pattern, shown):
+                shown += os.read(screen, 4096).decode()     # fails once the command has exited
+
+        try:
+            read_until(r"shown: lag \d+\.\d s, complete until \S+Z, 1 rows written")
+            catch_up(clients, "shown", "shown")
+            write(table, "insert", {"id": 2})
+            read_until("another `table copy --follow` has taken over")
+            assert command.wait() == 1 and clients[1].table("shown").count() == 1
+        finally:
+            command.kill()
+            os.close(screen)
