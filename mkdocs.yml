@@ -57,6 +57,7 @@ nav:
   - Operate: [operations.md, backup.md, tserver.md, master.md, rebalancing.md, repair.md, monitoring.md, metrics.md, security.md, scaling.md, commands.md, replay.md, tablet_copy.md]
   - Reference:
       - reference/client.md
+      - SQL and query engines: sql.md
       - reference/aio.md
       - reference/backup.md
       - reference/schema.md

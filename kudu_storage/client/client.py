@@ -11,7 +11,7 @@ import os
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from concurrent.futures import Future
-from typing import Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.client.alterer import TableAlterer
@@ -54,6 +54,9 @@ from kudu_storage.protos import pb
 from kudu_storage.rpc.options import ConnectionOptions
 from kudu_storage.table.predicates import Predicate
 
+if TYPE_CHECKING:
+    from kudu_storage.query.connection import Database, SqlConnection
+
 _Result = TypeVar("_Result")
 
 ENCRYPTION_OPTIONAL, ENCRYPTION_REQUIRED_REMOTE, ENCRYPTION_REQUIRED = range(3)
@@ -95,6 +98,8 @@ class Client:
             Client, tuple(self.master_addrs), admin_timeout_ms, rpc_timeout_ms, sasl_protocol_name,
             bool(require_authentication), encryption_policy, trusted_certificates, has_jwt=bool(jwt))
         self._sessions: WeakMembers[Session] = WeakMembers()
+        self._databases: dict[int, Database] = {}       # of sql(), by process: DuckDB's threads do not survive a fork
+        self._row_estimates: dict[str, tuple[float, int | None]] = {}       # see scan_source.py
         self._set_up()
         try:
             self._admin(self._cluster.masters.leader)
@@ -294,6 +299,45 @@ class Client:
     def deserialize_token_into_scanner(self, serialized_token: bytes) -> Scanner:
         """Return a scanner for a serialized scan token, which may come from any Kudu client."""
         return scanner_of(self, serialized_token)
+
+    # -- SQL -----------------------------------------------------------------------------------------------------------
+    def sql(self, query: str, *, params: object = None, at: int | datetime.datetime | None = None) -> Any:
+        """Return a lazy DuckDB relation for a query on the cluster's tables, which are read at one snapshot.
+
+        Args:
+            query: The query, in DuckDB's dialect.
+            params: The values of its placeholders, as a list or a dict.
+            at: A hybrid time, or a datetime with a time zone. By default, each run reads the current rows.
+
+        Raises:
+            duckdb.Error: The query is invalid. The relation's methods raise it if a scan fails.
+            ReadOnly: The statement would write to a table.
+            MissingExtra: duckdb is not installed.
+        """
+        from kudu_storage.query.connection import Database
+
+        if os.getpid() not in self._databases:
+            self._databases.setdefault(os.getpid(), Database())
+        return self._connect(self._databases[os.getpid()], at).sql(query, params=params)
+
+    def duckdb(self, *, at: int | datetime.datetime | None = None) -> SqlConnection:
+        """Return a connection to a new DuckDB database in memory, in which the cluster's tables are known by name.
+
+        Each query sees the tables that exist then, and reads them at one snapshot: a new one, or that of `at`.
+
+        Raises:
+            MissingExtra: duckdb is not installed.
+        """
+        from kudu_storage.query.connection import Database
+
+        return self._connect(Database(), at)
+
+    def _connect(self, database: Database, at: int | datetime.datetime | None) -> SqlConnection:
+        from kudu_storage.client.scan_source import ClusterCatalog
+        from kudu_storage.query.connection import SqlConnection
+        from kudu_storage.tablet.scans.scanner import hybrid_time_of
+
+        return SqlConnection(database, ClusterCatalog(self), None if at is None else hybrid_time_of(at))
 
 
 async def _new_cluster(addresses: Sequence[Address], options: ConnectionOptions, rpc_timeout_s: float) -> Cluster:

@@ -16,21 +16,22 @@ from kudu_storage.client.operations import (
     Upsert,
     UpsertIgnore,
 )
-from kudu_storage.client.polars_source import lazy_frame
 from kudu_storage.client.scanner import Scanner
 from kudu_storage.client.tokens import ScanTokenBuilder
 from kudu_storage.common.partial_row import Record
+from kudu_storage.query.scannable import Scannable
 from kudu_storage.table.outcomes import WriteReport
 
 if TYPE_CHECKING:
     from kudu_storage.changes import ChangeStream
     from kudu_storage.client.client import Client
     from kudu_storage.client.cluster.tables import TableInfo
+    from kudu_storage.query.source import Source
     from kudu_storage.table.predicates import Predicates
     from kudu_storage.table.result import ScanResult
 
 
-class Table(OpenTable):
+class Table(OpenTable, Scannable):
     """An open table, created by Client.table(). Open it again to see later alterations.
 
     `table["name"]` returns a column, from which predicates are built.
@@ -174,16 +175,17 @@ class Table(OpenTable):
         """Return all rows as a polars.DataFrame."""
         return self.scanner().to_polars()
 
-    def scan_polars(self) -> Any:
-        """Return a polars.LazyFrame. Its projection and most comparisons are pushed down to the servers."""
-        return lazy_frame(self)
-
     def to_pandas(self) -> Any:
         """Return all rows as a pandas.DataFrame."""
         return self.scanner().to_pandas()
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         return self.scanner().__arrow_c_stream__(requested_schema)
+
+    def _scan_source(self) -> Source:
+        from kudu_storage.client.scan_source import TableSource
+
+        return TableSource(self)
 
 
 __all__ = ["Column", "Table"]

@@ -16,3 +16,13 @@ def import_pyarrow() -> Any:
         raise MissingExtra("Arrow and Parquet files need the package pyarrow, which cannot be imported",
                            advice="pip install 'kudu-storage[arrow]'") from error
     return pyarrow
+
+
+def import_duckdb() -> Any:
+    """Import DuckDB. Raises MissingExtra."""
+    try:
+        import duckdb
+    except ImportError as error:
+        raise MissingExtra("SQL needs the package duckdb, which cannot be imported",
+                           advice="pip install 'kudu-storage[sql]'") from error
+    return duckdb

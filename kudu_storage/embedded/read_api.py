@@ -18,6 +18,7 @@ from kudu_storage.common.arguments import items
 from kudu_storage.common.schema import Schema
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
+from kudu_storage.query.scannable import Scannable
 from kudu_storage.table.predicates import Column
 from kudu_storage.table.result import Row, row_type
 from kudu_storage.tablet.scans.scanner import Scanner, hybrid_time_of, scan_view
@@ -27,11 +28,12 @@ from kudu_storage.tablet.stores.view import View
 
 if TYPE_CHECKING:
     from kudu_storage.changes import ChangeStream
+    from kudu_storage.query.source import Source
 
 _BATCH_ROWS = 4096
 
 
-class TabletReading:
+class TabletReading(Scannable):
     """The read methods of an open tablet. They are thread-safe."""
 
     def __init__(self, path: str, rows: TabletRows, clock: ReadClock) -> None:
@@ -165,6 +167,21 @@ class TabletReading:
         except KuduStorageError as error:
             raise rows.explained(error)     # noqa: B904
         return count, total % 2**64
+
+    # -- for query engines ---------------------------------------------------------------------------------------------
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        return self.scanner().__arrow_c_stream__(requested_schema)
+
+    def _scan_source(self) -> Source:
+        from kudu_storage.embedded.scan_source import TabletSource
+
+        return TabletSource(self)
+
+    def _estimate_rows(self) -> int:
+        """Return the number of live rows on disk, plus that of the keys in memory, deleted or not."""
+        view = self._rows.view
+        return (sum(flushed.store.live.row_count - flushed.store.live.dead_count for flushed in view.flushed)
+                + sum(rows.row_count for rows in view.memrowsets))
 
     # -- as a block ----------------------------------------------------------------------------------------------------
     @property

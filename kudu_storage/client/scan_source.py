@@ -1,0 +1,107 @@
+"""A cluster's tables as sources for query engines."""
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.columns.filter import BlockFilter
+from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.table_scan import TableScan, tablets_with_matches
+from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
+from kudu_storage.client.scan_pass import ScanPass
+from kudu_storage.errors import ClusterError
+from kudu_storage.query.conditions import is_real
+from kudu_storage.query.source import ReadPoint, Source
+from kudu_storage.table.predicates import Predicate
+
+if TYPE_CHECKING:
+    from kudu_storage.client.client import Client
+    from kudu_storage.client.settings import ClientSettings
+    from kudu_storage.client.table import Table
+
+# How long a table's row count from the master is used. It only guides the order of joins.
+_ESTIMATE_VALID_S: Final = 10.0
+_ESTIMATE_TIMEOUT_S: Final = 2.0
+
+
+class TableSource:
+    """Implements query.source.Source for a table, or for one of its tablets. It can be pickled."""
+
+    def __init__(self, table: Table, tablet_id: str | None = None) -> None:
+        self._table, self._tablet_id = table, tablet_id
+        self.schema = table.info.client_schema
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _reopened, (self._table.client.settings, self._table.name, self._table.id, self._tablet_id)
+
+    def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
+             at: ReadPoint) -> Iterator[ColumnBlock]:
+        # On Kudu's servers NaN satisfies some comparisons, so those of floating-point columns are evaluated again.
+        doubtful = [one for one in predicates if one.cells and is_real(self.schema, one.column)]
+        names = list(dict.fromkeys([*columns, *(one.column for one in doubtful)]))
+        read = self.schema.project(names)
+        matching = BlockFilter(read, self.schema.project(columns),
+                               [(names.index(one.column), one.kind, one.cells) for one in doubtful])
+        scan_pass = self._open(ScanSpec(read, tuple(predicates), read_mode=AT_SNAPSHOT,
+                                        limit=None if doubtful else limit), at)
+        for block in scan_pass.blocks():
+            found = matching.apply(block, limit)
+            yield found
+            if limit is not None and not (limit := limit - len(found)):
+                return
+
+    def _open(self, spec: ScanSpec, at: ReadPoint) -> ScanPass:
+        client, info = self._table.client, self._table.info
+        tablets = None if self._tablet_id is None else [
+            one for one in client.run(tablets_with_matches(client.cluster, info, spec)) if one.id == self._tablet_id]
+        with at.lock:
+            scan_pass = ScanPass(client, TableScan(client.cluster, info, replace(spec, snapshot=at.timestamp),
+                                                   tablets=tablets))
+            if at.timestamp is None:
+                scan_pass.open()
+                at.timestamp = scan_pass.scan.snapshot
+        return scan_pass
+
+    def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
+        client, spec = self._table.client, ScanSpec(self.schema, tuple(predicates))
+        return [TableSource(self._table, tablet.id)
+                for tablet in client.run(tablets_with_matches(client.cluster, self._table.info, spec))
+                if self._tablet_id in (None, tablet.id)]
+
+    def estimate_rows(self) -> int | None:
+        client, table_id, now = self._table.client, self._table.id, time.monotonic()
+        estimates = client._row_estimates
+        valid_until, row_count = estimates.get(table_id, (now, None))
+        if valid_until <= now:
+            row_count = client.run(_live_row_count(client, table_id))
+            if row_count != 0:      # a new table's count may not have reached the master yet
+                estimates[table_id] = now + _ESTIMATE_VALID_S, row_count
+        return row_count
+
+
+async def _live_row_count(client: Client, table_id: str) -> int | None:
+    try:
+        statistics = await client.cluster.catalog.statistics(table_id, Deadline(_ESTIMATE_TIMEOUT_S))
+    except ClusterError:            # an old master, or a user who may not ask: the query works without it
+        return None
+    return statistics.live_row_count if statistics.HasField("live_row_count") else None
+
+
+def _reopened(settings: ClientSettings, name: str, table_id: str, tablet_id: str | None) -> TableSource:
+    return TableSource(settings.shared_client().open_table(name, table_id), tablet_id)
+
+
+class ClusterCatalog:
+    """Implements query.source.Catalog."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+
+    def names(self) -> Sequence[str]:
+        return self._client.list_tables()
+
+    def open(self, name: str) -> Source:
+        return TableSource(self._client.table(name))

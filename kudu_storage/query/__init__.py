@@ -1,0 +1,1 @@
+"""The scan interface for query engines, and its adapters for DuckDB, polars and pyarrow.dataset."""

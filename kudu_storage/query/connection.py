@@ -1,0 +1,252 @@
+"""A DuckDB connection in which the tables of a catalog are known by name.
+
+DuckDB cannot ask Python for a table that it does not know, and its connection class cannot be subclassed. So a wrapper
+looks at each statement first, and makes a temporary view of each table that the statement may read.
+
+V1  A statement sees the tables and columns that exist when it is given to the connection.
+V2  All tables of a query are read at one snapshot, and each query has a new one unless the connection has a time.
+V3  A name that could mean two tables, or two columns, because DuckDB ignores case, is an error and never a guess.
+"""
+from __future__ import annotations
+
+import difflib
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final, Self
+
+from kudu_storage.common.extras import import_duckdb, import_pyarrow
+from kudu_storage.common.schema import Schema
+from kudu_storage.errors import InvalidArgument, KuduStorageError, ReadOnly
+from kudu_storage.query.duckdb_scan import DuckDbScan, Snapshots, joined_class, scan_base
+from kudu_storage.query.source import Catalog, Source
+from kudu_storage.query.sql_text import Token, Write, fold, quote, tokens_of, writes_in
+
+# A statement with one of these words may list tables without naming them.
+_LISTING_WORDS: Final = frozenset({
+    "show", "pragma", "information_schema", "pg_catalog", "pg_class", "pg_views", "sqlite_master", "sqlite_schema",
+    "sqlite_temp_master", "duckdb_views", "duckdb_columns"})
+# A statement with one of these words may store a query that later statements run.
+_STORING_WORDS: Final = frozenset({"view", "macro", "function", "prepare"})
+_OWN_SCHEMAS: Final = frozenset({"temp", "main", "memory"})
+_UNKNOWN_TABLE: Final = re.compile(r'Catalog Error: Table with name "?(.+?)"? does not exist.*\n(Did you mean .*\n)?')
+_ROW_ADVICE: Final = ("the table's insert_arrow(), upsert_arrow() or delete_arrow(), which accept the result of a "
+                      "query, or a session")
+_TABLE_ADVICE: Final = ("the client's create_table(), new_table_alterer() or delete_table(); CREATE TEMP TABLE with "
+                        "another name keeps rows in this connection")
+
+
+class Database:
+    """A DuckDB database in memory. Starting one takes many times as long as connecting to it."""
+
+    def __init__(self) -> None:
+        # Python's variables are not tables here: DuckDB would look for them in this module's frames.
+        self.root = import_duckdb().connect(config={"python_enable_replacements": False})
+        self.stored_names: set[str] = set()     # the tables that views, macros and prepared statements may read
+
+
+def connect(catalog: Catalog, at: int | None = None) -> SqlConnection:
+    """Return a connection to a new database. `at` is the hybrid time of its snapshot. Raises MissingExtra."""
+    return SqlConnection(Database(), catalog, at)
+
+
+class SqlConnection:
+    """A DuckDB connection that knows Kudu's tables by name, and reads them with push-down.
+
+    It has all methods of `duckdb.DuckDBPyConnection`. Like that, it serves one thread at a time; `cursor()` returns a
+    connection for another thread. Errors in SQL and failed scans are raised as `duckdb.Error`, and a write to one of
+    Kudu's tables as `ReadOnly`.
+    """
+
+    def __init__(self, database: Database, catalog: Catalog, at: int | None) -> None:
+        self._connection = database.root.cursor()
+        self._database, self._catalog, self._at = database, catalog, at
+        self._snapshots = Snapshots(at)
+        self._views: dict[str, Any] = {}        # by table name: the object that DuckDB scans, or None if outdated
+
+    def sql(self, query: Any, **options: Any) -> Any:
+        """Return a lazy DuckDB relation for a query. Any other statement runs at once. `params=` fills placeholders."""
+        return self._run(query, lambda: self._connection.sql(query, **options))
+
+    query = from_query = sql
+
+    def execute(self, query: Any, parameters: object = None) -> Self:
+        """Run a statement, whose rows `fetchall()`, `df()` and the other methods of this connection then return."""
+        self._discard_result()
+        self._run(query, lambda: self._connection.execute(query, parameters))
+        return self
+
+    def executemany(self, query: Any, parameters: object = None) -> Self:
+        """Run a statement once for each set of parameters."""
+        self._discard_result()
+        self._run(query, lambda: self._connection.executemany(query, parameters))
+        return self
+
+    def table(self, table_name: str) -> Any:
+        """Return a table as a lazy DuckDB relation. The name is taken as it is, without quotes."""
+        return self.sql(f"FROM {quote(table_name)}").set_alias(table_name)
+
+    view = table
+
+    def register(self, view_name: str, python_object: object) -> Self:
+        """Make a data frame or another Python object known as a table in this connection."""
+        self._refuse(Write("create view", [view_name]), self._catalog.names())
+        self._connection.register(view_name, python_object)
+        return self
+
+    def rollback(self) -> Self:
+        """Roll back DuckDB's transaction, which covers temporary tables and views."""
+        return self.execute("ROLLBACK")
+
+    def cursor(self) -> SqlConnection:
+        """Return another connection to the same database. It does not share temporary tables with this one."""
+        return SqlConnection(self._database, self._catalog, self._at)
+
+    duplicate = cursor
+
+    def close(self) -> None:
+        """Close this connection. Its cursors stay open."""
+        self._connection.close()
+        self._views.clear()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        return getattr(self._connection, name)
+
+    def __dir__(self) -> Iterable[str]:
+        return {*super().__dir__(), *(name for name in dir(self._connection) if not name.startswith("_"))}
+
+    # -- statements ----------------------------------------------------------------------------------------------------
+    def _discard_result(self) -> None:
+        """Drop the unread rows of the last statement, as the next would. No view can be made while they are pending."""
+        self._connection.execute("")
+
+    def _run(self, query: Any, run: Callable[[], Any]) -> Any:
+        text = query if isinstance(query, str) else getattr(query, "query", "")
+        tokens, tables = tokens_of(text), self._catalog.names()
+        for write in writes_in(tokens):
+            self._refuse(write, tables)
+        named, ambiguous = _tables_named(tokens, tables)
+        words = {fold(token.text) for token in tokens}
+        if words & _STORING_WORDS:
+            self._database.stored_names.update(named)
+        wanted = _distinct(tables) if words & _LISTING_WORDS else self._database.stored_names.intersection(tables)
+        spellings = {fold(name): name for name in (*wanted, *named)}
+        failures = self._update_views([name for key, name in spellings.items() if key not in ambiguous], tables,
+                                      ambiguous)
+        self._snapshots.begin_query()
+        try:
+            return run()
+        except import_duckdb().CatalogException as error:
+            if (missing := _UNKNOWN_TABLE.match(f"{error}\n")) is None:
+                raise
+            if (key := fold(missing[1])) in failures:
+                raise failures[key] from None
+            if key in ambiguous:
+                names = " and ".join(quote(name) for name in sorted(tables) if fold(name) == key)
+                raise InvalidArgument(f"the tables {names} differ only in case, which SQL ignores",
+                                      advice="the exact spelling of one of them in a statement") from None
+            lines = missing[0].splitlines()[0], _suggestion(key, tables), str(error)[missing.end():]
+            error.args = ("\n".join(lines).rstrip(),)
+            raise
+        finally:
+            if words & {"rollback", "abort"}:       # it may have undone changes of views
+                self._views = dict.fromkeys(self._views)
+
+    def _refuse(self, write: Write, tables: Sequence[str]) -> None:
+        """Raise ReadOnly if the write is meant for Kudu. It would otherwise fail obscurely, or succeed in memory."""
+        *qualifiers, name = write.target
+        if not _OWN_SCHEMAS.issuperset(map(fold, qualifiers)):
+            return
+        words = write.verb.split()
+        creates_table = words[0] == "create" and "table" in words and not {"temp", "temporary"} & set(words)
+        if creates_table or fold(name) in map(fold, tables):
+            raise ReadOnly(f"{words[0].upper()} is refused for {name!r}: SQL only reads Kudu's tables",
+                           advice=_TABLE_ADVICE if words[0] in ("create", "alter", "drop") else _ROW_ADVICE)
+
+    # -- views ---------------------------------------------------------------------------------------------------------
+    def _update_views(self, wanted: Sequence[str], tables: Sequence[str],
+                      ambiguous: set[str]) -> dict[str, KuduStorageError]:
+        """Bring the views of the wanted tables up to date, and drop those that could be mistaken for a table (V1).
+
+        Returns the errors of the tables that cannot be opened, by folded name. They matter only if DuckDB misses one.
+        """
+        failures = {}
+        twins = {fold(name) for name in wanted} | ambiguous
+        for name in list(self._views):
+            if name not in tables or (name not in wanted and fold(name) in twins):
+                self._drop_view(name)
+        for name in wanted:
+            try:
+                source = self._catalog.open(name)
+            except KuduStorageError as error:
+                failures[fold(name)] = error
+                self._drop_view(name)
+                continue
+            view = self._views.get(name)
+            if view is not None and view.source.schema == source.schema:
+                view.source = source
+            else:
+                self._views[name] = self._create_view(name, source)
+        return failures
+
+    def _drop_view(self, name: str) -> None:
+        if name in self._views:
+            del self._views[name]
+            self._connection.execute(f"DROP VIEW IF EXISTS temp.main.{quote(name)}")
+
+    def _create_view(self, name: str, source: Source) -> Any:
+        if (base := scan_base()) is not None:
+            scanned, first = joined_class(DuckDbScan, base)(source, self._snapshots, has_placeholder=True), 2
+        else:
+            import_pyarrow()
+            from kudu_storage.query.arrow_dataset import SourceDataset
+
+            scanned, first = SourceDataset(source, self._snapshots.current), 1
+        columns = ", ".join(f"#{position} AS {quote(column)}"
+                            for position, column in enumerate(_column_names(source.schema), first))
+        self._connection.register(name, self._connection.from_arrow(scanned).project(columns))
+        return scanned
+
+
+def _tables_named(tokens: Sequence[Token], tables: Sequence[str]) -> tuple[list[str], set[str]]:
+    """Return the tables that the tokens may name, and the folded names that stand for several tables (V3)."""
+    written = {token.text for token in tokens}
+    folded = set(map(fold, written))
+    candidates: dict[str, list[str]] = {}
+    for name in tables:
+        if (key := fold(name)) in folded:
+            candidates.setdefault(key, []).append(name)
+    named, ambiguous = [], set()
+    for key, names in candidates.items():
+        chosen = names if len(names) == 1 else [text for text in written if fold(text) == key]
+        if len(chosen) == 1 and chosen[0] in names:
+            named += chosen
+        else:
+            ambiguous.add(key)
+    return named, ambiguous
+
+
+def _distinct(tables: Sequence[str]) -> set[str]:
+    """Return one table for each name that DuckDB can tell apart."""
+    return set({fold(name): name for name in sorted(tables)}.values())
+
+
+def _column_names(schema: Schema) -> list[str]:
+    """Return the columns' names in SQL. Those that differ only in case all get their position as a suffix (V3)."""
+    counts = Counter(map(fold, schema.names))
+    return [name if counts[fold(name)] == 1 else f"{name}:{position}" for position, name in enumerate(schema.names, 1)]
+
+
+def _suggestion(missing: str, tables: Sequence[str]) -> str:
+    """Return a hint for an unknown table. DuckDB's own considers only the views that were made so far."""
+    by_key = {fold(name): name for name in tables}
+    close = difflib.get_close_matches(missing, by_key, 1)
+    return f"Did you mean {quote(by_key[close[0]])}?" if close else "SHOW TABLES lists the tables."

@@ -1,0 +1,158 @@
+"""A source as DuckDB 2 scans it: with projections, filters and an estimate of the number of rows.
+
+DuckDB reads each Python object through a `duckdb._sources.ArrowScanSource`. That class is not public, so it is used
+only if it has the expected shape. Otherwise connections register a pyarrow dataset, which has no row estimate.
+
+K1  DuckDB does not apply a filter that was accepted, so only exact ones are.
+K2  DuckDB binds all tables of a query, which asks for their schemas, before it opens a stream, and it binds them again
+    for every run.
+K3  For count(*), DuckDB reads a table's first column. A connection therefore puts a placeholder there, which its view
+    hides and which costs no transfer.
+"""
+from __future__ import annotations
+
+import _thread
+import inspect
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import cache
+from typing import Any, Final
+
+from kudu_storage._native.columns.arrow import ArrowStream
+from kudu_storage._native.columns.block import ColumnBlock, restored
+from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.common.types import BY_NAME
+from kudu_storage.query.conditions import And, Condition, Micros, Not, Or, PushedDown, Test, TestKind, push_down
+from kudu_storage.query.source import ReadPoint, Source
+
+_COMPARISONS: Final[dict[str, TestKind]] = {"=": "eq", "!=": "ne", "<": "lt", "<=": "le", ">": "gt", ">=": "ge"}
+_NULL_TESTS: Final[dict[str, TestKind]] = {"IS NULL": "null", "IS NOT NULL": "not_null"}
+_PLACEHOLDER: Final = ColumnSchema("kudu_storage_row_placeholder", BY_NAME["INT8"])
+# The members of an ArrowScanSource that DuckDB uses, with the parameters of its methods.
+PROTOCOL_METHODS: Final = {"rows": ["self"], "accepts": ["self", "predicate"], "stream": ["self", "columns", "filters"]}
+PROTOCOL_FIELDS: Final = ("obj", "one_shot", "pull_under_gil", "schema_is_stable")
+
+
+class Snapshots:
+    """The snapshots of one DuckDB connection, which runs one query at a time: a new one for each, or `timestamp`."""
+
+    def __init__(self, timestamp: int | None) -> None:
+        self._timestamp = timestamp
+        self._current = ReadPoint(timestamp)
+
+    def begin_query(self) -> None:
+        self._current = ReadPoint(self._timestamp)
+
+    def current(self) -> ReadPoint:
+        return self._current
+
+
+class DuckDbScan:
+    """The methods of DuckDB's ArrowScanSource. `source` may be replaced by one with the same schema."""
+
+    obj = None
+    one_shot = pull_under_gil = schema_is_stable = False
+
+    def __init__(self, source: Source, snapshots: Snapshots, *, has_placeholder: bool) -> None:
+        self.source = source
+        self._snapshots = snapshots
+        self._placeholder = (_PLACEHOLDER,) if has_placeholder else ()      # K3
+
+    def __arrow_c_schema__(self) -> object:
+        self._snapshots.begin_query()       # K2
+        declared = Schema((*self._placeholder, *map(_without_key, self.source.schema)))
+        return ArrowStream(declared, ()).__arrow_c_schema__()
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        """DuckDB accepts only objects that have this method, though it calls stream()."""
+        return self.stream(None, ())[0]
+
+    def rows(self) -> int | None:
+        return self.source.estimate_rows() or None
+
+    def accepts(self, predicate: Any) -> bool:
+        return self._pushed_down(predicate).is_exact        # K1
+
+    def stream(self, columns: Sequence[int] | None, filters: Sequence[Any]) -> tuple[object, bool]:
+        source, first = self.source, len(self._placeholder)
+        positions = range(first + len(source.schema)) if columns is None else columns
+        names = [source.schema.columns[position - first].name for position in positions if position >= first]
+        predicates = [one for node in filters for one in self._pushed_down(node).predicates]
+        schema = source.schema.project(names)
+        blocks = source.scan(names, predicates, None, self._snapshots.current())
+        if len(names) < len(positions):
+            place = positions.index(0)
+            parts = [_without_key(column) for column in schema]
+            schema = Schema((*parts[:place], _PLACEHOLDER, *parts[place:]))
+            blocks = _with_placeholders(blocks, schema, place)
+        return ArrowStream(schema, _interruptible(blocks)).__arrow_c_stream__(), True
+
+    def _pushed_down(self, node: Any) -> PushedDown:
+        try:
+            return push_down(self.source.schema, _condition(node), nan_is_greatest=True)
+        except RecursionError:
+            return PushedDown((), False)
+
+
+def _without_key(column: ColumnSchema) -> ColumnSchema:
+    """A schema's key columns must come first, so none may follow the placeholder."""
+    return replace(column, is_key=False) if column.is_key else column
+
+
+def scan_base() -> type | None:
+    """Return DuckDB's ArrowScanSource if DuckDB is imported and the class is as expected. This imports nothing."""
+    base = getattr(sys.modules.get("duckdb._sources"), "ArrowScanSource", None)
+    return base if base is not None and _is_as_expected(base) else None
+
+
+@cache
+def _is_as_expected(base: type) -> bool:
+    members = {name for name in dir(base) if not name.startswith("_")}
+    return members <= {*PROTOCOL_METHODS, *PROTOCOL_FIELDS} and all(
+        name in members and list(inspect.signature(getattr(base, name)).parameters) == parameters
+        for name, parameters in PROTOCOL_METHODS.items())
+
+
+@cache
+def joined_class(ours: type, base: type) -> type:
+    """Return a subclass of one of our classes that DuckDB recognizes as a source."""
+    return type(ours.__name__, (ours, base), {"__module__": ours.__module__})
+
+
+def _condition(node: Any) -> Condition:
+    """Translate a node of duckdb._sources.nodes."""
+    kind, operator = type(node).__name__, getattr(node, "op", None)
+    if kind == "Binary" and operator in ("AND", "OR"):
+        parts = [_condition(node.left), _condition(node.right)]
+        return And(parts) if operator == "AND" else Or(parts)
+    if kind == "Binary" and operator in _COMPARISONS:
+        return _test(node.left, _COMPARISONS[operator], [node.right])
+    if kind == "Unary" and operator == "NOT":
+        return Not(_condition(node.operand))
+    if kind == "Postfix" and operator in _NULL_TESTS:
+        return _test(node.operand, _NULL_TESTS[operator], [])
+    return _test(node.operand, "in", node.values) if kind == "In" else None
+
+
+def _test(column: Any, kind: TestKind, literals: Sequence[Any]) -> Condition:
+    if type(column).__name__ != "Col" or len(column.parts) != 1 or any(type(one).__name__ != "Lit" for one in literals):
+        return None
+    return Test(column.parts[0], kind, [
+        Micros(one.value) if one.type == "TIMESTAMP WITH TIME ZONE" and isinstance(one.value, int) else one.value
+        for one in literals])
+
+
+def _with_placeholders(blocks: Iterator[ColumnBlock], schema: Schema, place: int) -> Iterator[ColumnBlock]:
+    for block in blocks:
+        _, (_, row_count, columns) = block.__reduce__()
+        yield restored(schema, row_count, [*columns[:place], (None, bytes(row_count), b""), *columns[place:]])
+
+
+def _interruptible(blocks: Iterator[ColumnBlock]) -> Iterator[ColumnBlock]:
+    """Arrow's C interface turns an exception into text, so a Ctrl-C that hits a scan is raised again after it."""
+    try:
+        yield from blocks
+    except KeyboardInterrupt:
+        _thread.interrupt_main()
+        raise

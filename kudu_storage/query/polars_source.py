@@ -1,0 +1,173 @@
+"""A source as a polars LazyFrame, with projections, limits and filters pushed down.
+
+P1  A condition is pushed down only if it selects the same rows there. Polars filters the result again, so a condition
+    that is not understood costs only time.
+P2  Polars gets at least one frame, because older versions panic without one. If it asks for no columns, the frames
+    still have their number of rows; older versions need a column for that.
+P3  For sort().head(), some versions add a "dynamic predicate" that only their engine can evaluate. It is a hint about
+    rows that may be skipped, and is ignored.
+"""
+from __future__ import annotations
+
+import inspect
+import json
+from collections.abc import Iterator
+from typing import Any, Final
+
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.errors import MissingExtra
+from kudu_storage.query.conditions import (
+    IN_LIST_VALUES_MAX,
+    MIRRORED,
+    And,
+    Condition,
+    Micros,
+    Not,
+    Or,
+    Test,
+    TestKind,
+    push_down,
+)
+from kudu_storage.query.source import ReadPoint, Source
+from kudu_storage.table.result import ScanResult, polars_frame
+
+_COMPARISONS: Final[dict[str, TestKind]] = {
+    "Eq": "eq", "NotEq": "ne", "Lt": "lt", "LtEq": "le", "Gt": "gt", "GtEq": "ge"}
+_BETWEEN: Final[dict[str, tuple[TestKind, TestKind]]] = {
+    "Both": ("ge", "le"), "Left": ("ge", "lt"), "Right": ("gt", "le"), "None": ("gt", "lt")}
+
+
+def lazy_frame(source: Source) -> Any:
+    """Return the source as a polars.LazyFrame. Raises MissingExtra."""
+    try:
+        import polars
+        from polars.io.plugins import register_io_source
+    except ImportError as error:
+        raise MissingExtra("scan_polars() needs the package polars 1.22 or newer, which cannot be imported",
+                           advice="pip install 'kudu-storage[polars]'") from error
+    if tuple(map(int, polars.__version__.split(".")[:2])) < (1, 22):    # they drop filters that they cannot pass on
+        raise MissingExtra(f"scan_polars() needs polars 1.22 or newer, not {polars.__version__}",
+                           advice="pip install --upgrade polars, or use to_polars()")
+
+    def read(columns: list[str] | None, condition: Any, row_count: int | None, _: int | None) -> Iterator[Any]:
+        return _frames(source, columns, condition, row_count)
+
+    return register_io_source(read, schema=polars_frame(ScanResult(source.schema, [])).schema)
+
+
+def _frames(source: Source, columns: list[str] | None, condition: Any, row_count: int | None) -> Iterator[Any]:
+    import polars
+
+    conditions = [] if condition is None else _conjuncts(condition)
+    names = source.schema.names
+    if columns is not None:
+        if not columns and not _has_frames_without_columns():       # P2
+            columns = names[:1]
+        names = list(dict.fromkeys([*columns, *(name for one in conditions for name in one.meta.root_names())]))
+    # A limit counts the table's rows, whatever the condition says to them.
+    pushed = And([_understood(one) for one in conditions] if row_count is None else [])
+    predicates = push_down(source.schema, pushed, nan_is_greatest=True).predicates
+    schema = source.schema.project(names)
+
+    def frame_of(blocks: list[ColumnBlock]) -> Any:
+        result = ScanResult(schema, blocks)
+        frame = polars_frame(result) if result.num_columns else polars.DataFrame(height=result.num_rows)
+        if conditions:
+            frame = frame.filter(*conditions)
+        if columns is None:
+            return frame
+        return frame.select(columns) if columns else polars.DataFrame(height=frame.height)
+
+    is_empty = True
+    for block in source.scan(names, predicates, row_count, ReadPoint()) if row_count != 0 else ():
+        is_empty = False
+        yield frame_of([block])
+    if is_empty:                        # P2
+        yield frame_of([])
+
+
+def _has_frames_without_columns() -> bool:
+    """Whether this version of polars can make a frame that has rows and no columns."""
+    import polars
+
+    return "height" in inspect.signature(polars.DataFrame).parameters
+
+
+def _tree_of(expression: Any) -> dict[str, Any]:
+    """The expression as polars serializes it; empty if it cannot."""
+    from polars.exceptions import PolarsError
+
+    try:
+        tree = json.loads(expression.meta.serialize(format="json"))
+    except (PolarsError, TypeError, ValueError):
+        return {}
+    return tree if isinstance(tree, dict) else {}
+
+
+def _conjuncts(condition: Any) -> list[Any]:
+    """The parts of a condition that must all hold, without the optimizer's hints (P3)."""
+    tree = _tree_of(condition)
+    if tree.get("BinaryExpr", {}).get("op") in ("And", "LogicalAnd"):
+        return [part for operand in reversed(condition.meta.pop()) for part in _conjuncts(operand)]
+    return [] if tree.get("Display", {}).get("fmt_str", "").startswith("dynamic_pred") else [condition]
+
+
+def _understood(expression: Any) -> Condition:
+    """Translate one conjunct, or return None (P1)."""
+    try:
+        return _condition(expression, _tree_of(expression))
+    except (TypeError, ValueError, LookupError, OverflowError, AttributeError, RecursionError):
+        return None                     # another version of polars, or a constant that Python cannot hold
+
+
+def _condition(expression: Any, tree: Any) -> Condition:
+    operands = expression.meta.pop()[::-1]
+    match tree:
+        case {"Column": name}:
+            return Test(name, "eq", [True])
+        case {"BinaryExpr": {"op": "And" | "LogicalAnd" | "Or" | "LogicalOr" as op, "left": left, "right": right}}:
+            parts = [_condition(operands[0], left), _condition(operands[1], right)]
+            return And(parts) if op.endswith("And") else Or(parts)
+        case {"BinaryExpr": {"op": op, "left": {"Column": name}, "right": {"Literal": _}}} if op in _COMPARISONS:
+            return _comparison(name, _COMPARISONS[op], operands[1])
+        case {"BinaryExpr": {"op": op, "left": {"Literal": _}, "right": {"Column": name}}} if op in _COMPARISONS:
+            return _comparison(name, MIRRORED[_COMPARISONS[op]], operands[0])
+        case {"Function": {"function": {"Boolean": "Not"}, "input": [operand]}}:
+            return Not(_condition(operands[0], operand))
+        case {"Function": {"function": function, "input": [{"Column": name}, *others]}} if all(
+                "Literal" in other for other in others):
+            return _of_function(name, function, operands[1:])
+    return None
+
+
+def _of_function(name: str, function: Any, literals: list[Any]) -> Condition:
+    match function:
+        case {"Boolean": "IsNull"}:
+            return Test(name, "null")
+        case {"Boolean": "IsNotNull"}:
+            return Test(name, "not_null")
+        case {"Boolean": {"IsBetween": {"closed": closed}}}:
+            return And([_comparison(name, *bound) for bound in zip(_BETWEEN[closed], literals, strict=True)])
+        case {"Boolean": "IsIn" | {"IsIn": _}}:
+            return Test(name, "in", _values(literals[0]))
+        case {"StringExpr": "StartsWith"} | {"BinaryExpr": "StartsWith"}:
+            return _comparison(name, "prefix", literals[0])
+    return None
+
+
+def _comparison(name: str, kind: TestKind, literal: Any) -> Condition:
+    values = _values(literal)
+    return Test(name, kind, values) if len(values) == 1 else None
+
+
+def _values(literal: Any) -> list[Any]:
+    """Return the values of a literal, or of the list that it holds, in the types that `conditions` expects."""
+    import polars
+
+    series = polars.select(literal).to_series()
+    if series.dtype == polars.List:
+        series = series.item()
+    series = series.head(IN_LIST_VALUES_MAX + 1)        # enough to be refused
+    if series.dtype == polars.Datetime and series.dtype.time_zone and series.dtype.time_unit == "us":
+        return [value if value is None else Micros(value) for value in series.to_physical()]
+    return list(series.to_list())

@@ -1,0 +1,54 @@
+"""The scan interface between query engines and whatever holds rows: a cluster's table, a tablet, a server's files.
+
+Q1  A scan returns exactly the rows that satisfy all of its predicates. NULL and NaN satisfy no comparison.
+Q2  All scans that are given the same ReadPoint read the same snapshot.
+Q3  A scan may be started in one thread and continued in others, one at a time. Dropping it releases what it holds.
+"""
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator, Sequence
+from typing import Protocol
+
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.common.schema import Schema
+from kudu_storage.table.predicates import Predicate
+
+
+class ReadPoint:
+    """The snapshot of one query. Unless it is given, the first scan chooses it while holding `lock`."""
+
+    def __init__(self, timestamp: int | None = None) -> None:
+        self.timestamp = timestamp      # a hybrid time
+        self.lock = threading.Lock()
+
+    def __reduce__(self) -> tuple[type[ReadPoint], tuple[int | None]]:
+        return ReadPoint, (self.timestamp,)
+
+
+class Source(Protocol):
+    """Rows that an engine can scan. It is thread-safe."""
+
+    @property
+    def schema(self) -> Schema:
+        """The columns."""
+
+    def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
+             at: ReadPoint) -> Iterator[ColumnBlock]:
+        """Yield the matching rows in any order. Without columns, the blocks only count rows. A limit is positive."""
+
+    def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
+        """Return a source for each tablet that may have matching rows, for engines that read them in parallel."""
+
+    def estimate_rows(self) -> int | None:
+        """Return the approximate number of rows without reading them, or None. Engines order joins by it."""
+
+
+class Catalog(Protocol):
+    """Sources by name. Both methods are called for every statement, so that it sees the current tables."""
+
+    def names(self) -> Sequence[str]:
+        """Return the names of all tables."""
+
+    def open(self, name: str) -> Source:
+        """Return the table with one of these names."""

@@ -1,0 +1,278 @@
+"""SQL on a cluster's tables, and what the query engines ask of the servers."""
+from __future__ import annotations
+
+import datetime
+import gc
+import os
+import pickle
+import sys
+import weakref
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+import kudu_storage.client as kudu
+from consensus.local import LocalCluster
+from consensus.local.tables import create_table
+from kudu_storage.client.cluster.tablet_scan import TabletScan
+from kudu_storage.client.scan_source import TableSource
+from kudu_storage.errors import InvalidArgument, MissingExtra, ReadOnly
+from kudu_storage.query import connection
+
+pyarrow = pytest.importorskip("pyarrow")
+field = pytest.importorskip("pyarrow.compute").field
+ROW_COUNT = 1000
+
+
+@pytest.fixture(scope="module")
+def client() -> Iterator[kudu.Client]:
+    with LocalCluster(1) as cluster, cluster.connect() as made:
+        create_table(made, "items", {"id": "int64 key", "name": "string", "load": "double"}, buckets=3).insert_arrow(
+            pyarrow.table({"id": range(ROW_COUNT), "name": [f"n{i}" for i in range(ROW_COUNT)],
+                           "load": [i / 4 for i in range(ROW_COUNT)]}))
+        yield made
+
+
+@pytest.fixture
+def duckdb() -> Any:
+    return pytest.importorskip("duckdb")
+
+
+class Traffic:
+    """What the servers were asked for, and what they sent."""
+
+    def __init__(self) -> None:
+        self.tablets: set[str] = set()
+        self.columns: set[str] = set()
+        self.row_count = 0
+
+    def take(self) -> tuple[int, set[str], int]:
+        found = len(self.tablets), self.columns, self.row_count
+        self.__init__()
+        return found
+
+
+@pytest.fixture
+def traffic(monkeypatch: pytest.MonkeyPatch) -> Traffic:
+    seen, next_response = Traffic(), TabletScan.next_response
+
+    async def counted(scan: TabletScan, deadline: Any) -> Any:
+        block = await next_response(scan, deadline)
+        seen.tablets.add(scan.tablet.id)
+        seen.columns.update(block.schema.names)
+        seen.row_count += len(block)
+        return block
+
+    monkeypatch.setattr(TabletScan, "next_response", counted)
+    return seen
+
+
+def numbers(client: kudu.Client, name: str, *ids: int) -> kudu.Table:
+    table = client.table(name) if client.table_exists(name) else create_table(client, name, {"id": "int64 key"})
+    table.upsert_arrow(pyarrow.table({"id": pyarrow.array(ids, "int64")}))
+    return table
+
+
+# -- push-down ---------------------------------------------------------------------------------------------------------
+@pytest.mark.frames
+def test_sql_asks_only_for_the_tablets_columns_and_rows_that_it_needs(client: kudu.Client, duckdb: Any,
+                                                                      traffic: Traffic) -> None:
+    items = client.table("items")
+    for run in (client.sql, duckdb.connect().register("items", items).sql):
+        assert run("select name from items where id = 7").fetchall() == [("n7",)]
+        assert traffic.take() == (1, {"name"}, 1)
+        assert run("select sum(id) from items where name = 'n1' or name = 'n20'").fetchall() == [(21,)]
+        assert traffic.take() == (3, {"id"}, 2)
+        assert run("select max(id) from items where load between 1 and 2").fetchall() == [(8,)]
+        assert traffic.take() == (3, {"id", "load"}, 5)
+    assert duckdb.sql("select name from items where id = 7").fetchall() == [("n7",)]
+    assert traffic.take() == (1, {"name"}, 1)
+    assert client.sql("select count(*) from items where id >= 10").fetchall() == [(ROW_COUNT - 10,)]
+    assert traffic.take() == (3, set(), ROW_COUNT - 10)
+    assert type(items) is kudu.Table
+    assert not hasattr(items, "missing")
+
+
+@pytest.mark.frames
+def test_a_lazy_frame_pushes_down_lists_ranges_and_prefixes(client: kudu.Client, traffic: Traffic) -> None:
+    column = pytest.importorskip("polars").col
+    for condition, count in ((column("id").is_in([5, 777]), 2), (column("id").is_between(3, 6), 4),
+                             (column("name").str.starts_with("n99"), 11), (~(column("id") >= 3), 3)):
+        assert len(client.table("items").scan_polars().filter(condition).collect()) == count
+        assert traffic.take()[2] == count
+
+
+def test_a_dataset_pushes_down_columns_filters_limits_and_counts(client: kudu.Client, traffic: Traffic) -> None:
+    dataset = client.table("items").to_dataset()
+    assert dataset.to_table({"twice": field("load") * 2}, field("id") == 6).to_pydict() == {"twice": [3.0]}
+    assert traffic.take() == (1, {"id", "load"}, 1)
+    assert dataset.filter(field("id").isin([1, 2, 3])).count_rows(field("load") > 0.25) == 2
+    assert traffic.take()[2] == 2
+    assert dataset.count_rows() == ROW_COUNT
+    assert traffic.take() == (3, set(), ROW_COUNT)
+    assert len(dataset.head(4, ["name"])) == 4
+    assert traffic.take() == (1, {"name"}, 4)
+    assert dataset.count_rows(field(0) < 3) == 3        # a field by position cannot be read, and is applied afterwards
+
+
+def test_a_dataset_can_be_joined_and_is_never_mistaken_for_an_empty_one(client: kudu.Client) -> None:
+    dataset = client.table("items").to_dataset()
+    few = dataset.filter(field("id") < 2)
+    assert dataset.join(few, "id", join_type="left semi").sort_by("id").to_table()["name"].to_pylist() == ["n0", "n1"]
+    with pytest.raises(OSError, match="not a file"):
+        pyarrow.dataset.Scanner.from_dataset(dataset).to_table()
+
+
+def test_the_fragments_of_a_dataset_keep_one_snapshot_when_they_are_pickled(client: kudu.Client) -> None:
+    table = create_table(client, "parts", {"id": "int64 key"}, buckets=2)
+    numbers(client, "parts", *range(10))
+    pickled = [pickle.dumps(fragment) for fragment in table.to_dataset().get_fragments()]
+    numbers(client, "parts", *range(20))
+    counts = [pickle.loads(fragment).count_rows() for fragment in pickled]
+    assert (len(counts), sum(counts)) == (2, 10)
+    assert len(list(table.to_dataset().get_fragments(field("id") == 1))) == 1
+
+
+# -- snapshots and the catalog -----------------------------------------------------------------------------------------
+@pytest.mark.frames
+@pytest.mark.parametrize("knows_protocol", [True, False])
+def test_all_tables_of_a_query_are_read_at_one_snapshot(client: kudu.Client, duckdb: Any, knows_protocol: bool,
+                                                        monkeypatch: pytest.MonkeyPatch) -> None:
+    if not knows_protocol:
+        monkeypatch.setattr(connection, "scan_base", lambda: None)
+    tables, scan = [numbers(client, name, 0) for name in ("debits", "credits")], TableSource.scan
+
+    def scan_and_write(*arguments: Any) -> Iterator[Any]:
+        yield from scan(*arguments)
+        for table in tables:
+            numbers(client, table.name, table.count())
+
+    monkeypatch.setattr(TableSource, "scan", scan_and_write)
+    with client.duckdb() as sql:
+        sql.execute("set threads = 1")      # so that one scan has written before the other begins
+        query = "select (select count(*) from debits), (select count(*) from credits)"
+        first, second = sql.execute(query).fetchone(), sql.execute(query).fetchone()
+    assert first[0] == first[1] < second[0] == second[1]
+
+
+@pytest.mark.frames
+def test_a_relation_sees_new_rows_in_each_run_unless_it_has_a_time(client: kudu.Client, duckdb: Any) -> None:
+    numbers(client, "history", 1)
+    then = client.latest_observed_timestamp()
+    latest, earlier = client.sql("select sum(id) from history"), client.sql("select sum(id) from history", at=then)
+    assert latest.fetchall() == earlier.fetchall() == [(1,)]
+    numbers(client, "history", 2)
+    assert (latest.fetchall(), earlier.fetchall()) == ([(3,)], [(1,)])
+    assert client.duckdb(at=then).cursor().execute("from history where id < ?", [9]).fetchall() == [(1,)]
+    with pytest.raises(duckdb.Error, match=r"ancient history|history mark"):
+        client.sql("from history", at=datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)).fetchall()
+    with pytest.raises(InvalidArgument, match="time zone"):
+        client.sql("from history", at=datetime.datetime(2001, 1, 1))
+
+
+@pytest.mark.frames
+def test_a_connection_follows_tables_that_are_created_altered_and_dropped(client: kudu.Client, duckdb: Any) -> None:
+    with client.duckdb() as sql:
+        assert ("items",) in sql.execute("show tables").fetchall()
+        table = numbers(client, "later", 1)
+        sql.begin()
+        assert sql.execute("from later").fetchone() == (1,)
+        sql.rollback()
+        sql.execute("create view stored as select sum(id) from later")
+        alterer = client.new_table_alterer(table)
+        alterer.add_column("note", kudu.string, default="new")
+        alterer.alter()
+        assert sql.execute("from later").fetchall() == [(1, "new")]
+        client.delete_table("later")
+        with pytest.raises(duckdb.CatalogException, match="later"):
+            sql.execute("from later")
+        numbers(client, "later", 5)
+        assert sql.execute("from stored").fetchall() == sql.cursor().execute("from stored").fetchall() == [(5,)]
+
+
+@pytest.mark.frames
+@pytest.mark.filterwarnings("ignore:pandas only supports SQLAlchemy")
+def test_pandas_reads_through_a_connection_and_its_frames_can_be_joined(client: kudu.Client, duckdb: Any) -> None:
+    pandas = pytest.importorskip("pandas")
+    with client.duckdb() as sql:
+        frame = pandas.read_sql("select id from items where id < ? order by id", sql, params=[2])
+        assert frame["id"].tolist() == [0, 1]
+        joined = sql.register("mine", frame).sql("select name from items join mine using (id) order by id")
+        assert joined.fetchall() == [("n0",), ("n1",)]
+
+
+# -- bad input ---------------------------------------------------------------------------------------------------------
+@pytest.mark.frames
+def test_names_stay_text_and_case_is_never_guessed(client: kudu.Client, duckdb: Any) -> None:
+    odd = 'db.a "b"; drop table items --'
+    for value, name in enumerate([odd, "Twin", "twin", "Alone"]):
+        numbers(client, name, value)
+    create_table(client, "cased", {"v": "int8 key", "V": "int8", 'a "b': "int8"}).insert_arrow(
+        pyarrow.table({"v": [1], "V": [2], 'a "b': [3]}))
+    with client.duckdb() as sql:
+        assert sql.table(odd).fetchall() == sql.sql('from "db.a ""b""; drop table items --"').fetchall() == [(0,)]
+        spellings = ("Twin", '"twin"', "Twin", "aLONE")
+        assert [sql.execute(f"from {name}").fetchone()[0] for name in spellings] == [1, 2, 1, 3]
+        for query in ("from TWIN", 'from "Twin" a, "twin" b'):
+            with pytest.raises(InvalidArgument, match="differ only in case"):
+                sql.execute(query)
+        assert sql.sql('select "v:1", "a ""b" from cased where "V:2" = 2').fetchall() == [(1, 3)]
+        with pytest.raises(duckdb.BinderException):
+            sql.sql('select "V" from cased')
+        with pytest.raises(duckdb.CatalogException, match='Did you mean "items"'):
+            sql.sql("from itmes")
+        with pytest.raises(duckdb.ParserException):
+            sql.sql("selec 1")
+
+
+@pytest.mark.frames
+def test_writes_are_refused_with_what_to_use(client: kudu.Client, duckdb: Any) -> None:
+    with client.duckdb() as sql:
+        for statement in ("insert into items values (1, 'a', 1)", "/* why */ UPDATE \"Items\" SET name = ''",
+                          "with a as (select 1) delete from main.items", "select 1; truncate items",
+                          "copy items (id) from 'a.csv'", "insert or replace into items from items"):
+            with pytest.raises(ReadOnly, match="upsert_arrow"):
+                sql.execute(statement)
+        for statement in ("drop table if exists items", "alter table items add x int", "create table fresh (id int)",
+                          "create or replace temp view items as select 1"):
+            with pytest.raises(ReadOnly, match="create_table"):
+                sql.sql(statement)
+        sql.execute("create temp table mine as select id from items where id < 2; insert into mine from mine")
+        assert sql.execute("select count(*), 'delete from items' from mine").fetchone() == (4, "delete from items")
+
+
+def test_sql_without_duckdb_names_the_extra(client: kudu.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "duckdb", None)
+    with pytest.raises(MissingExtra, match=r"kudu-storage\[sql\]"):
+        client.duckdb()
+
+
+# -- threads and processes ---------------------------------------------------------------------------------------------
+@pytest.mark.frames
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_queries_run_in_threads_and_in_a_forked_child(client: kudu.Client, duckdb: Any) -> None:
+    def name_of(key: int) -> str:
+        return client.sql("select name from items where id = ?", params=[key]).fetchall()[0][0]
+
+    with ThreadPoolExecutor(4) as threads:
+        assert list(threads.map(name_of, range(8))) == [f"n{key}" for key in range(8)]
+    if not (pid := os.fork()):
+        try:
+            os._exit(name_of(3) != "n3")
+        finally:
+            os._exit(2)
+    assert os.waitpid(pid, 0)[1] == 0
+
+
+@pytest.mark.frames
+def test_a_relation_keeps_its_client_alive_and_then_lets_it_go(client: kudu.Client, duckdb: Any) -> None:
+    other = kudu.connect(client.master_addrs)
+    relation, watched = other.sql("select count(*) from items"), weakref.ref(other)
+    del other
+    gc.collect()
+    assert relation.fetchall() == [(ROW_COUNT,)]
+    del relation
+    gc.collect()
+    assert watched() is None
