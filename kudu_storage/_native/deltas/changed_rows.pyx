@@ -1,4 +1,5 @@
 """Finds the rows of a rowset that a diff scan must read: those with a delta between its two snapshots. Pure."""
+cimport cython
 from libc.stddef cimport size_t
 from libc.stdint cimport uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
@@ -12,6 +13,7 @@ from kudu_storage._native.rows.mvcc cimport Snapshot
 from kudu_storage.errors import InvalidArgument
 
 
+@cython.final
 cdef class ChangedRows:
     """The rows in [first, end) that have a delta which `snapshot` includes and `since` does not. Starts empty."""
     cdef uint64_t* words        # a bit for each row, from `first` on

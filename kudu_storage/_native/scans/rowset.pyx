@@ -174,14 +174,14 @@ cdef int _fill_default(const ColumnLayout* info, ColumnBuffers* column, int64_t 
     return 0
 
 
-cdef bint _touches_shown(DeltaApplier applier, int32_t column) noexcept nogil:
-    """Whether the batch's deltas change a cell of the column in a row that is shown."""
+cdef int64_t _updated_count(DeltaApplier applier, int32_t column) noexcept nogil:
+    """The number of shown rows in which the batch's deltas change a cell of the column."""
     cdef const CellUpdate* updates = <const CellUpdate*> applier.updates[column].data
     cdef size_t i
+    cdef int64_t count = 0
     for i in range(applier.updates[column].size // sizeof(CellUpdate)):
-        if applier.shown[updates[i].row]:
-            return True
-    return False
+        count += applier.shown[updates[i].row]      # a row has at most one
+    return count
 
 
 cdef int check_column_file(CFileReader file, object column, int64_t row_count) except -1:
@@ -281,7 +281,8 @@ cdef class RowSetReader:
 
     cdef int _read_column(self, int32_t column, BlockBuffers* out) except -1 nogil:
         cdef BlockBuffers* base
-        cdef bint updated = _touches_shown(self.applier, column)
+        cdef const ColumnLayout* info = &self.applier.layout.info.columns[column]
+        cdef int64_t updated = _updated_count(self.applier, column)
         if self.applier.shown_count == self.applier.row_count and not updated:
             return self._read_base(column, self.applier.first_row, self.applier.row_count, out, column)
         if self.few_runs and not updated and self.cursor_of[column] != NULL:
@@ -290,7 +291,11 @@ cdef class RowSetReader:
         if base == NULL:
             return _no_memory()
         try:
-            self._read_base(column, self.applier.first_row, self.applier.row_count, base, 0)
+            if updated < self.applier.shown_count:
+                self._read_base(column, self.applier.first_row, self.applier.row_count, base, 0)
+            # Otherwise all cells come from deltas, as is common in a diff scan, and no block need be read.
+            elif block_init_column(base, 0, KIND_FIXED if info.width else KIND_BINARY, info.width, info.nullable) < 0:
+                return _no_memory()
             if self.applier.patch(column, &base.columns[0], out, column) < 0:
                 return _no_memory()
         finally:
