@@ -12,6 +12,7 @@ from oracle import wait_for
 import kudu_storage.client as kudu
 from consensus.local import LocalCluster
 from consensus.local.tables import create_table
+from kudu_storage.changes import Upserted
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.tablet_scan import TabletScan
 from kudu_storage.client.cluster.tablets import TabletServer
@@ -23,6 +24,7 @@ class Lagging(NamedTuple):
     table: kudu.Table
     uuid: str           # of the server that was the leader until it was cut off, and lacks the second row
     old_token: bytes    # names it as the leader
+    checkpoint: str     # begins a change stream's round with the first row, which that server can serve
 
 
 def insert(table: kudu.Table, key: int) -> None:
@@ -33,8 +35,10 @@ def insert(table: kudu.Table, key: int) -> None:
 def lagging() -> Iterator[Lagging]:
     with LocalCluster(3, partitions=True, flags={"raft_heartbeat_interval_ms": 150},
                       tserver_flags={"heartbeat_interval_ms": 100, "scanner_max_wait_ms": 100}) as cluster:
-        table = create_table(cluster.connect(), "t", {"id": "int64 key"}, replicas=3)
+        table = create_table(cluster.connect(), "t", {"id": "int64 key", "v": "int64"}, replicas=3)
+        *_, empty = table.changes(follow=False)
         insert(table, 1)
+        checkpoint, *_ = table.changes(empty, follow=False)
         [token] = table.scan_token_builder().set_read_mode("read_your_writes").build()
         cut_off = cluster.leader(table)
         cluster.partition(cut_off, [server for server in cluster.tservers if server is not cut_off])
@@ -42,7 +46,7 @@ def lagging() -> Iterator[Lagging]:
         wait_for("the master to know the new leader", lambda: any(
             replica.is_leader() and replica.ts().uuid() != cut_off.uuid
             for replica in table.scan_token_builder().build()[0].tablet().replicas()))
-        yield Lagging(cluster, table, cut_off.uuid, token.serialize())
+        yield Lagging(cluster, table, cut_off.uuid, token.serialize(), checkpoint)
 
 
 @pytest.fixture
@@ -128,3 +132,21 @@ def test_the_last_replica_of_a_tablet_can_be_copied() -> None:
         assert target.connect().table("t").count() == 1
         done = run_ours(*copy, "--timeout_ms=5000")
         assert done.returncode != 0 and "--read_latest" in done.stderr
+
+
+def test_a_change_stream_reads_no_replica_that_still_has_a_dropped_column_of_the_same_name(lagging, monkeypatch):
+    def lagging_first(scan):
+        return tried.pop() if tried else candidate(scan)
+
+    client = lagging.cluster.connect()
+    table = client.new_table_alterer(client.table("t")).drop_column("v").alter()
+    alterer = client.new_table_alterer(table)
+    alterer.add_column("v", "int64", default=7)
+    table = alterer.alter()
+    [token] = table.scan_token_builder().build()
+    tried = [server for server in token.tablet()._tablet.replicas if server.uuid == lagging.uuid]
+    candidate = TabletScan._candidate
+    monkeypatch.setattr(TabletScan, "_candidate", lagging_first)
+    assert tried
+    first = next(event for event in table.changes(lagging.checkpoint) if isinstance(event, Upserted))
+    assert (list(first.rows.tuples()), tried) == ([(1, 7)], [])

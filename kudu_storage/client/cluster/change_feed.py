@@ -4,6 +4,7 @@
  F2  A server matches a scan's columns by name, and its schema may be newer than the one that the master reports during
      an alteration. So a round that had events ends only when no alteration is in progress and the schema is still the
      round's. Otherwise the round is repeated, which replaces any values that came from the wrong column.
+     Replicas with an older schema are not read (tablet_scan.S10).
  F3  A scan that fails because a tablet or a column is gone repeats the round too. Other errors reach the consumer, and
      its next call repeats the round.
  F4  A step that is cancelled loses nothing.
@@ -26,9 +27,10 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
-from kudu_storage.client.cluster.tablets import Tablet
+from kudu_storage.client.cluster.tablets import Tablet, TabletServer
 from kudu_storage.common.hybrid_time import from_micros
-from kudu_storage.errors import ClusterError, KuduInvalidArgument, KuduNotFound
+from kudu_storage.common.schema import Schema
+from kudu_storage.errors import ClusterError, KuduInvalidArgument, KuduNotFound, RpcError
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
@@ -63,6 +65,8 @@ class ChangeFeed:
         self._timeout_s, self._poll_interval_s = timeout_s, poll_interval_s
         self._watch = ChangeWatch(cluster, table)
         self._tablets: dict[str, Tablet] = {}
+        self._schema: Schema | None = None  # as the master last told it
+        self._schema_time = 0               # a hybrid time after the alterations that led to it
         self._reading: _Reading | None = None
         self._is_due = True                 # the next round begins without a wait
         self._began_at = self._looked_up_at = 0.0       # by the loop's clock
@@ -120,6 +124,9 @@ class ChangeFeed:
             raise self._dropped() from error
         self._table, self._looked_up_at = found.table, now
         self._tablets = {tablet.id: tablet for tablet in found.tablets}
+        if found.table.schema != self._schema:
+            await self._read_clocks()
+            self._schema, self._schema_time = found.table.schema, self.cluster.latest_timestamp + 1
         return Layout(found.table.name, found.partition_schema, {
             tablet.id: (tablet.partition.range_start, tablet.partition.range_end) for tablet in found.tablets})
 
@@ -140,15 +147,28 @@ class ChangeFeed:
         self._reading = _Reading(round_, scans, self._named(one for one in round_.by_diff if one not in woken))
 
     async def _pick_end(self) -> int:
-        """Return a time after all writes that this client has made or was woken by."""
-        if not self._watch.was_woken:
-            if not self._tablets:
-                await self._look_up()
-            if self._tablets:
-                await self.cluster.now(list(self._tablets.values()), Deadline(self._timeout_s))
-            else:       # all ranges were dropped, so no tablet server is there to ask
-                return max(self.cluster.latest_timestamp + 1, from_micros(time.time_ns() // 1000))
+        """Return a time after the write that woke the stream, or else after all acknowledged writes."""
+        if self._schema is None:
+            await self._look_up()       # which reads the clocks
+        elif not self._watch.was_woken:
+            await self._read_clocks()
+        if not self._tablets:           # all ranges were dropped, so there is no tablet server to ask
+            return max(self.cluster.latest_timestamp + 1, from_micros(time.time_ns() // 1000))
         return self.cluster.latest_timestamp + 1
+
+    async def _read_clocks(self) -> None:
+        """Observe the clocks of the tablets' leaders, or of any replica if no leader responds."""
+        tablets = list(self._tablets.values())
+        leaders = dict.fromkeys(filter(None, (tablet.usable_leader() for tablet in tablets)))
+        if not any(await asyncio.gather(*map(self._read_clock, leaders))) and tablets:
+            await self.cluster.now(tablets, Deadline(self._timeout_s))
+
+    async def _read_clock(self, server: TabletServer) -> bool:
+        try:
+            self.cluster.observe(await self.cluster.clock_of(server))
+        except RpcError:
+            return False
+        return True
 
     async def _require_safe_diff_scans(self, layout: Layout) -> None:
         """Refuse to send a diff scan that may crash a server of Apache Kudu.
@@ -169,7 +189,7 @@ class ChangeFeed:
     def _scan(self, round_: Round, tablets: list[Tablet], *, is_diff: bool) -> TableScan:
         schema = round_.layout.schema
         spec = ScanSpec(schema, read_mode=AT_SNAPSHOT, snapshot=round_.until, by_key=True, cache_blocks=is_diff,
-                        timeout_s=self._timeout_s)
+                        timeout_s=self._timeout_s, schema_time=self._schema_time)
         if is_diff:
             spec = replace(spec, columns=diff_schema(schema), since=round_.since)
         return TableScan(self.cluster, self._table, spec, tablets=tablets, at_once=_TABLETS_AT_ONCE,

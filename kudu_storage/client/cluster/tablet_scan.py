@@ -12,6 +12,8 @@
      retried only after the other eligible replicas. So is a follower that keeps waiting for the snapshot.
  S8  A caller that is cancelled loses nothing: the RPC stays in flight, and the next call takes its response.
  S9  A scanner is kept alive from its first response until its last one or close().
+ S10 A replica matches columns by name in its own schema, which may lag even if it has the snapshot. If the snapshot is
+     before `schema_time`, each replica must first serve a row at that time.
 Runs on the event loop.
 """
 from __future__ import annotations
@@ -68,6 +70,7 @@ class ScanSpec:
     read_mode: int = LATEST
     snapshot: int | None = None
     since: int | None = None                    # a diff scan from then on; an extra last column is IS_DELETED
+    schema_time: int = 0                        # the alterations that gave `columns` their meaning are before it
     limit: int | None = None
     by_key: bool = False                        # and therefore able to go on elsewhere
     batch_bytes: int = BATCH_BYTES
@@ -317,6 +320,10 @@ class TabletScan:
         else:
             self._calls = 0
             flags = self._put_new_scan(request.new_scan_request, server)
+            if self.snapshot is not None and self.snapshot < self.spec.schema_time:
+                answer = await self._ask_for_schema_time(server, request.new_scan_request, deadline)
+                if answer.message.HasField("error"):
+                    return answer
         request.call_seq_id, request.batch_size_bytes = self._calls, self.spec.batch_bytes
         channel = self._cluster.servers.channel(server.address)
         answer = await Proxy(channel, TABLET_SERVER).call("Scan", request, CallOptions(
@@ -325,6 +332,16 @@ class TabletScan:
         if not answer.message.HasField("error"):
             self._note(server, channel, answer.message)
         return answer
+
+    async def _ask_for_schema_time(self, server: TabletServer, new: pb.NewScanRequestPB,
+                                   deadline: Deadline | None) -> Answer:
+        """Scan one row without columns, which waits until the replica has applied the table's alterations (S10)."""
+        probe = pb.NewScanRequestPB(tablet_id=new.tablet_id, read_mode=AT_SNAPSHOT, limit=1,
+                                    snap_timestamp=self.spec.schema_time,
+                                    propagated_timestamp=self._propagated or None,
+                                    authz_token=new.authz_token if new.HasField("authz_token") else None)
+        return await self._proxy(server).call("Scan", pb.ScanRequestPB(new_scan_request=probe, close_scanner=True),
+                                              CallOptions(None if deadline is None else deadline.left_s))
 
     def _put_new_scan(self, new: pb.NewScanRequestPB, server: TabletServer) -> list[int]:
         """Fill the request, and return the feature flags that the server must support."""
