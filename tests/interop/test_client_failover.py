@@ -1,18 +1,24 @@
 """A client beside a real cluster whose leaders are killed, stopped and asked to step down while it writes and reads."""
 from __future__ import annotations
 
+import itertools
+import random
 import signal
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pyarrow
 import pytest
+from mirror import Mirror
 from oracle import MiniCluster, Server, require_kudu, wait_for
 
 import kudu_storage.client as kudu
+from consensus.local.tables import create_table
+from kudu_storage.changes import Checkpoint
 from kudu_storage.errors import ServerTooBusy
 from kudu_storage.rpc.proxy import Proxy
 
@@ -205,3 +211,62 @@ def test_a_token_is_read_after_its_tablet_moved(cluster: MiniCluster, client: ku
                          source.uuid, target.uuid, check=True)
     wait_for("the tablet to move", lambda: leader_of(cluster, table) is target)
     assert token.into_kudu_scanner().read_all_tuples() == [(1, 1)]
+
+
+def test_a_change_stream_holds_each_snapshot_while_leaders_and_its_consumer_are_killed(cluster, client) -> None:
+    table = create_table(client, "followed", {"id": "int64 key", "v": "int64"}, buckets=3, replicas=3)
+    written, mirror, rng, stop = {}, Mirror(), random.Random(0), threading.Event()
+
+    def write() -> None:
+        own, keys_rng = kudu.connect(cluster.master_address).table("followed"), random.Random(1)
+        for value in itertools.count():
+            keys = keys_rng.sample(range(200), 10)
+            own.upsert_arrow(pyarrow.table({"id": keys[:5], "v": [value] * 5}))
+            own.apply_arrow(pyarrow.table({"id": keys[5:]}), "delete_ignore")
+            written.update(dict.fromkeys(keys[:5], value) | dict.fromkeys(keys[5:]))
+            if stop.wait(0.02):
+                client.cluster.observe(own.client.cluster.latest_timestamp)
+                return
+
+    def consume(checkpoint_count: int, victim: Server | None = None) -> None:
+        while checkpoint_count > 0:
+            with table.changes(mirror.checkpoint, poll_interval=0.05) as stream:
+                for event in map(mirror.apply, itertools.islice(stream, rng.randint(2, 12))):
+                    if isinstance(event, Checkpoint):
+                        scanner = table.scanner().set_snapshot(event.timestamp).set_fault_tolerant()
+                        assert mirror.rows() == sorted(scanner.read_all_tuples())
+                        checkpoint_count -= 1
+                    elif victim is not None:
+                        victim.kill()       # within a round
+                        victim = None
+
+    with ThreadPoolExecutor(1) as pool:
+        writer = pool.submit(write)
+        try:
+            consume(4)
+            for _ in range(2):
+                leader = leader_of(cluster, table)
+                consume(8, leader)
+                leader.kill()
+                leader.start(f"--tserver_master_addrs={cluster.master_address}")
+                consume(4)
+        finally:
+            stop.set()
+        writer.result()
+    mirror.catch_up(table)
+    assert mirror.rows() == sorted(row for row in written.items() if row[1] is not None)
+
+
+def test_a_change_stream_sends_no_diff_scan_that_could_crash_kudu(client) -> None:
+    """See docs/differences.md: "A diff scan after the newest column was dropped"."""
+    table, mirror = new_table(client, "narrowed", replicas=1), Mirror()
+    table.insert_arrow(pyarrow.table({"id": [1, 2], "v": [1, 2]}))
+    mirror.catch_up(table)
+    table = client.new_table_alterer(table).drop_column("v").alter()
+    table.delete_arrow(pyarrow.table({"id": [1]}))
+    with pytest.raises(kudu.KuduNotSupported, match="add any nullable column"):
+        mirror.catch_up(table)
+    alterer = client.new_table_alterer(table)
+    alterer.add_column("v", "int64", default=7)
+    mirror.catch_up(alterer.alter())
+    assert mirror.rows() == [(2, 7)]

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import datetime
 import json
 import pickle
 import random
@@ -14,11 +15,13 @@ from mirror import Mirror, kinds
 from waiting import in_loop
 
 import kudu_storage.client as kudu
+from consensus.local.tables import schema_of
 from kudu_storage import Tablet
 from kudu_storage._native.scans.rowset import RowSetReader
-from kudu_storage.changes import Checkpoint, Upserted
+from kudu_storage.changes import Checkpoint, RangeDropped, Upserted
 from kudu_storage.changes.rounds import Layout, Rounds
 from kudu_storage.common.partition import PartitionSchema
+from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import CheckpointExpired, InvalidCheckpoint, TabletClosed, WrongType
 from kudu_storage.tablet.stores import disk_rowset
@@ -173,3 +176,11 @@ def test_a_diff_scan_reads_the_changed_rows_and_gathers_them_in_one_block(tablet
     [upserted] = [event for event in tablet.changes(checkpoint, follow=False) if isinstance(event, Upserted)]
     assert list(upserted.rows.tuples()) == [(key, "b") for key in range(7, 50_000, 5000)]
     assert sum(read_counts) == 10
+
+
+def test_a_range_gives_its_bounds_as_python_values_and_knows_its_rows():
+    schema = schema_of({"day": "unixtime_micros key", "host": "string key", "at": "unixtime_micros key"})
+    partitions, day = PartitionSchema(schema, (), (0, 1, 2)), datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)
+    event = RangeDropped((partitions.encode_range([cell_of(schema.columns[0], day), b"b", None]), b""), partitions)
+    assert (event.lower, event.upper) == ({"day": day, "host": "b", "at": -2**63}, {})
+    assert [event.contains({"day": day, "host": host, "at": day}) for host in "abc"] == [False, True, True]

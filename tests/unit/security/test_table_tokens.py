@@ -41,7 +41,7 @@ class Calls:
             return error.code
         finally:
             await connection.close()
-        return str(self.response.error) or None
+        return str(getattr(self.response, "error", "")) or None
 
     async def write(self, signed, *operations):
         return await self.call("Write", write_request([(op, (1, ...)) for op in operations], authz_token=signed))
@@ -123,3 +123,20 @@ async def test_superuser_lists_and_checksums_without_a_token_but_reads_no_rows(s
     assert await server.call("ListTablets", user="admin") is None
     assert await server.read("Checksum", None, "admin") is None
     assert await server.read("Scan", None, "admin") == RENEW
+
+
+@with_a_tablet
+async def test_only_a_reader_of_all_columns_learns_when_a_tablet_has_changed(server):
+    async def watch(signed, **fields):
+        return await server.call("WatchTablets", service="kudu_storage.ChangeService",
+                                 **{"tablet_ids": [TABLET.encode()], "since": 1, "authz_token": signed, **fields})
+
+    for signed, code in ((None, RENEW), (allowing(*ALL, user="bob"), RENEW), (allowing(*ALL, table="u"), RENEW),
+                         (allowing("insert"), FINAL), (allowing(columns=[1]), FINAL), (allowing(columns=[0, 1]), None)):
+        assert await watch(signed) == code
+    [last], now, unknown = server.response.last_changes, server.response.timestamp, 2**64 - 1
+    for fields, expected in (({"until": now}, [last]), ({"until": unknown}, [unknown]), ({"wait_ms": 1}, [last]),
+                             ({"tablet_ids": [b"\xff", TABLET.encode()]}, [unknown, last])):
+        assert await watch(allowing("scan"), **{"since": last + 1, "wait_ms": 10_000, **fields}) is None
+        assert server.response.last_changes == expected
+    assert await watch(allowing("scan"), tablet_ids=[]) == RpcCode.ERROR_INVALID_REQUEST

@@ -28,12 +28,12 @@ class _OutcomeUnknown(Exception):
 
 @workload()
 def alter_columns(run: Run, rng: random.Random) -> None:
-    _keep_changing(run, rng, [add_column, add_column, _drop_column, _rename_column, _rename_and_add_column])
+    _keep_changing(run, rng, COLUMN_CHANGES)
 
 
 @workload()
 def alter_ranges(run: Run, rng: random.Random) -> None:
-    _keep_changing(run, rng, [_add_range, _drop_range], needs_ranges=True)
+    _keep_changing(run, rng, RANGE_CHANGES, needs_ranges=True)
 
 
 @workload()
@@ -152,6 +152,10 @@ def _drop_range(user: User, table: Table, handle: kudu.Table) -> None:
         alterer.drop_range_partition(*range_bounds(number))
         with _ddl(user, table, "dropping a range", removes=[("range", number)], handle=handle):
             alterer.alter()
+
+
+COLUMN_CHANGES: list[Change] = [add_column, add_column, _drop_column, _rename_column, _rename_and_add_column]
+RANGE_CHANGES: list[Change] = [_add_range, _drop_range]
 
 
 # -- tables ------------------------------------------------------------------------------------------------------------

@@ -1,0 +1,92 @@
+"""A consumer of a change stream that is killed at any event. At each checkpoint it must hold that snapshot."""
+from __future__ import annotations
+
+import random
+from collections import defaultdict
+
+from mirror import Mirror
+
+import kudu_storage.client as kudu
+from kudu_storage.changes import Checkpoint
+from kudu_storage.common.hybrid_time import to_micros
+from kudu_storage.errors import CheckpointExpired, KuduNotSupported
+from sim.cluster.admin import flag_of
+from sim.cluster.model.rows import Read
+from sim.cluster.model.tables import RANGE_WIDTH, Snapshot, Table
+from sim.cluster.registry import workload
+from sim.cluster.run import Run, Violation
+from sim.cluster.workloads import ddl
+from sim.cluster.workloads.excuses import clocks_were_right
+from sim.cluster.workloads.reading import check_rows, read_snapshot
+from sim.cluster.workloads.users import User, connected
+from sim.cluster.workloads.writing import write_some
+from sim.cluster.world import EPOCH_S, note, now
+
+_EVENTS_MAX = 25
+
+
+@workload(weight=2)
+def follow_changes(run: Run, rng: random.Random) -> None:
+    """It also writes and alters the table, both between its streams and between their events."""
+    mirrors: dict[str, Mirror] = defaultdict(Mirror)
+    with connected(run, rng) as user, connected(run, rng) as consumer:
+        for table, handle in user.rounds(needs_ranges=rng.random() < 0.5):
+            write_some(user, table, handle)
+            if (own := consumer.open(table)) is None:
+                continue
+            mirror = mirrors[table.id]
+            oldest_s = now() if mirror.checkpoint is None else _taken_s(Checkpoint(mirror.checkpoint))
+            try:
+                with consumer.call("a change stream", table).judged():
+                    _consume(user, table, own, mirror)
+            except CheckpointExpired as error:
+                age_s = now() - oldest_s + 2 * run.world.clock_error_s_max
+                if not 0 <= flag_of(run, "tserver", "tablet_history_max_age_sec") < age_s + 1:
+                    raise Violation(f"a checkpoint expires within the history\n{table}: {error}") from None
+                run.counts["checkpoints that expired"] += 1
+                mirror.checkpoint = None
+            except KuduNotSupported:        # the soak has a server of Apache Kudu
+                mirror.checkpoint = None
+
+
+def _consume(user: User, table: Table, handle: kudu.Table, mirror: Mirror) -> None:
+    rng, run = user.rng, user.run
+    dropped = {number for number in table.writable_ranges
+               if table.has_ranges and ("range", number) not in table.possible}
+    with handle.changes(mirror.checkpoint, follow=rng.random() < 0.7) as stream:
+        for _, event in zip(range(rng.randint(1, _EVENTS_MAX)), stream, strict=False):
+            stored = mirror.checkpoint and Checkpoint(mirror.checkpoint).timestamp
+            mirror.apply(event)
+            run.counts[f"stream events: {type(event).__name__}"] += 1
+            if isinstance(event, Checkpoint):
+                note(f"{table} has a checkpoint at {event.timestamp}")
+                _check(user, table, mirror, event, dropped if event.timestamp != stored else set())
+            if run.is_calm or not table.is_live:
+                return
+            if rng.random() < 0.5 and (current := user.open(table)) is not None:
+                write_some(user, table, current)
+                if rng.random() < 0.2:
+                    changes = [*ddl.COLUMN_CHANGES, *ddl.RANGE_CHANGES * 2 * table.has_ranges, ddl.rename]
+                    ddl.change_table(user, table, current, rng.choice(changes))
+
+
+def _check(user: User, table: Table, mirror: Mirror, checkpoint: Checkpoint, dropped: set[int]) -> None:
+    """dropped: the ranges that were gone before the round's tablets were listed."""
+    rows, run = mirror.rows(), user.run
+    if stale := [row[0] for row in rows if row[0] // RANGE_WIDTH in dropped]:
+        raise Violation(f"a change stream keeps the rows of a dropped range\n{table}: {stale}")
+    if not clocks_were_right(run):
+        return
+    # A server whose clock is behind can write below the checkpoint into a range that is added after it.
+    is_exact = not (run.world.clock_error_s_max and table.has_ranges)
+    ranges = {row[0] // RANGE_WIDTH for row in rows}
+    read = Read("change stream", table.rows.before(checkpoint.timestamp), snapshot=checkpoint.timestamp,
+                covers=lambda key: is_exact or key // RANGE_WIDTH in ranges)
+    check_rows(user, table, read, mirror.schema.names, rows)
+    if is_exact and user.rng.random() < 0.5 and (handle := user.open(table)) is not None:
+        read_snapshot(user, table, handle,
+                      Snapshot(checkpoint.timestamp, {row[0]: row[1] for row in rows}, _taken_s(checkpoint)))
+
+
+def _taken_s(checkpoint: Checkpoint) -> float:
+    return to_micros(checkpoint.timestamp) / 1e6 - EPOCH_S
