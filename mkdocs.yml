@@ -52,12 +52,11 @@ plugins:
 nav:
   - Overview: index.md
   - quickstart.md
-  - Use a cluster: [client.md, row_files.md, cluster.md, testing.md, spark.md]
+  - Use a cluster: [client.md, sql.md, row_files.md, cluster.md, testing.md, spark.md]
   - Embed: [embedding.md, log.md, replica.md, rpc.md]
   - Operate: [operations.md, backup.md, tserver.md, master.md, rebalancing.md, repair.md, monitoring.md, metrics.md, security.md, scaling.md, commands.md, replay.md, tablet_copy.md]
   - Reference:
       - reference/client.md
-      - SQL and query engines: sql.md
       - reference/aio.md
       - reference/backup.md
       - reference/schema.md

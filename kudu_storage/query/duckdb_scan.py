@@ -61,7 +61,7 @@ class DuckDbScan:
 
     def __arrow_c_schema__(self) -> object:
         self._snapshots.begin_query()       # K2
-        declared = Schema((*self._placeholder, *map(_without_key, self.source.schema)))
+        declared = Schema((*self._placeholder, *map(_plain, self.source.schema)))
         return ArrowStream(declared, ()).__arrow_c_schema__()
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
@@ -83,7 +83,7 @@ class DuckDbScan:
         blocks = source.scan(names, predicates, None, self._snapshots.current())
         if len(names) < len(positions):
             place = positions.index(0)
-            parts = [_without_key(column) for column in schema]
+            parts = [_plain(column) for column in schema]
             schema = Schema((*parts[:place], _PLACEHOLDER, *parts[place:]))
             blocks = _with_placeholders(blocks, schema, place)
         return ArrowStream(schema, _interruptible(blocks)).__arrow_c_stream__(), True
@@ -95,9 +95,9 @@ class DuckDbScan:
             return PushedDown((), False)
 
 
-def _without_key(column: ColumnSchema) -> ColumnSchema:
-    """A schema's key columns must come first, so none may follow the placeholder."""
-    return replace(column, is_key=False) if column.is_key else column
+def _plain(column: ColumnSchema) -> ColumnSchema:
+    """Return a column that may follow the placeholder in a schema: one that is no key and has no ID."""
+    return replace(column, is_key=False, id=None) if column.is_key or column.id is not None else column
 
 
 def scan_base() -> type | None:

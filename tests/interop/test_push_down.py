@@ -1,0 +1,113 @@
+"""With push-down, each engine gets the same result as on the same rows in memory: from a tablet, and from servers."""
+from __future__ import annotations
+
+import os
+import random
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+from generated_filters import COLUMNS, TYPES, Filter, as_expression, as_sql, random_filter, rows
+from oracle import MiniCluster, require_kudu
+
+import kudu_storage.client as kudu
+from consensus.local import LocalCluster
+from consensus.local.tables import create_table, schema_of
+from kudu_storage import Tablet
+from kudu_storage.query.connection import connect
+
+pyarrow = pytest.importorskip("pyarrow")
+
+Reader = Callable[[Filter, list[str]], Any]
+FILTER_COUNT = 80 * int(os.environ.get("KUDU_STORAGE_EFFORT", "1"))
+EDGES = [Filter(kind, column, values) for column in ("single", "real") for kind, values in (
+    ("=", [1.0]), ("=", [0.0]), ("in", [-0.0, 0.5]), ("between", [1.0, 1.0]), (">=", [0.5]), ("<=", [-0.0]))]
+
+
+@pytest.fixture(scope="module", params=["embedded", "ours", "real"])
+def table(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
+    folder = tmp_path_factory.mktemp(request.param)
+    if request.param == "embedded":
+        with Tablet.open(folder / "t", create=schema_of(TYPES)) as tablet:
+            tablet.insert_arrow(frame_for(tablet).slice(0, 100))
+            tablet.flush()
+            tablet.insert_arrow(frame_for(tablet).slice(100))
+            yield tablet
+        return
+    with LocalCluster(1) if request.param == "ours" else MiniCluster(require_kudu(), folder, tservers=1) as cluster:
+        masters = cluster.master_addresses if request.param == "ours" else cluster.master_address
+        with kudu.connect(masters) as client:
+            partitioning = kudu.Partitioning().add_hash_partitions("tag", 2).set_range_partition_columns("id")
+            partitioning.add_range_partition_split([100])
+            made = create_table(client, "t", TYPES, replicas=1, partitioning=partitioning)
+            made.insert_arrow(frame_for(made))
+            yield made
+
+
+def frame_for(table: Any) -> Any:
+    return pyarrow.Table.from_pylist(rows(), pyarrow.schema(table))
+
+
+def compare(seed: int, in_memory: Reader, *pushed: Reader) -> None:
+    """Results are compared as text, in which NaN equals NaN and -0.0 differs from 0.0."""
+    chance, selective_count = random.Random(seed), 0
+    for one in [*EDGES, *(random_filter(chance) for _ in range(FILTER_COUNT))]:
+        columns = ["id", *chance.sample(list(COLUMNS)[1:], chance.randrange(3))]
+        try:
+            expected = sorted(map(repr, in_memory(one, columns)))
+        except Exception:       # the engine itself refuses to compare these types
+            continue
+        for read in pushed:
+            assert sorted(map(repr, read(one, columns))) == expected, as_sql(one)
+        selective_count += 0 < len(expected) < len(rows())
+    assert selective_count > FILTER_COUNT // 3
+
+
+def test_a_dataset_returns_what_a_table_in_memory_does(table: Any) -> None:
+    import pyarrow.compute
+    import pyarrow.dataset
+
+    def reader(dataset: Any) -> Reader:
+        return lambda one, columns: dataset.to_table(columns, as_expression(one, pyarrow.compute)).to_pylist()
+
+    compare(1, reader(pyarrow.dataset.dataset(frame_for(table))), reader(table.to_dataset()))
+
+
+@pytest.mark.frames
+def test_a_lazy_frame_returns_what_a_frame_in_memory_does(table: Any) -> None:
+    polars = pytest.importorskip("polars")
+
+    def reader(frame: Any) -> Reader:
+        return lambda one, columns: frame.filter(as_expression(one, polars)).select(columns).collect().rows()
+
+    compare(2, reader(polars.from_arrow(frame_for(table)).lazy()), reader(table.scan_polars()))
+
+
+@pytest.mark.frames
+def test_sql_returns_what_it_does_on_a_table_of_duckdb(table: Any) -> None:
+    duckdb = pytest.importorskip("duckdb")
+
+    class OneTable:
+        def names(self) -> list[str]:
+            return ["t"]
+
+        def open(self, _: str) -> Any:
+            return table._scan_source()
+
+    def reader(connection: Any) -> Reader:
+        connection.execute("SET TimeZone = 'America/St_Johns'")
+        return lambda one, columns: connection.execute(
+            f"SELECT {', '.join(f'{name}::VARCHAR' for name in columns)} FROM t WHERE {as_sql(one)}").fetchall()
+
+    with duckdb.connect() as native, duckdb.connect() as plain, connect(OneTable()) as named:
+        native.from_arrow(frame_for(table)).create("t")
+        plain.register("t", table)
+        compare(3, reader(native), reader(named), reader(plain))
+        for query in ("SELECT count(*) FROM t WHERE day < 'infinity' AND day > '-infinity'",
+                      "SELECT count(*) FROM t WHERE day >= DATE '10000-01-01'",
+                      "SELECT count(*) FROM t WHERE moment < 'infinity' AND tiny + 0.5 > 0",
+                      "SELECT count(*) FROM t WHERE text COLLATE NOCASE = 'AB'",
+                      "SELECT count(*), sum(a.cents) FROM t a JOIN t b ON a.real = b.real WHERE b.id < 9",
+                      "SELECT id FROM t ORDER BY real DESC, id LIMIT 5", "SELECT t::VARCHAR FROM t ORDER BY id",
+                      "SELECT column_name, column_type FROM (DESCRIBE t)"):
+            assert named.sql(query).fetchall() == plain.sql(query).fetchall() == native.sql(query).fetchall(), query
