@@ -701,12 +701,18 @@ class RowError(TabletError):
     """
 
     kind = "row"
+    code: ClassVar[int] = 4     # kudu.AppStatusPB.ErrorCode
 
     def __init__(self, operation: str, key: dict[str, object] | None, reason: str) -> None:
         self.operation = operation
         self.key = key
         self.reason = reason
         super().__init__(f"{operation} of row {key}: {reason}" if key is not None else f"{operation}: {reason}")
+
+    @property
+    def message(self) -> str:
+        """The `reason`, under the name that the errors of a cluster's session use."""
+        return self.reason
 
     def __reduce__(self) -> tuple[object, ...]:
         return (type(self), (self.operation, self.key, self.reason), self._state())
@@ -716,12 +722,14 @@ class RowExists(RowError):
     """An insert used a primary key that already exists."""
 
     kind = "row_exists"
+    code = 6
 
 
 class RowNotFound(RowError, LookupError):
     """An update or delete used a primary key that does not exist."""
 
     kind = "row_not_found"
+    code = 1
 
     def __str__(self) -> str:
         return KuduStorageError.__str__(self)
@@ -731,6 +739,7 @@ class RowImmutable(RowError):
     """An operation tried to change an immutable column."""
 
     kind = "row_immutable"
+    code = 20
 
 
 class RowInvalid(RowError, ValueError):

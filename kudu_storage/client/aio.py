@@ -11,31 +11,35 @@ It has the names of the synchronous client where both do the same, and its error
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+import datetime
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.arrow_writes import write_stream
-from kudu_storage.client.cluster.access import connection_options
-from kudu_storage.client.cluster.addresses import parse_addresses
+from kudu_storage.client.base_client import BaseClient
+from kudu_storage.client.client import Client as SynchronousClient
 from kudu_storage.client.cluster.cluster import Cluster
-from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
+from kudu_storage.client.cluster.tablet_scan import ScanSpec
+from kudu_storage.client.locations import TabletServerInfo
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.partitioning import Partitioning
 from kudu_storage.client.row_writer import RowWriter
-from kudu_storage.client.scanner import ScanSettings
-from kudu_storage.client.schema import for_a_cluster
-from kudu_storage.common.partial_row import PartialRow, Record
+from kudu_storage.client.scanner import BaseScanner
+from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read_token
+from kudu_storage.common.partial_row import Record
 from kudu_storage.common.row_codec import RowOp
 from kudu_storage.common.schema import Schema
 from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import TabletClosed, WrongLoop
 from kudu_storage.table.outcomes import WriteReport
-from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.predicates import Predicates
+from kudu_storage.table.result import DtypeBackend, Row, ScanResult, pandas_frame, polars_frame
 
 if TYPE_CHECKING:
     from kudu_storage.client.change_stream import AsyncChangeStream
@@ -44,8 +48,8 @@ _Batch = TypeVar("_Batch")
 _closing: set[asyncio.Task[None]] = set()
 
 
-class Client:
-    """An asyncio client, for the tasks of one event loop. Use `async with`, or call start() and close()."""
+class Client(BaseClient):
+    """An asyncio client, for the tasks of one event loop. Use `async with`, or await it and call close()."""
 
     def __init__(self, masters: str | Iterable[str], *, admin_timeout: float = 30.0, rpc_timeout: float = 10.0,
                  write_timeout: float = 30.0, **access: Any) -> None:
@@ -59,9 +63,8 @@ class Client:
             **access: `require_authentication`, `encryption_policy`, `jwt`, `trusted_certificates` and
                 `sasl_protocol_name`, as for the synchronous client.
         """
-        self._addresses = parse_addresses(masters)
-        self._admin_timeout, self._rpc_timeout, self.write_timeout = admin_timeout, rpc_timeout, write_timeout
-        self._options = connection_options(**access)
+        super().__init__(SynchronousClient, masters, admin_timeout, rpc_timeout, **access)
+        self.write_timeout = write_timeout
         self._cluster: Cluster | None = None
         self._loop: asyncio.AbstractEventLoop | None = None         # that start() ran on
         self.row_writers: WeakMembers[RowWriter] = WeakMembers()     # of its tables
@@ -85,7 +88,7 @@ class Client:
             _require_loop(self._loop)
         else:
             self._loop = asyncio.get_running_loop()
-            self._cluster = Cluster(self._addresses, self._options, rpc_timeout_s=self._rpc_timeout)
+            self._cluster = Cluster(self._addresses, self._options, rpc_timeout_s=self._rpc_timeout_s)
             try:
                 await self._cluster.masters.leader(self._deadline())
             except BaseException:
@@ -115,29 +118,61 @@ class Client:
                         trace: TracebackType | None) -> None:
         await self.close()
 
-    def _deadline(self) -> Deadline:
-        return Deadline(self._admin_timeout)
+    def __await__(self) -> Generator[Any, None, Self]:
+        return self.start().__await__()
 
+    async def list_tablet_servers(self) -> list[TabletServerInfo]:
+        """Return the tablet servers that are registered with the master."""
+        return await self._tablet_servers()
+
+    # -- tables --------------------------------------------------------------------------------------------------------
     async def table(self, name: str) -> Table:
         """Open a table by name. Raises KuduNotFound if it does not exist."""
-        return Table(self, await self.cluster.open_table(name, self._deadline()))
+        return await self.open_table(name)
+
+    async def open_table(self, name: str, table_id: str | None = None) -> Table:
+        """Open a table by `table_id` if that is given, otherwise by name. A rename does not change the ID."""
+        return Table(self, await self.cluster.open_table(name, self._deadline(), table_id=table_id))
+
+    async def table_exists(self, table_name: str) -> bool:
+        """Return whether a table of this name exists. Soft-deleted tables count as existing."""
+        return await self.cluster.catalog.has_table(table_name, self._deadline())
 
     async def create_table(self, table_name: str, schema: Schema, partitioning: Partitioning, *,
                            n_replicas: int | None = None, owner: str | None = None,
                            comment: str | None = None) -> Table:
         """Create a table, wait until its tablets have leaders, and return it."""
-        schema = for_a_cluster(schema)
-        await self.cluster.catalog.create(table_name, schema, partitioning.partitions(schema), self._deadline(),
-                                          num_replicas=n_replicas, owner=owner, comment=comment)
+        await self._create_table(table_name, schema, partitioning, n_replicas, owner, comment)
         return await self.table(table_name)
+
+    def new_table_alterer(self, table: Table) -> TableAlterer:
+        """Return a TableAlterer that collects alterations of the table."""
+        return TableAlterer(table)
 
     async def delete_table(self, table_name: str) -> None:
         """Drop a table with all its rows. Raises KuduNotFound if it does not exist."""
         await self.cluster.catalog.delete(table_name, self._deadline())
 
-    async def list_tables(self, match_substring: str = "") -> list[str]:
+    async def soft_delete_table(self, table_name: str, reserve_seconds: int | None = None) -> None:
+        """Drop a table so that recall_table() can restore it for `reserve_seconds`."""
+        await self.cluster.catalog.delete(table_name, self._deadline(), reserve_s=reserve_seconds or 0)
+
+    async def recall_table(self, table_id: str, new_table_name: str | None = None) -> None:
+        """Restore a soft-deleted table by its ID, optionally under a new name."""
+        await self.cluster.catalog.recall(table_id, self._deadline(), new_name=new_table_name)
+
+    async def list_tables(self, match_substring: str | None = "") -> list[str]:
         """Return the names of all tables, or of those whose names contain `match_substring`."""
-        return [table.name for table in await self.cluster.catalog.tables(self._deadline(), containing=match_substring)]
+        return await self._table_names(match_substring, soft_deleted=False)
+
+    async def list_soft_deleted_tables(self, match_substring: str | None = "") -> list[str]:
+        """Return the names of all soft-deleted tables, or of those whose names contain `match_substring`."""
+        return await self._table_names(match_substring, soft_deleted=True)
+
+    async def deserialize_token_into_scanner(self, serialized_token: bytes) -> Scanner:
+        """Return a scanner for a serialized scan token, which may come from any Kudu client."""
+        table, spec, tablets = await read_token(self.cluster, serialized_token, self._deadline())
+        return Scanner(Table(self, table), spec, tablets)
 
 
 def _require_loop(own: asyncio.AbstractEventLoop | None) -> None:
@@ -150,7 +185,7 @@ def _require_loop(own: asyncio.AbstractEventLoop | None) -> None:
 
 
 def connect(masters: str | Iterable[str], **settings: Any) -> Client:
-    """Return a Client for use with `async with`. The settings are the keyword arguments of Client."""
+    """Return a Client for `async with` or `await`. The settings are the keyword arguments of Client."""
     return Client(masters, **settings)
 
 
@@ -191,6 +226,22 @@ class Table(OpenTable):
         """Delete one row, given only its key columns. Awaiting the result raises RowNotFound if it is absent."""
         return self._write(RowOp.DELETE, record)
 
+    def insert_ignore(self, record: Record) -> Awaitable[None]:
+        """Insert one row unless its key already exists. Await the result."""
+        return self._write(RowOp.INSERT_IGNORE, record)
+
+    def upsert_ignore(self, record: Record) -> Awaitable[None]:
+        """Upsert one row, but leave the immutable columns of an existing row unchanged. Await the result."""
+        return self._write(RowOp.UPSERT_IGNORE, record)
+
+    def update_ignore(self, record: Record) -> Awaitable[None]:
+        """Update one row if its key exists. Await the result."""
+        return self._write(RowOp.UPDATE_IGNORE, record)
+
+    def delete_ignore(self, record: Record) -> Awaitable[None]:
+        """Delete one row if its key exists. Await the result."""
+        return self._write(RowOp.DELETE_IGNORE, record)
+
     async def apply_arrow(self, data: Any, kind: str = "upsert", *, timeout: float = 30.0,
                           error_limit: int = 1000) -> WriteReport:
         """Write one operation for each row of a data frame or Arrow stream, as the synchronous client does."""
@@ -205,7 +256,20 @@ class Table(OpenTable):
         """Upsert the rows of a data frame or Arrow stream; see apply_arrow()."""
         return await self.apply_arrow(data, "upsert", timeout=timeout, error_limit=error_limit)
 
+    async def delete_arrow(self, data: Any, *, timeout: float = 30.0, error_limit: int = 1000) -> WriteReport:
+        """Delete rows by key. `data` must have only the primary key columns; see apply_arrow()."""
+        return await self.apply_arrow(data, "delete", timeout=timeout, error_limit=error_limit)
+
     # -- rows out ------------------------------------------------------------------------------------------------------
+    async def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: float = 30.0) -> Row | None:
+        """Return the row with this primary key, or None, as the synchronous client does."""
+        return (await self.get_many([key], at=at, timeout=timeout))[0]
+
+    async def get_many(self, keys: Iterable[Any], *, at: int | datetime.datetime | None = None,
+                       timeout: float = 30.0) -> list[Row | None]:
+        """Return a row or None for each key, in the order given, as the synchronous client does."""
+        return await self._lookup(self.client.cluster, keys, at, timeout)
+
     def scanner(self) -> Scanner:
         """Create a scanner for the table."""
         return Scanner(self)
@@ -217,37 +281,72 @@ class Table(OpenTable):
 
         return AsyncChangeStream(self, since, follow, timeout, poll_interval)
 
+    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
+             limit: int | None = None) -> Scanner:
+        """Create and configure a scanner in one step: `await table.scan(table["v"] > 5, ["host"]).to_polars()`."""
+        return self.scanner()._configured(where, columns, limit)
+
+    def scan_token_builder(self) -> ScanTokenBuilder:
+        """Create a builder of scan tokens, which split a scan among tasks or processes."""
+        return ScanTokenBuilder(self)
+
+    async def count(self) -> int:
+        """Return the number of rows. No row data is transferred."""
+        return await self.scanner().count()
+
     async def to_arrow(self) -> ScanResult:
         """Return all rows in memory, in a form that any Arrow library can read."""
         return await self.scanner().to_arrow()
 
+    async def to_polars(self) -> Any:
+        """Return all rows as a polars.DataFrame."""
+        return await self.scanner().to_polars()
 
-class Scanner(ScanSettings[Table]):
-    """A scan of a table. `async for` yields its rows in batches that any Arrow library can read."""
+    async def to_pandas(self) -> Any:
+        """Return all rows as a pandas.DataFrame."""
+        return await self.scanner().to_pandas()
+
+
+class TableAlterer(TableChanges):
+    """Collects alterations of a table, which alter() applies. Created by Client.new_table_alterer()."""
 
     def __init__(self, table: Table) -> None:
         super().__init__(table)
-        self._client = table.client
-        self._limit: int | None = None
+        self._table = table
 
-    def set_limit(self, limit: int) -> Self:
-        """Return at most `limit` rows."""
-        if limit <= 0:
-            raise ValueError("Limit must be positive.")
-        return self._set(limit=int(limit))
+    async def alter(self) -> Table:
+        """Apply the alterations, and return the table opened with its new schema."""
+        self._require_changes()
+        table, client = self._table, self._table.client
+        await client.cluster.catalog.alter(table.info, self.put, client._deadline())
+        return await client.open_table(table.name, table.id)
 
-    def add_exclusive_upper_bound(self, bound: PartialRow | Record) -> Self:
-        """Read only rows whose primary key is less than `bound`."""
-        return self._upper_bound(bound)
+
+class Scanner(BaseScanner[Table]):
+    """A scan of a table. `async for` yields its rows in batches that any Arrow library can read.
+
+    Each loop, and each method that reads rows, is a scan of its own.
+    """
+
+    def _batches(self, spec: ScanSpec, made_of: Callable[[ColumnBlock], _Batch]) -> Batches[_Batch]:
+        self._scan = TableScan(self.table.client.cluster, self.table.info, spec, tablets=self._tablets)
+        return Batches(self._scan, made_of)
 
     def blocks(self) -> AsyncIterator[ColumnBlock]:
         """Iterate over the rows as column blocks. Leaving the loop early closes the scan."""
-        return Batches(TableScan(self._client.cluster, self.table.info, self._spec), lambda block: block)
+        return self._batches(self._spec, lambda block: block)
+
+    def xbatches(self) -> AsyncIterator[list[tuple[Any, ...]]]:
+        """Iterate over the rows in batches, each a list of tuples."""
+        return self._batches(self._spec, ColumnBlock.to_tuples)
 
     def __aiter__(self) -> AsyncIterator[ScanResult]:
         columns = self._spec.columns
-        return Batches(TableScan(self._client.cluster, self.table.info, self._spec),
-                       lambda block: ScanResult(columns, [block]))
+        return self._batches(self._spec, lambda block: ScanResult(columns, [block]))
+
+    async def count(self) -> int:
+        """Return the number of rows of the scan. No row is transferred."""
+        return sum([count async for count in self._batches(self._counting_spec, len)])
 
     async def to_arrow(self) -> ScanResult:
         """Return all rows in memory, in a form that any Arrow library can read."""
@@ -255,15 +354,34 @@ class Scanner(ScanSettings[Table]):
 
     async def to_tuples(self) -> list[tuple[Any, ...]]:
         """Return all rows as a list of tuples."""
-        return [row async for block in self.blocks() for row in block.to_tuples()]
+        return [row async for batch in self.xbatches() for row in batch]
+
+    read_all_tuples = to_tuples
 
     async def to_polars(self) -> Any:
         """Return all rows as a polars.DataFrame. Raises MissingExtra if polars is not installed."""
         return polars_frame(await self.to_arrow())
 
-    async def to_pandas(self, *, dtype_backend: DtypeBackend | None = None) -> Any:
-        """Return all rows as a pandas.DataFrame. Raises MissingExtra if pandas or pyarrow is not installed."""
-        return pandas_frame(await self.to_arrow(), dtype_backend)
+    async def to_pandas(self, index: str | None = None, coerce_float: bool = False, *,
+                        dtype_backend: DtypeBackend | None = None) -> Any:
+        """Return all rows as a pandas.DataFrame, as the synchronous client does."""
+        return pandas_frame(await self.to_arrow(), dtype_backend, index, coerce_float)
+
+
+class ScanToken(BaseScanToken[Table]):
+    """The part of a scan that reads one tablet. It is unpickled as a token of the synchronous client."""
+
+    def into_kudu_scanner(self) -> Scanner:
+        """Return a scanner for this token."""
+        return Scanner(self._table, self._spec, [self._tablet])
+
+
+class ScanTokenBuilder(BaseScanTokenBuilder[Table]):
+    """Configures a scan and splits it into scan tokens. Created by Table.scan_token_builder()."""
+
+    async def build(self) -> list[ScanToken]:
+        """Return one token for each tablet that may hold matching rows."""
+        return await self._tokens(ScanToken)
 
 
 class Batches(Generic[_Batch]):
@@ -314,4 +432,4 @@ async def gather(operations: Sequence[Awaitable[None]]) -> None:
             raise outcome
 
 
-__all__ = ["Client", "Scanner", "Table", "connect", "gather"]
+__all__ = ["Client", "ScanToken", "ScanTokenBuilder", "Scanner", "Table", "TableAlterer", "connect", "gather"]

@@ -170,6 +170,10 @@ class TableChanges:
         """Drop a range partition with its rows."""
         self._steps.append((_DROP_RANGE, RangePartition(lower_bound, upper_bound, lower_bound_type, upper_bound_type)))
 
+    def _require_changes(self) -> None:
+        if not self._steps and self._new_name is None and self._owner is None and self._comment is None:
+            raise _invalid("No alter steps provided")
+
     def put(self, request: pb.AlterTableRequestPB) -> Sequence[int]:
         """Fill a kudu.master.AlterTableRequestPB; gives the features that the master needs."""
         for field, value in (("new_table_name", self._new_name), ("new_table_owner", self._owner),
@@ -214,8 +218,7 @@ class TableAlterer(TableChanges):
 
     def alter(self) -> Table:
         """Apply the alterations, and return the table opened with its new schema."""
-        if not self._steps and self._new_name is None and self._owner is None and self._comment is None:
-            raise _invalid("No alter steps provided")
+        self._require_changes()
         return self._table.client.alter_table(self._table, self.put)
 
 

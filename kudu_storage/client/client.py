@@ -15,12 +15,11 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.client.alterer import TableAlterer
-from kudu_storage.client.cluster.access import connection_options
-from kudu_storage.client.cluster.addresses import Address, parse_addresses
+from kudu_storage.client.base_client import BaseClient
+from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.client.cluster.tablets import TabletServer as _Server
 from kudu_storage.client.locations import Replica, TokenTablet
 from kudu_storage.client.locations import TabletServerInfo as TabletServer
 from kudu_storage.client.operations import (
@@ -36,14 +35,11 @@ from kudu_storage.client.operations import (
 )
 from kudu_storage.client.partitioning import EXCLUSIVE_BOUND, INCLUSIVE_BOUND, Partitioning, RangePartition
 from kudu_storage.client.scanner import RowBatch, Scanner
-from kudu_storage.client.schema import for_a_cluster
 from kudu_storage.client.session import KuduError, Session
-from kudu_storage.client.settings import ClientSettings
 from kudu_storage.client.shared_loop import SharedLoop
 from kudu_storage.client.table import Column, Table
 from kudu_storage.client.time_delta import TimeDelta
 from kudu_storage.client.tokens import ScanToken, ScanTokenBuilder, scanner_of
-from kudu_storage.client.util import from_hybridtime
 from kudu_storage.common.partial_row import PartialRow
 from kudu_storage.common.process_end import Finalizer
 from kudu_storage.common.process_lock import process_lock
@@ -68,7 +64,7 @@ CLIENT_SUPPORTS_PANDAS: Final = True
 Tablet = TokenTablet
 
 
-class Client:
+class Client(BaseClient):
     """A synchronous client for a Kudu cluster. It can be shared between threads, as can its tables and sessions.
 
     Args:
@@ -82,21 +78,14 @@ class Client:
         trusted_certificates: The CA certificates (PEM) of the servers to which the JWT may be sent.
     """
 
-    def __init__(self, addr_or_addrs: str | Iterable[str], admin_timeout_ms: int | None = None,
-                 rpc_timeout_ms: int | None = None, sasl_protocol_name: str | None = None,
+    def __init__(self, addr_or_addrs: str | Iterable[str], admin_timeout_ms: float | None = None,
+                 rpc_timeout_ms: float | None = None, sasl_protocol_name: str | None = None,
                  require_authentication: bool = False, encryption_policy: int = ENCRYPTION_OPTIONAL,
                  jwt: str | None = None, trusted_certificates: Iterable[str | bytes] | None = None) -> None:
-        self._addresses = parse_addresses(addr_or_addrs)
-        self._admin_timeout_s = (admin_timeout_ms or 30_000) / 1000
-        self._rpc_timeout_s = (rpc_timeout_ms or 10_000) / 1000
-        given = trusted_certificates or ()
-        trusted_certificates = (given,) if isinstance(given, str | bytes) else tuple(given)
-        self._options = connection_options(
-            require_authentication=require_authentication, encryption_policy=encryption_policy, jwt=jwt,
-            trusted_certificates=trusted_certificates, sasl_protocol_name=sasl_protocol_name)
-        self.settings = ClientSettings(
-            Client, tuple(self.master_addrs), admin_timeout_ms, rpc_timeout_ms, sasl_protocol_name,
-            bool(require_authentication), encryption_policy, trusted_certificates, has_jwt=bool(jwt))
+        super().__init__(
+            Client, addr_or_addrs, (admin_timeout_ms or 30_000) / 1000, (rpc_timeout_ms or 10_000) / 1000,
+            sasl_protocol_name=sasl_protocol_name, require_authentication=require_authentication,
+            encryption_policy=encryption_policy, jwt=jwt, trusted_certificates=trusted_certificates)
         self._sessions: WeakMembers[Session] = WeakMembers()
         self._databases: dict[int, Database] = {}       # of sql(), by process: DuckDB's threads do not survive a fork
         self._row_estimates: dict[str, tuple[float, int | None]] = {}       # see scan_source.py
@@ -143,7 +132,7 @@ class Client:
     def _admin(self, act: Callable[[Deadline], Awaitable[_Result]]) -> _Result:
         """Run `act` with the timeout for admin operations, and return its result."""
         async def timed() -> _Result:
-            return await act(Deadline(self._admin_timeout_s))
+            return await act(self._deadline())
 
         return self.run(timed())
 
@@ -182,28 +171,10 @@ class Client:
         """Close. After an exception manual sessions are not flushed, and errors of the others are logged."""
         self._close(after_exception=kind is not None)
 
-    def __repr__(self) -> str:
-        return f"<Client of {', '.join(self.master_addrs)}>"
-
     # -- the cluster ---------------------------------------------------------------------------------------------------
-    @property
-    def master_addrs(self) -> list[str]:
-        """The addresses of the masters, as `host:port`."""
-        return [str(address) for address in self._addresses]
-
-    @property
-    def is_multimaster(self) -> bool:
-        """Whether the client was given more than one master address."""
-        return len(self._addresses) > 1
-
     def list_tablet_servers(self) -> list[TabletServer]:
         """Return the tablet servers that are registered with the master."""
-        servers = self._admin(self.cluster.catalog.tablet_servers)
-        return [TabletServer(_Server(server.uuid, server.addresses[0], server.location)) for server in servers]
-
-    def latest_observed_timestamp(self) -> datetime.datetime:
-        """Return a UTC time, for Scanner.set_snapshot(), that is after everything this client wrote or read."""
-        return from_hybridtime(self.cluster.latest_timestamp)
+        return self.run(self._tablet_servers())
 
     # -- tables --------------------------------------------------------------------------------------------------------
     def create_table(self, table_name: str, schema: Schema, partitioning: Partitioning, n_replicas: int | None = None,
@@ -221,10 +192,7 @@ class Client:
         Raises:
             KuduBadStatus: The table already exists, or the master rejected its definition.
         """
-        schema = for_a_cluster(schema)
-        partitions = partitioning.partitions(schema)
-        self._admin(lambda deadline: self.cluster.catalog.create(
-            table_name, schema, partitions, deadline, num_replicas=n_replicas, owner=owner, comment=comment))
+        self.run(self._create_table(table_name, schema, partitioning, n_replicas, owner, comment))
 
     def delete_table(self, table_name: str) -> None:
         """Drop a table with all its rows. Raises KuduNotFound if it does not exist."""
@@ -256,16 +224,11 @@ class Client:
 
     def list_tables(self, match_substring: str | None = None) -> list[str]:
         """Return the names of all tables, or of those whose names contain `match_substring`."""
-        return self._names(match_substring, soft_deleted=False)
+        return self.run(self._table_names(match_substring, soft_deleted=False))
 
     def list_soft_deleted_tables(self, match_substring: str | None = None) -> list[str]:
         """Return the names of all soft-deleted tables, or of those whose names contain `match_substring`."""
-        return self._names(match_substring, soft_deleted=True)
-
-    def _names(self, containing: str | None, *, soft_deleted: bool) -> list[str]:
-        found = self._admin(lambda deadline: self.cluster.catalog.tables(
-            deadline, containing=containing or "", soft_deleted=soft_deleted))
-        return [table.name for table in found]
+        return self.run(self._table_names(match_substring, soft_deleted=True))
 
     def new_table_alterer(self, table: Table) -> TableAlterer:
         """Return a TableAlterer that collects alterations of the table."""

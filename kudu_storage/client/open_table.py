@@ -2,10 +2,15 @@
 from __future__ import annotations
 
 import datetime
+from collections.abc import Coroutine, Iterable
 from dataclasses import replace
+from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from kudu_storage.client.cluster.lookups import TableKeys, look_up
+from kudu_storage.common.arguments import bounded, items, seconds
 from kudu_storage.common.cell_text import type_name
+from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
 from kudu_storage.common.plain_values import plain_value
 from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.row_values import cell_value
@@ -15,7 +20,9 @@ from kudu_storage.table import predicates
 from kudu_storage.table.predicates import Predicate, PredicateKind
 
 if TYPE_CHECKING:
+    from kudu_storage.client.cluster.cluster import Cluster
     from kudu_storage.client.cluster.tables import TableInfo
+    from kudu_storage.table.result import Row
 
 
 class Column(predicates.Column):
@@ -91,6 +98,19 @@ class OpenTable:
     def comment(self) -> str:
         """The table's comment."""
         return self.info.comment
+
+    @cached_property
+    def _keys(self) -> TableKeys:
+        return TableKeys(self.info)
+
+    def _lookup(self, cluster: Cluster, keys: Iterable[Any], at: int | datetime.datetime | None,
+                timeout: float) -> Coroutine[Any, Any, list[Row | None]]:
+        """Check the arguments of get_many() on the caller's thread, and return the work for the event loop."""
+        wanted = self._keys.wanted(items(keys, "keys", "get_many([key])"))
+        snapshot = None if at is None else bounded(hybrid_time_of(at), "a snapshot time", 0, TIMESTAMP_MAX)
+        if (timeout_s := seconds(timeout)) is None:
+            raise InvalidArgument("a lookup needs a timeout", advice="a number of seconds")
+        return look_up(cluster, self.info, wanted, snapshot, timeout_s)
 
     def __len__(self) -> int:
         """Return the number of columns, as kudu-python does."""

@@ -37,16 +37,16 @@ from kudu_storage.client.locations import TabletServerInfo
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.scan_pass import ScanPass, scanner_closed
 from kudu_storage.common.hybrid_time import from_micros
-from kudu_storage.common.keys import encode_key
-from kudu_storage.common.partial_row import PartialRow, Record
+from kudu_storage.common.partial_row import PartialRow, Record, encoded_key_of
 from kudu_storage.common.schema import Schema
 from kudu_storage.common.weak_members import WeakMembers
-from kudu_storage.errors import ClusterError, KuduNotFound, WrongType
+from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
 from kudu_storage.table.predicates import Predicates, predicates_in
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
 
 if TYPE_CHECKING:
     from kudu_storage.client.table import Table
+    from kudu_storage.table.protocols import ScannerProtocol
 
 _Table = TypeVar("_Table", bound=OpenTable)
 # Listed in the order of kudu-python's numbers.
@@ -156,28 +156,77 @@ class ScanSettings(Generic[_Table]):
         return self._set(upper_key=min(self._spec.upper_key or key, key))
 
     def _key(self, bound: PartialRow | Record) -> bytes:
-        schema = self.table.info.client_schema
-        row = bound if isinstance(bound, PartialRow) else PartialRow(schema, bound)
-        cells = row.cells()
-        missing = [column.name for i, column in enumerate(schema.key_columns) if i not in cells]
-        if missing:
-            raise statuses.cluster_error(statuses.INVALID_ARGUMENT,
-                                         f"All key columns must be set: {', '.join(missing)}")
-        return encode_key(schema, [cells[i] for i in range(schema.key_column_count)])
+        row = bound if isinstance(bound, PartialRow) else PartialRow(self.table.info.client_schema, bound)
+        try:
+            return encoded_key_of(row)
+        except InvalidArgument as error:
+            raise statuses.cluster_error(statuses.INVALID_ARGUMENT, error.detail) from None
 
 
-class Scanner(ScanSettings["Table"]):
+class BaseScanner(ScanSettings[_Table]):
+    """What the synchronous and the asyncio scanner share. `spec` and `tablets` come from a scan token."""
+
+    def __init__(self, table: _Table, spec: ScanSpec | None = None, tablets: list[Tablet] | None = None) -> None:
+        super().__init__(table)
+        if spec is not None:
+            self._spec = spec
+        self._tablets = tablets
+        self._scan: TableScan | None = None         # the last one opened, for its server and metrics
+
+    def set_limit(self, limit: int) -> Self:
+        """Return at most `limit` rows."""
+        if limit <= 0:
+            raise ValueError("Limit must be positive.")
+        return self._set(limit=int(limit))
+
+    def set_timeout_ms(self, ms: int) -> Self:
+        """Set the timeout for fetching each batch, in milliseconds."""
+        return self._set(timeout_s=max(int(ms), 1) / 1000)
+
+    def add_exclusive_upper_bound(self, bound: PartialRow | Record) -> Self:
+        """Read only rows whose primary key is less than `bound`."""
+        return self._upper_bound(bound)
+
+    @property
+    def schema(self) -> Schema:
+        """The schema of the rows that the scan returns."""
+        return self._spec.columns
+
+    def get_projection_schema(self) -> Schema:
+        """Return the schema of the rows that the scan returns."""
+        return self._spec.columns
+
+    def get_current_server(self) -> TabletServerInfo:
+        """Return the tablet server that sent the last batch, or on which the scan was opened."""
+        if self._scan is None or self._scan.server is None:
+            raise statuses.cluster_error(statuses.ILLEGAL_STATE, "Scanner is not open")
+        return TabletServerInfo(self._scan.server)
+
+    def get_resource_metrics(self) -> dict[str, int]:
+        """Return the resources that the scan has used on the servers so far, by metric name."""
+        return {name: 0 for name in _METRICS} | (self._scan.metrics.totals if self._scan is not None else {})
+
+    def _configured(self, where: Predicates | None, columns: str | Sequence[str] | None, limit: int | None) -> Self:
+        """Apply the arguments of Table.scan()."""
+        if where is not None:
+            self.add_predicate(where)
+        if columns is not None:
+            self.set_projected_column_names(columns)
+        return self if limit is None else self.set_limit(limit)
+
+    @property
+    def _counting_spec(self) -> ScanSpec:
+        return replace(self._spec, columns=self._spec.columns.project([]))
+
+
+class Scanner(BaseScanner["Table"]):
     """A scan of a table, created by Table.scanner(). Configure it, then read its rows.
 
     The first read opens the scanner; its settings cannot change after that.
     """
 
     def __init__(self, table: Table, spec: ScanSpec | None = None, tablets: list[Tablet] | None = None) -> None:
-        super().__init__(table)
-        if spec is not None:
-            self._spec = spec
-        self._tablets = tablets
-        self._scan: TableScan | None = None         # the last one opened, for its server and metrics
+        super().__init__(table, spec, tablets)
         self._cursor: ScanPass | None = None        # the pass that is read in parts (U1)
         self._was_read_in_parts = False
         self._is_divided = False                    # among several readers (U4)
@@ -191,20 +240,6 @@ class Scanner(ScanSettings["Table"]):
         if self._scan is not None:
             raise statuses.cluster_error(statuses.ILLEGAL_STATE, "Scanner is already open",
                                          advice="configure the scanner before open()")
-
-    def set_limit(self, limit: int) -> None:
-        """Return at most `limit` rows."""
-        if limit <= 0:
-            raise ValueError("Limit must be positive.")
-        self._set(limit=int(limit))
-
-    def set_timeout_ms(self, ms: int) -> Self:
-        """Set the timeout for fetching each batch, in milliseconds."""
-        return self._set(timeout_s=max(int(ms), 1) / 1000)
-
-    def add_exclusive_upper_bound(self, bound: PartialRow | Record) -> Self:
-        """Read only rows whose primary key is less than `bound`."""
-        return self._upper_bound(bound)
 
     # -- reading -------------------------------------------------------------------------------------------------------
     def open(self) -> Self:
@@ -328,7 +363,7 @@ class Scanner(ScanSettings["Table"]):
         with self._turn:
             if self._is_closed:
                 raise scanner_closed()
-            scan_pass = self._open_pass(replace(self._spec, columns=self._spec.columns.project([])))
+            scan_pass = self._open_pass(self._counting_spec)
             if self._cursor is None:
                 self._scan = scan_pass.scan
         return sum(len(block) for block in scan_pass.blocks(may_pause=False))
@@ -379,33 +414,11 @@ class Scanner(ScanSettings["Table"]):
         Raises:
             MissingExtra: pandas or pyarrow is not installed.
         """
-        frame = pandas_frame(self.to_arrow(), dtype_backend)
-        if coerce_float:
-            for column in self._spec.columns:
-                if column.type.is_decimal:
-                    frame[column.name] = frame[column.name].astype(float)
-        return frame if index is None else frame.set_index(index)
+        return pandas_frame(self.to_arrow(), dtype_backend, index, coerce_float)
 
-    # -- what is known of it -------------------------------------------------------------------------------------------
-    @property
-    def schema(self) -> Schema:
-        """The schema of the rows that the scan returns."""
-        return self._spec.columns
 
-    def get_projection_schema(self) -> Schema:
-        """Return the schema of the rows that the scan returns."""
-        return self._spec.columns
-
-    def get_current_server(self) -> TabletServerInfo:
-        """Return the tablet server that sent the last batch, or on which the scan was opened."""
-        if self._scan is None or self._scan.server is None:
-            raise statuses.cluster_error(statuses.ILLEGAL_STATE, "Scanner is not open")
-        return TabletServerInfo(self._scan.server)
-
-    def get_resource_metrics(self) -> dict[str, int]:
-        """Return the resources that the scan has used on the servers so far, by metric name."""
-        return {name: 0 for name in _METRICS} | (self._scan.metrics.totals if self._scan is not None else {})
-
+if TYPE_CHECKING:
+    _conforms: type[ScannerProtocol] = Scanner
 
 _METRICS: Final = ("cfile_cache_miss_bytes", "cfile_cache_hit_bytes", "bytes_read", "queue_duration_nanos",
                    "total_duration_nanos", "cpu_user_nanos", "cpu_system_nanos")

@@ -46,6 +46,7 @@ from kudu_storage.table.operations import FlushMode
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
+    from kudu_storage.table.protocols import SessionProtocol
 
 _log = logging.getLogger(__name__)
 FLUSH_MODES: Final[tuple[FlushMode, ...]] = ("sync", "background", "manual")        # by kudu-python's numbers
@@ -133,6 +134,11 @@ class Session:
                              "process", count)
 
     # -- settings ------------------------------------------------------------------------------------------------------
+    @property
+    def flush_mode(self) -> FlushMode:
+        """The flush mode: "manual", "sync" or "background"."""
+        return self._mode
+
     def set_flush_mode(self, flush_mode: str | int = "manual") -> None:
         """Set the flush mode: "manual", "sync" or "background". Raises KuduBadStatus if writes are pending."""
         mode = flush_mode_of(flush_mode)
@@ -220,6 +226,10 @@ class Session:
         if self._take_had_errors() or had_errors:
             raise statuses.cluster_error(statuses.IO_ERROR, _FLUSH_FAILED)
 
+    def close(self) -> None:
+        """Flush for the last time, as the end of a `with` block does. A session holds nothing else."""
+        self.flush()
+
     def __enter__(self) -> Self:
         return self
 
@@ -267,6 +277,14 @@ class Session:
         self._own()
         with uninterrupted, self._lock:
             return bool(self._gathering or self._sent)
+
+    @property
+    def pending_count(self) -> int:
+        """The number of operations that are buffered or in flight."""
+        self._own()
+        with uninterrupted, self._lock:
+            return len(self._gathering) + sum(batch.rows.count for sending in self._sent for batches in sending.tables
+                                              for batch in batches if not batch.has_outcome)
 
     def get_pending_errors(self) -> tuple[list[KuduError], bool]:
         """Return and clear the errors of failed operations.
@@ -393,6 +411,9 @@ class Session:
             self._errors += errors[:room]
             self._overflowed |= len(errors) > room
 
+
+if TYPE_CHECKING:
+    _conforms: type[SessionProtocol] = Session
 
 _sessions: WeakMembers[Session] = WeakMembers()
 

@@ -1,4 +1,4 @@
-"""The arguments of a synchronous client without its secrets, so that another process can connect in the same way."""
+"""The arguments of a client without its secrets, so that another process can connect in the same way."""
 from __future__ import annotations
 
 import weakref
@@ -17,8 +17,8 @@ class ClientSettings:
 
     client_class: type[Client]
     masters: tuple[str, ...]
-    admin_timeout_ms: int | None
-    rpc_timeout_ms: int | None
+    admin_timeout_ms: float | None
+    rpc_timeout_ms: float | None
     sasl_protocol_name: str | None
     require_authentication: bool
     encryption_policy: int

@@ -1,7 +1,8 @@
 """An open table of the synchronous client: row operations, bulk writes and scans."""
 from __future__ import annotations
 
-from collections.abc import Sequence
+import datetime
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from kudu_storage.client.arrow_writes import write_frame
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from kudu_storage.client.cluster.tables import TableInfo
     from kudu_storage.query.source import Source
     from kudu_storage.table.predicates import Predicates
-    from kudu_storage.table.result import ScanResult
+    from kudu_storage.table.result import Row, ScanResult
 
 
 class Table(OpenTable, Scannable):
@@ -124,6 +125,29 @@ class Table(OpenTable, Scannable):
         return self.apply_arrow(data, "delete", timeout=timeout, error_limit=error_limit)
 
     # -- rows out ------------------------------------------------------------------------------------------------------
+    def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: float = 30.0) -> Row | None:
+        """Return the row with this primary key, or None.
+
+        Args:
+            key: A value, a sequence of values, or a dict by column name.
+            at: An earlier hybrid time, or a datetime with a time zone. By default, the tablet's leader returns its
+                latest row, which includes this client's writes.
+            timeout: The timeout in seconds.
+
+        Raises:
+            InvalidArgument: The key does not fit the table's key columns.
+            KuduBadStatus: The table or one of its columns is gone, `at` is outside its history, or the time is over.
+        """
+        return self.get_many([key], at=at, timeout=timeout)[0]
+
+    def get_many(self, keys: Iterable[Any], *, at: int | datetime.datetime | None = None,
+                 timeout: float = 30.0) -> list[Row | None]:
+        """Like get(), for several keys: return a row or None for each, in the order given.
+
+        All tablets are asked at the same time. Their rows are from one snapshot only if `at` is given.
+        """
+        return self.client.run(self._lookup(self.client.cluster, keys, at, timeout))
+
     def scanner(self) -> Scanner:
         """Create a scanner for the table."""
         return Scanner(self)
@@ -131,14 +155,7 @@ class Table(OpenTable, Scannable):
     def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
              limit: int | None = None) -> Scanner:
         """Create and configure a scanner in one step: `table.scan(table["v"] > 5, ["host"]).to_polars()`."""
-        scanner = self.scanner()
-        if where is not None:
-            scanner.add_predicate(where)
-        if columns is not None:
-            scanner.set_projected_column_names(columns)
-        if limit is not None:
-            scanner.set_limit(limit)
-        return scanner
+        return self.scanner()._configured(where, columns, limit)
 
     def count(self) -> int:
         """Return the number of rows. No row data is transferred."""

@@ -4,15 +4,16 @@ A token is a kudu.client.ScanTokenPB, which the Java and C++ clients write and r
 """
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo, partitions_message, table_info_of_token
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LEADER_ONLY, ScanSpec
-from kudu_storage.client.cluster.tablets import Tablet, TabletServer
+from kudu_storage.client.cluster.tablets import Tablet, TabletMap, TabletServer
 from kudu_storage.client.cluster.wire_predicates import put_predicate
 from kudu_storage.client.locations import TokenTablet
 from kudu_storage.client.scanner import Scanner, ScanSettings
@@ -25,23 +26,23 @@ from kudu_storage.table.partition_pruner import Pruner
 if TYPE_CHECKING:
     from typing import Self
 
+    from kudu_storage.client import aio
     from kudu_storage.client.client import Client
+    from kudu_storage.client.cluster.cluster import Cluster
     from kudu_storage.client.settings import ClientSettings
     from kudu_storage.client.table import Table
 
+_Table = TypeVar("_Table", bound="Table | aio.Table")
+_Token = TypeVar("_Token")
 _LEADER, _FOLLOWER = 1, 0           # kudu.consensus.RaftPeerPB.Role
 
 
-class ScanToken:
-    """The part of a scan that reads one tablet. It can be pickled or serialized for another process."""
+class BaseScanToken(Generic[_Table]):
+    """What the scan tokens of both clients share."""
 
-    def __init__(self, table: Table, tablet: Tablet, spec: ScanSpec) -> None:
+    def __init__(self, table: _Table, tablet: Tablet, spec: ScanSpec) -> None:
         self._table, self._tablet, self._spec = table, tablet, spec
         self._propagated_timestamp = table.client.cluster.latest_timestamp
-
-    def into_kudu_scanner(self) -> Scanner:
-        """Return a scanner for this token."""
-        return Scanner(self._table, self._spec, [self._tablet])
 
     def tablet(self) -> TokenTablet:
         """Return the tablet that the token reads, with the locations of its replicas."""
@@ -51,13 +52,21 @@ class ScanToken:
         """Return the token as bytes, which this client and Kudu's Java and C++ clients can read."""
         return _message_of(self._table.info, self._tablet, self._spec, self._propagated_timestamp)
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return ReceivedScanToken, (self._table.client.settings, self.serialize())
+
+
+class ScanToken(BaseScanToken["Table"]):
+    """The part of a scan that reads one tablet. It can be pickled or serialized for another process."""
+
+    def into_kudu_scanner(self) -> Scanner:
+        """Return a scanner for this token."""
+        return Scanner(self._table, self._spec, [self._tablet])
+
     @staticmethod
     def deserialize_into_scanner(client: Client, serialized_token: bytes) -> Scanner:
         """Return a scanner for a serialized token."""
         return scanner_of(client, serialized_token)
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return ReceivedScanToken, (self._table.client.settings, self.serialize())
 
 
 class ReceivedScanToken(ScanToken):
@@ -83,8 +92,8 @@ class ReceivedScanToken(ScanToken):
         return ReceivedScanToken, (self._settings, self._serialized)
 
 
-class ScanTokenBuilder(ScanSettings["Table"]):
-    """Configures a scan and splits it into scan tokens. Created by Table.scan_token_builder()."""
+class BaseScanTokenBuilder(ScanSettings[_Table]):
+    """What the scan token builders of both clients share."""
 
     def set_timeout_millis(self, millis: int) -> Self:
         """Set the timeout for fetching each batch, in milliseconds."""
@@ -96,24 +105,28 @@ class ScanTokenBuilder(ScanSettings["Table"]):
         """Read only rows whose primary key is less than `bound`."""
         return self._upper_bound(bound)
 
-    def build(self) -> list[ScanToken]:
-        """Return one token for each tablet that may hold matching rows."""
-        return self.table.client.run(self._tokens())
-
-    async def _tokens(self) -> list[ScanToken]:
+    async def _tokens(self, kind: Callable[[_Table, Tablet, ScanSpec], _Token]) -> list[_Token]:
         deadline = Deadline(self._spec.timeout_s)
         tablets, spec = await self._tablets(deadline), self._spec
         if spec.read_mode == AT_SNAPSHOT and spec.snapshot is None and tablets:
             # Each tablet would choose its own time, and the tokens would show rows of different moments.
             # A snapshot excludes its own timestamp, which may be that of this client's last write.
             spec = replace(spec, snapshot=1 + await self.table.client.cluster.now(tablets, deadline))
-        return [ScanToken(self.table, tablet, spec) for tablet in tablets]
+        return [kind(self.table, tablet, spec) for tablet in tablets]
 
     async def _tablets(self, deadline: Deadline) -> list[Tablet]:
         locations = self.table.client.cluster.locations
         found = await locations.map_of(self.table.info, deadline, newer_than=deadline.began_at)
         pruner = Pruner(found.partition_schema, self._spec.predicates)
         return [tablet for tablet in found.tablets if pruner.may_match(tablet.partition)]
+
+
+class ScanTokenBuilder(BaseScanTokenBuilder["Table"]):
+    """Configures a scan and splits it into scan tokens. Created by Table.scan_token_builder()."""
+
+    def build(self) -> list[ScanToken]:
+        """Return one token for each tablet that may hold matching rows."""
+        return self.table.client.run(self._tokens(ScanToken))
 
 
 # -- the message -------------------------------------------------------------------------------------------------------
@@ -171,25 +184,32 @@ def _put_tablet(tablet: Tablet, message: pb.TabletMetadataPB) -> None:
 
 def scanner_of(client: Client, serialized_token: bytes) -> Scanner:
     """Return the scanner that a token describes, whichever client created the token."""
+    table, spec, tablets = client._admin(lambda deadline: read_token(client.cluster, serialized_token, deadline))
+    return Scanner(client.table_from(table), spec, tablets)
+
+
+async def read_token(cluster: Cluster, serialized_token: bytes,
+                     deadline: Deadline) -> tuple[TableInfo, ScanSpec, list[Tablet]]:
+    """Return what a token reads. The masters are asked only for what it does not say."""
     message = pb.ScanTokenPB.FromString(serialized_token)
     if message.feature_flags:
         raise KuduNotSupported("scan token requires features not supported by this client version",
                                status="Not implemented", code=statuses.NOT_SUPPORTED)
     if message.HasField("table_metadata"):
-        table = client.table_from(table_info_of_token(message.table_metadata))
+        table = table_info_of_token(message.table_metadata)
     else:
-        table = client.open_table(message.table_name, message.table_id or None)
+        table = await cluster.open_table(message.table_name, deadline, table_id=message.table_id or None)
     if message.HasField("authz_token"):
-        client.cluster.keep_authz_token(table.id, message.authz_token.SerializeToString())
-    client.cluster.observe(message.propagated_timestamp)    # READ_YOUR_WRITES sees the writes of the token's builder
-    spec = _spec_of(table.info, message)
-    tablets = [_tablet_of(message.tablet_metadata)] if message.HasField("tablet_metadata") \
-        else client.run(_between(table, message.lower_bound_partition_key, message.upper_bound_partition_key))
-    return Scanner(table, spec, tablets)
+        cluster.keep_authz_token(table.id, message.authz_token.SerializeToString())
+    cluster.observe(message.propagated_timestamp)       # READ_YOUR_WRITES sees the writes of the token's builder
+    spec = _spec_of(table, message)
+    if message.HasField("tablet_metadata"):
+        return table, spec, [_tablet_of(message.tablet_metadata)]
+    found = await cluster.locations.map_of(table, deadline)
+    return table, spec, _between(found, message.lower_bound_partition_key, message.upper_bound_partition_key)
 
 
-async def _between(table: Table, lower: bytes, upper: bytes) -> list[Tablet]:
-    found = await table.client.cluster.locations.map_of(table.info, Deadline(30.0))
+def _between(found: TabletMap, lower: bytes, upper: bytes) -> list[Tablet]:
     return [tablet for tablet in found.tablets if (not upper or tablet.partition.start < upper)
             and (not tablet.partition.end or tablet.partition.end > lower)]
 

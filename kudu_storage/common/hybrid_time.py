@@ -1,8 +1,11 @@
 """Hybrid time: Kudu's timestamps (clock/hybrid_clock.cc). An int: microseconds since 1970 << 12 | logical counter."""
 from __future__ import annotations
 
+import operator
 from datetime import UTC, datetime, timedelta
 from typing import Final
+
+from kudu_storage.errors import InvalidArgument, WrongType
 
 LOGICAL_BITS: Final = 12
 # Kudu's Timestamp::kMax. A snapshot at this time holds every operation.
@@ -23,3 +26,15 @@ def to_micros(timestamp: int) -> int:
 def to_datetime(timestamp: int) -> datetime:
     """The wall-clock part of a hybrid time as an aware datetime (UTC). Raises OverflowError beyond the year 9999."""
     return _EPOCH + timedelta(microseconds=to_micros(timestamp))
+
+
+def hybrid_time_of(at: int | datetime) -> int:
+    """Convert a hybrid time or a datetime with a time zone to a hybrid time. Raises InvalidArgument."""
+    if not isinstance(at, datetime):
+        if isinstance(at, bool) or not hasattr(at, "__index__"):
+            raise WrongType(f"{at!r:.80} is not a valid snapshot time",
+                            advice="a hybrid time, or a datetime with a time zone")
+        return operator.index(at)
+    if at.utcoffset() is None:
+        raise InvalidArgument(f"{at!r} has no time zone")
+    return from_micros((at - _EPOCH) // timedelta(microseconds=1))

@@ -90,6 +90,10 @@ class ScanResult:
         for block in self.blocks:
             yield from block.to_tuples()
 
+    def as_tuples(self) -> list[tuple[Any, ...]]:
+        """Return the rows as a list of tuples."""
+        return list(self.tuples())
+
     def __repr__(self) -> str:
         return f"<ScanResult of {self.num_rows} rows, {self.num_columns} columns>"
 
@@ -107,8 +111,18 @@ def polars_frame(result: ScanResult) -> Any:
     return frame
 
 
-def pandas_frame(result: ScanResult, dtype_backend: DtypeBackend | None = None) -> Any:
+def pandas_frame(result: ScanResult, dtype_backend: DtypeBackend | None = None, index: str | None = None,
+                 coerce_float: bool = False) -> Any:
     """Convert the result to a pandas.DataFrame; see Scanner.to_pandas(). Raises MissingExtra."""
+    frame = _typed_frame(result, dtype_backend)
+    if coerce_float:
+        for column in result.schema:
+            if column.type.is_decimal:
+                frame[column.name] = frame[column.name].astype(float)
+    return frame if index is None else frame.set_index(index)
+
+
+def _typed_frame(result: ScanResult, dtype_backend: DtypeBackend | None) -> Any:
     try:
         import pandas
         import pyarrow

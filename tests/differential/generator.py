@@ -36,7 +36,7 @@ class Generator:
         """Each request must be performed before the next one is drawn."""
         rng = self._rng
         weights = {self._create: 1, self._change_catalog: 2, self._write: 14, self._write_frame: 3, self._alter: 7,
-                   self._scan: 14, self._use_tokens: 3, self._note_time: 3, self._diff_scan: 3}
+                   self._scan: 14, self._use_tokens: 3, self._note_time: 3, self._diff_scan: 3, self._look_up: 5}
         restarts = rng.sample(range(step_count // 3, step_count), restart_count)
         for number in range(step_count):
             self._live = self._real.list_tables()["live"]
@@ -229,6 +229,11 @@ class Generator:
         label, table = self._table()
         limit = {"limit": self._rng.choice((1, 2, 10))} if self._rng.random() < 0.2 else {}
         yield _request("scan", table=label, **limit, **self._scan_settings(table))
+
+    def _look_up(self) -> Iterator[Request]:
+        rng, (label, table) = self._rng, self._table()
+        keys = [self._key(table, "delete") for _ in range(rng.choice((2, 5, 30)))]
+        yield _request("look_up", table=label, keys=keys, snapshot=rng.choice((None, None, *self._timestamps[-2:])))
 
     def _use_tokens(self) -> Iterator[Request]:
         if not self._tokens or self._rng.random() < 0.6:

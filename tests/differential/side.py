@@ -219,6 +219,11 @@ class Side:
             return [_short(row) for row in rows]
         return len(rows) if limit else _sorted(rows)
 
+    def look_up(self, table: str, keys: Sequence[Fields], snapshot: str | None = None) -> list[str]:
+        """One key alone and a list of keys are different requests."""
+        opened, at = self.tables[table], snapshot and self._timestamps[snapshot]
+        return [_short(row) for row in (opened.get(keys[0], at=at), *opened.get_many(keys, at=at))]
+
     def build_tokens(self, table: str, label: str, **settings: Any) -> int:
         tokens = self._configure(self.tables[table].scan_token_builder(), **settings).build()
         self._tokens[label] = [token.serialize() for token in tokens]

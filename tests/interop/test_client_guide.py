@@ -19,7 +19,7 @@ def cluster(kudu: KuduBinaries, tmp_path_factory: pytest.TempPathFactory) -> Ite
         yield found
 
 
-@pytest.mark.parametrize("page", ["docs/quickstart.md", "docs/client.md"])
+@pytest.mark.parametrize("page", ["docs/quickstart.md", "docs/client.md", "docs/lookups.md"])
 def test_the_samples_run_as_they_stand_there(page: str, cluster: MiniCluster, tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, RUNNER, page], cwd=tmp_path, capture_output=True, text=True, timeout=120,
                           check=False, env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path)),

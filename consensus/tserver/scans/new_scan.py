@@ -14,7 +14,7 @@ from consensus.tserver.scans.selections import VALUE_BYTES, selection_of
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
-from kudu_storage.tablet.scans.served_scan import Batch, Form, ReadPoint, Selection, ServedScan, row_at_once
+from kudu_storage.tablet.scans.served_scan import Batch, Form, ReadPoint, Selection, ServedScan, rows_at_once
 
 READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = 1, 2, 3       # kudu.ReadMode
 UNORDERED, ORDERED = 1, 2                                       # kudu.OrderMode
@@ -33,9 +33,9 @@ class NewScan:
         self._ordered = message.order_mode == ORDERED
         if message.order_mode != UNORDERED and not (self._ordered and message.read_mode == READ_AT_SNAPSHOT):
             raise bad_spec("a scan must be UNORDERED, or ORDERED with the read mode READ_AT_SNAPSHOT")
-        self._schema = tablet.rows.schema
-        self._selection = (selection_of(message, self._schema, ordered=self._ordered) if key is None
-                           else Selection((), key, key + b"\0", None, key))
+        self._layout = tablet.rows.view.layout
+        self._selection = (selection_of(message, self._layout, ordered=self._ordered) if key is None
+                           else Selection((), key, key + b"\0", None, [key]))
         self._form: Form = "checksum" if is_checksum else _form_of(message.row_format_flags)
         self._since: int | None = message.snap_start_timestamp if message.HasField("snap_start_timestamp") else None
 
@@ -90,18 +90,18 @@ class NewScan:
         snapshot.
         """
         point, selection = self._read_point(at), self._selection
-        if point.view.schema is not self._schema:       # it was altered while the scan waited
-            selection = selection_of(self._message, point.view.schema, ordered=self._ordered)
+        if point.view.layout is not self._layout:       # it was altered while the scan waited
+            selection = selection_of(self._message, point.view.layout, ordered=self._ordered)
         projection = self._columns.projection(point.view.layout, ordered=self._ordered, is_diff=self._since is not None)
         return ServedScan(point, projection, selection, self._form, cache_blocks=self._message.cache_blocks)
 
-    def at_once(self, at: int | None) -> Batch | None:
-        """Return the complete result of a single-key scan, or None if that needs a file. Also raises READ_ERRORS."""
-        point, key = self._read_point(at), self._selection.key
-        if key is None or point.view.schema is not self._schema:
+    def at_once(self, at: int | None, size_bytes: int) -> Batch | None:
+        """Return the complete result of a short scan, or None if it needs a worker. Also raises READ_ERRORS."""
+        point = self._read_point(at)
+        if self._since is not None or point.view.layout is not self._layout:
             return None
         projection = self._columns.projection(point.view.layout, ordered=self._ordered, is_diff=False)
-        return row_at_once(point, projection, key, self._form)
+        return rows_at_once(point, projection, self._selection, self._form, size_bytes)
 
     def _read_point(self, at: int | None) -> ReadPoint:
         try:

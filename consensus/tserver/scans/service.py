@@ -2,7 +2,7 @@
 
  C1  The RPCs of one scanner run one at a time. One that fails, is cancelled or is out of sequence ends the scanner, so
      no client skips rows that it never received.
- C2  The event loop itself reads only a single key from memory, which takes less time than a thread switch. A scan that
+ C2  The event loop itself reads only a few rows from memory, which takes less time than a thread switch. A scan that
      needs no more than that gets its response at once, without a task or a scanner.
  C3  While a response is being sent, a worker prepares the next one, of the same size.
 """
@@ -123,20 +123,20 @@ class ScanService:
 
     def _scan_at_once(self, call: Request, request: pb.ScanRequestPB,
                       response: pb.ScanResponsePB) -> list[memoryview] | None:
-        """Serve a single-key scan in the event loop (C2). Returns None to leave the RPC, and any error, to _scan()."""
+        """Serve a short scan in the event loop (C2). Returns None to leave the RPC, and any error, to _scan()."""
+        size_bytes = self._batch_bytes(request)
         if (len(call.message) > _SMALL_REQUEST_BYTES or request.call_seq_id or request.HasField("scanner_id")
-                or self.quiescing or call.peer.unsent_bytes > UNSENT_BYTES_MAX or not self._batch_bytes(request)
+                or self.quiescing or call.peer.unsent_bytes > UNSENT_BYTES_MAX or not size_bytes
                 or self._options.scanner_inject_latency_on_each_batch_ms):
             return None
         received_ns, asked = time.monotonic_ns(), request.new_scan_request
         try:
             tablet = self._tablet(call, asked.tablet_id)
-            key = key_of(asked, tablet.rows.schema)
-            if key is None or must_catch_up(asked, tablet):
+            if must_catch_up(asked, tablet):
                 return None
-            new = NewScan(asked, tablet, False, key)
+            new = NewScan(asked, tablet, False, key_of(asked, tablet.rows.schema))
             at = new.pick_timestamp(self._clock)
-            batch = new.at_once(at) if at is None or at <= tablet.clean_time else None
+            batch = new.at_once(at, size_bytes) if at is None or at <= tablet.clean_time else None
         except (TabletRefusal, *READ_ERRORS):
             return None
         if batch is None:

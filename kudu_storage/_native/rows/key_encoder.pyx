@@ -1,12 +1,13 @@
 """Encodes primary keys from Python values for lookups: a fast version of common/keys.py. The GIL serialises callers."""
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.list cimport PyList_GET_ITEM
 from cpython.long cimport PyLong_CheckExact
 from libc.stdint cimport int32_t, uint8_t, uint32_t
 
 from kudu_storage._native.columns.block cimport stored_bytes, stored_integer
 from kudu_storage._native.rows.layout cimport RowLayout
 from kudu_storage._native.rows.decoded_row cimport RowScratch, encode_key
+
+from collections.abc import Mapping
 
 from kudu_storage.common.plain_values import fitting_value
 from kudu_storage.errors import InvalidArgument
@@ -19,6 +20,7 @@ cdef class KeyEncoder:
     cdef RowLayout layout
     cdef RowScratch scratch
     cdef list described
+    cdef list names
     cdef list plain             # by key column: it is an INT8 to INT64
 
     def __cinit__(self, RowLayout layout not None):
@@ -26,19 +28,36 @@ cdef class KeyEncoder:
         self.scratch = RowScratch()
         self.scratch.reserve(max(layout.info.column_count, 1))
         self.described = list(layout.schema.key_columns)
+        self.names = [column.name for column in self.described]
         self.plain = [c.type.name in ("INT8", "INT16", "INT32", "INT64") for c in self.described]
 
-    def encode(self, values not None):
+    def encode(self, key):
+        return self.encode_cells(self.cells_of(key))
+
+    cpdef tuple cells_of(self, key):
         cdef int32_t i
-        cdef list cells = []
+        if not isinstance(key, (tuple, list)):
+            key = (key,) if isinstance(key, (int, str)) or not isinstance(key, Mapping) else self._in_order(key)
+        if len(key) != len(self.described):
+            raise InvalidArgument(f"the primary key has {len(self.described)} columns, got {len(key)} values")
+        return tuple([self._cell(i, key[i]) for i in range(<int32_t> len(self.described))])
+
+    cdef list _in_order(self, by_name):
+        if by_name.keys() != set(self.names):
+            raise InvalidArgument(f"the primary key columns are {', '.join(self.names)}, got "
+                                  f"{', '.join(map(str, by_name))}")
+        return [by_name[name] for name in self.names]
+
+    cpdef bytes encode_cells(self, tuple cells):
+        cdef int32_t i
         cdef bytes cell
-        if len(values) != len(self.described):
-            raise InvalidArgument(f"the primary key has {len(self.described)} columns, got {len(values)} values")
-        for i in range(<int32_t> len(self.described)):
-            cells.append(self._cell(i, values[i]))
+        if len(cells) != len(self.described):
+            raise InvalidArgument(f"the primary key has {len(self.described)} columns, got {len(cells)} cells")
         # No Python code runs from here on until the key is copied: the scratch is this call's.
         for i in range(<int32_t> len(cells)):
-            cell = <bytes> PyList_GET_ITEM(cells, i)
+            cell = cells[i]
+            if self.layout.info.columns[i].width not in (0, len(cell)):
+                raise InvalidArgument(f"key column {self.names[i]!r} has a cell of the wrong size: {len(cell)} bytes")
             self.scratch.row.cells[i] = <const uint8_t*> PyBytes_AS_STRING(cell)
             self.scratch.row.sizes[i] = <uint32_t> PyBytes_GET_SIZE(cell)
         if not encode_key(&self.layout.info, &self.scratch.row):

@@ -3,6 +3,7 @@ from typing import Any
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.memrowset.memrowset import MemRowSet
+from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.schema import Schema
@@ -21,6 +22,8 @@ class PointReader:
     def __init__(self, layout: RowLayout, row_type: type[tuple[Any, ...]]) -> None: ...
     @property
     def layout(self) -> RowLayout: ...
+    @property
+    def keys(self) -> KeyEncoder: ...
     def get(self, stores: KeyedStores, snapshot: Snapshot, key: object) -> Any:
         """The row, or None."""
     def get_many(self, stores: KeyedStores, snapshot: Snapshot, keys: Iterable[object]) -> list[Any]:
@@ -28,10 +31,11 @@ class PointReader:
     def contains(self, stores: KeyedStores, snapshot: Snapshot, key: object) -> bool: ...
 
 class BlockReader(PointReader):
-    """Gives a row as a block of the named columns. Without `waits` it raises BlockingIOError where it needs a file."""
+    """Gives rows as a block of the named columns. Without `waits` it raises BlockingIOError where it needs a file."""
 
     def __init__(self, layout: RowLayout, names: Sequence[str], *, waits: bool) -> None: ...
     @property
     def schema(self) -> Schema: ...
-    def find(self, stores: KeyedStores, snapshot: Snapshot, key: bytes) -> ColumnBlock | None:
-        """By an encoded key."""
+    def find(self, stores: KeyedStores, snapshot: Snapshot, keys: list[bytes],
+             first: int = 0) -> tuple[ColumnBlock, int]:
+        """Look up some encoded keys from index `first` on. Returns their rows, and the index of the next key."""

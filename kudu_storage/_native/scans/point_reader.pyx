@@ -32,8 +32,6 @@ from kudu_storage._native.memrowset.lookup cimport find_in_memory
 from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_UNSET
 from kudu_storage._native.scans.point_rows cimport CellOwner, StoredRows, cell_owner_release
 
-from collections.abc import Mapping
-
 from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage.errors import BadFormat, InvalidArgument
 
@@ -44,7 +42,8 @@ cdef extern from "Python.h":
     void PyObject_GC_UnTrack(object tracked)
 
 cdef enum:
-    KEYS_A_TURN = 256               # of get_many(), between two offers of the GIL
+    KEYS_A_TURN = 256               # of get_many(), between two offers of the GIL; and of one find()
+    BLOCK_BYTES = 1 << 20           # of byte strings, after which find() takes no further key
 
 cdef enum ValueWay:
     WAY_GENERAL = 0
@@ -142,8 +141,7 @@ cdef class PointReader:
     """
     cdef readonly RowLayout layout
     cdef object row_type
-    cdef object keys                # KeyEncoder
-    cdef list key_names
+    cdef readonly object keys       # KeyEncoder
     cdef uint32_t key_width        # of a key that is one plain integer, else 0
     cdef list described
     cdef list kinds
@@ -161,7 +159,6 @@ cdef class PointReader:
         self.keys = KeyEncoder(layout)
         self.described = list(layout.schema)
         self.kinds = [column.type.name for column in self.described]
-        self.key_names = [column.name for column in layout.schema.key_columns]
         self.column_count = layout.info.column_count
         self.ways = <ValueWay*> calloc(<size_t> self.column_count + 1, sizeof(ValueWay))
         if self.ways == NULL:
@@ -171,7 +168,7 @@ cdef class PointReader:
                 self.ways[i] = WAY_INTEGER
             elif self.kinds[i] in ("STRING", "VARCHAR"):
                 self.ways[i] = WAY_TEXT
-        if len(self.key_names) == 1 and self.ways[0] == WAY_INTEGER:
+        if layout.info.key_count == 1 and self.ways[0] == WAY_INTEGER:
             self.key_width = layout.info.columns[0].width
 
     def __dealloc__(self):
@@ -179,10 +176,10 @@ cdef class PointReader:
 
     # -- what Python calls -----------------------------------------------------------------------------------------
     def get(self, KeyedStores stores not None, Snapshot snapshot not None, key):
-        return self._find(stores, &snapshot.info, self._encode(key), True)
+        return self._find(stores, &snapshot.info, self._encode(key), True, None)
 
     def contains(self, KeyedStores stores not None, Snapshot snapshot not None, key):
-        return self._find(stores, &snapshot.info, self._encode(key), False) is not None
+        return self._find(stores, &snapshot.info, self._encode(key), False, None) is not None
 
     def get_many(self, KeyedStores stores not None, Snapshot snapshot not None, keys not None):
         cdef list encoded = [self._encode(key) for key in keys]
@@ -194,7 +191,7 @@ cdef class PointReader:
         try:
             _in_key_order(encoded, asked)
             for i in range(len(encoded)):
-                found[asked[i].place] = self._find(stores, &snapshot.info, <bytes> encoded[asked[i].place], True)
+                found[asked[i].place] = self._find(stores, &snapshot.info, <bytes> encoded[asked[i].place], True, None)
                 if i % KEYS_A_TURN == KEYS_A_TURN - 1:
                     PyErr_CheckSignals()
                     with nogil:
@@ -218,18 +215,11 @@ cdef class PointReader:
                     encoded[i] = <uint8_t> (number >> (8 * (self.key_width - 1 - i)))
                 encoded[0] ^= 0x80
                 return PyBytes_FromStringAndSize(<const char*> encoded, self.key_width)
-        if isinstance(key, (tuple, list)):
-            return self.keys.encode(key)
-        if not isinstance(key, Mapping):
-            return self.keys.encode((key,))
-        if key.keys() != set(self.key_names):
-            raise InvalidArgument(f"the primary key columns are {', '.join(self.key_names)}, got "
-                                  f"{', '.join(map(str, key))}")
-        return self.keys.encode([key[name] for name in self.key_names])
+        return self.keys.encode(key)
 
     # -- rows ------------------------------------------------------------------------------------------------------
-    cdef object _find(self, KeyedStores stores, const SnapshotInfo* snapshot, bytes key, bint wanted):
-        """The row, or None. Not `wanted`: anything but None, if there is one."""
+    cdef object _find(self, KeyedStores stores, const SnapshotInfo* snapshot, bytes key, bint wanted, ColumnBlock into):
+        """The row, or None. Not `wanted`: anything but None, if there is one. `into` is for a BlockReader."""
         cdef FoundCell* cells
         cdef MemRowSet rows
         if stores.layout is not self.layout:
@@ -241,13 +231,13 @@ cdef class PointReader:
         try:
             for rows in stores.memory:
                 if rows.row_count and find_in_memory(rows, &self.layout.info, snapshot, key, cells):
-                    return self._row(cells, None, 0) if wanted else True
-            return self._find_on_disk(stores, snapshot, key, cells, wanted)
+                    return self._row(cells, None, 0, into) if wanted else True
+            return self._find_on_disk(stores, snapshot, key, cells, wanted, into)
         finally:
             free(cells)
 
     cdef object _find_on_disk(self, KeyedStores stores, const SnapshotInfo* snapshot, bytes key, FoundCell* cells,
-                              bint wanted):
+                              bint wanted, ColumnBlock into):
         cdef const uint8_t* data = <const uint8_t*> PyBytes_AS_STRING(key)
         cdef size_t size = PyBytes_GET_SIZE(key)
         cdef uint64_t key_hash
@@ -265,12 +255,13 @@ cdef class PointReader:
             rows = stores._rows_at(place, self.waits)
             row = rows.find(data, size, key_hash, self.waits)
             if row >= 0:
-                found = self._read(rows, <uint64_t> row, snapshot, cells, wanted)
+                found = self._read(rows, <uint64_t> row, snapshot, cells, wanted, into)
                 if found is not None:
                     return found
         return None
 
-    cdef object _read(self, StoredRows rows, uint64_t row, const SnapshotInfo* snapshot, FoundCell* cells, bint wanted):
+    cdef object _read(self, StoredRows rows, uint64_t row, const SnapshotInfo* snapshot, FoundCell* cells, bint wanted,
+                      ColumnBlock into):
         """None: it is dead at the snapshot."""
         cdef RowDeltas deltas
         memset(&deltas, 0, sizeof(RowDeltas))
@@ -278,11 +269,11 @@ cdef class PointReader:
         try:
             if not rows.settle(row, snapshot, &deltas, cells, self.waits):
                 return None
-            return self._row(cells, rows, row) if wanted else True
+            return self._row(cells, rows, row, into) if wanted else True
         finally:
             row_deltas_free(&deltas)
 
-    cdef object _row(self, const FoundCell* cells, StoredRows rows, uint64_t row):
+    cdef object _row(self, const FoundCell* cells, StoredRows rows, uint64_t row, ColumnBlock into):
         """The cells as values; those unset are read from the base data of `rows`."""
         cdef object made = PyType_GenericAlloc(<PyTypeObject*> self.row_type, self.column_count)
         cdef object value
@@ -327,7 +318,7 @@ cdef class PointReader:
 
 
 cdef class BlockReader(PointReader):
-    """Gives a row as a block. Only the files of the named columns are read."""
+    """Gives rows as a block. Only the files of the named columns are read."""
     cdef readonly object schema
     cdef list places                # of the block's columns in the layout
 
@@ -337,44 +328,68 @@ cdef class BlockReader(PointReader):
         self.places = [layout.schema.find(name) for name in names]
         self.waits = waits
 
-    def find(self, KeyedStores stores not None, Snapshot snapshot not None, bytes key not None):
-        return self._find(stores, &snapshot.info, key, True)
+    def find(self, KeyedStores stores not None, Snapshot snapshot not None, list keys not None, size_t first=0):
+        cdef size_t at = first, end = min(<size_t> len(keys), first + KEYS_A_TURN)
+        cdef ColumnBlock block = self._new_block(<int64_t> (end - min(first, end)))
+        while at < end and not _is_full(block.buffers):
+            self._find(stores, &snapshot.info, <bytes?> keys[at], True, block)
+            at += 1
+        return block, at
 
-    cdef object _row(self, const FoundCell* cells, StoredRows rows, uint64_t row):
+    cdef ColumnBlock _new_block(self, int64_t row_capacity):
         cdef ColumnBlock made = ColumnBlock.blank()
-        cdef BlockBuffers* block = block_new(<int32_t> len(self.places), 1)
+        cdef const ColumnLayout* info
+        cdef int32_t i
+        made.buffers, made.schema = block_new(<int32_t> len(self.places), row_capacity), self.schema
+        if made.buffers == NULL:
+            raise MemoryError()
+        for i in range(made.buffers.column_count):
+            info = &self.layout.info.columns[<int32_t> self.places[i]]
+            if block_init_column(made.buffers, i, KIND_FIXED if info.width else KIND_BINARY, info.width, info.nullable) < 0:
+                raise MemoryError()
+        return made
+
+    cdef object _row(self, const FoundCell* cells, StoredRows rows, uint64_t row, ColumnBlock into):
+        """Appends it to a block that has room."""
         cdef FoundCell cell
         cdef CellOwner owner
         cdef int32_t i, place
-        if block == NULL:
-            raise MemoryError()
-        made.buffers, made.schema = block, self.schema
+        if into is None:
+            raise InvalidArgument("a block reader gives rows through find() only")
         owner.unpacked, owner.read = NULL, NULL
-        for i in range(block.column_count):
+        for i in range(into.buffers.column_count):
             place = self.places[i]
             cell = cells[place]
             try:
                 if cell.state == CELL_UNSET:
                     rows.base_cell(place, row, &cell, &owner, self.waits)
-                self._put(block, i, &self.layout.info.columns[place], &cell)
+                self._put(into.buffers, i, &self.layout.info.columns[place], &cell)
             finally:
                 cell_owner_release(&owner)
-        block.row_count = 1
-        return made
+        into.buffers.row_count += 1
+        return into
 
     cdef int _put(self, BlockBuffers* block, int32_t i, const ColumnLayout* info, const FoundCell* cell) except -1:
         cdef ColumnBuffers* column = &block.columns[i]
+        cdef int64_t row = block.row_count
         cdef bint is_null = cell.state == CELL_NULL
         if not info.nullable if is_null else info.width and cell.size != info.width:
             raise BadFormat(f"a stored cell does not match the type of column {self.schema.columns[i].name!r}")
-        if block_init_column(block, i, KIND_FIXED if info.width else KIND_BINARY, info.width, is_null) < 0:
-            raise MemoryError()
         if is_null:
-            column.validity[0], column.null_count = 0, 1
+            column.validity[row >> 3] &= ~(<uint8_t> (1 << (row & 7)))
+            column.null_count += 1
         elif info.width:
-            memcpy(column.values, cell.data, info.width)
-        elif cell.size:
-            if block_append_bytes(column, cell.data, cell.size) < 0:
-                raise MemoryError()
-            column.offsets[1] = <int32_t> cell.size
+            memcpy(column.values + row * info.width, cell.data, info.width)
+        elif block_append_bytes(column, cell.data, cell.size) < 0:
+            raise MemoryError()
+        if not info.width:
+            column.offsets[row + 1] = <int32_t> column.data_bytes
         return 0
+
+
+cdef bint _is_full(const BlockBuffers* block) noexcept nogil:
+    cdef size_t size = 0
+    cdef int32_t i
+    for i in range(block.column_count):
+        size += block.columns[i].data_bytes
+    return size >= BLOCK_BYTES

@@ -29,13 +29,13 @@ if TYPE_CHECKING:
 
 AT_ONCE: Final = 4
 # A scan that begins looks for new tablets if the map is older: ranges may have been added by others.
-_FRESH_S: Final = 1.0
+MAP_FRESH_S: Final = 1.0
 
 
 async def tablets_with_matches(cluster: Cluster, table: TableInfo, spec: ScanSpec) -> list[Tablet]:
     """The tablets that may have rows for the scan, in the order of their partitions."""
     now = asyncio.get_running_loop().time()
-    found = await cluster.locations.map_of(table, Deadline(spec.timeout_s), newer_than=now - _FRESH_S)
+    found = await cluster.locations.map_of(table, Deadline(spec.timeout_s), newer_than=now - MAP_FRESH_S)
     pruner = Pruner(found.partition_schema, spec.predicates)
     return [tablet for tablet in found.tablets if pruner.may_match(tablet.partition)]
 

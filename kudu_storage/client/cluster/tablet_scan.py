@@ -4,6 +4,7 @@
  S2  A response that was read ahead can wait indefinitely: its timeout starts when the reader asks for it.
  S3  A scan that has returned no row yet restarts on another replica. A fault-tolerant (ordered) scan resumes after its
      last row, at the same snapshot. Any other fails with an error that says so, since a reader must get each row once.
+     Only the reader of a lookup (`ScanSpec.keys`) accepts a row twice, so that scan always restarts.
  S4  A server that rejected an RPC as too busy did not execute it, so the same scanner is asked again.
  S5  The latest rows come from the replica that the master names as the leader, and include all of this client's writes.
      Other replicas may lack acknowledged rows, and so may a new leader at first: it is sent a timestamp to wait for.
@@ -36,7 +37,7 @@ from kudu_storage.client.cluster.retry_policy import Next, after_call, after_tab
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
-from kudu_storage.client.cluster.wire_predicates import put_predicate
+from kudu_storage.client.cluster.wire_predicates import put_keys, put_predicate
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import CallTimeout, ClusterError, RequestRefused, RpcError
 from kudu_storage.protos import pb
@@ -65,6 +66,7 @@ class ScanSpec:
     columns: Schema                             # without ids, in the order wanted
     predicates: tuple[Predicate, ...] = ()
     wire_predicates: tuple[bytes, ...] = ()     # kudu.ColumnPredicatePB, of scan tokens
+    keys: Sequence[tuple[bytes, ...]] = ()      # raw cells; the rows with these keys, and perhaps others
     lower_key: bytes = b""
     upper_key: bytes = b""                      # empty: open
     read_mode: int = LATEST
@@ -251,6 +253,11 @@ class TabletScan:
         """Whether a replica first waits until it has all rows, so that a follower is as good as the leader (S5)."""
         return self.snapshot is not None or self.spec.read_mode != LATEST
 
+    @property
+    def _can_move(self) -> bool:
+        """Whether the scan may go on with another scanner (S3)."""
+        return self.spec.by_key or bool(self.spec.keys) or not self._rows
+
     async def _choose(self, deadline: Deadline, what: str) -> TabletServer:
         """Choose a replica for a new scanner, asking the master if necessary."""
         server = self._candidate() or await self._cluster.locations.leader_of(self.tablet, deadline, what,
@@ -280,7 +287,6 @@ class TabletScan:
     async def _within(self, call: _ScanCall, deadline: Deadline, what: str) -> Answer:
         """Await the response. Raises CallTimeout at the deadline, or if the server hangs and the scan can fail over."""
         server, response = call
-        can_move = self.spec.by_key or not self._rows
         patience_s = min(PATIENCE_S, self.spec.timeout_s / 2)
         while not response.done():
             if (await asyncio.wait((response,), timeout=min(patience_s, deadline.left_s)))[0]:
@@ -291,7 +297,7 @@ class TabletScan:
                     self._cluster.locations, self.tablet, server, deadline) and not response.done():
                 self._refusing.add(server.uuid)
                 raise CallTimeout(f"{what}: {server.address} has not opened the snapshot, and is not the leader")
-            if can_move and deadline.left_s > PATIENCE_S and await self._hangs(server) and not response.done():
+            if self._can_move and deadline.left_s > PATIENCE_S and await self._hangs(server) and not response.done():
                 raise CallTimeout(f"{what}: {server.address} does not respond")
         self._require_not_closed()
         return response.result()
@@ -355,6 +361,8 @@ class TabletScan:
             put_predicate(self._table.schema.columns[position], predicate, new.column_predicates.add())
         for raw in spec.wire_predicates:
             new.column_predicates.add().ParseFromString(raw)
+        if spec.keys:
+            put_keys(self._table.schema, spec.keys, new)
         if new.column_predicates:
             flags.append(_COLUMN_PREDICATES)
         if self._columnar:
@@ -396,7 +404,7 @@ class TabletScan:
             raise trouble
         if had_scanner and next_ is Next.AGAIN:         # the scanner may have advanced past a lost response
             next_ = Next.REOPEN
-        if self._rows and not self.spec.by_key:
+        if not self._can_move:
             trouble.add_note(f"{self._rows} rows of tablet {self.tablet.id} were read before")
             trouble.advice = "set_fault_tolerant(), with which a scan goes on at another replica"
             raise trouble

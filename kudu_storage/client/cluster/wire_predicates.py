@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import math
 import struct
+from collections.abc import Sequence
 from typing import Any
 
-from kudu_storage.common.schema import ColumnSchema
+from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.protos import pb
 from kudu_storage.table.predicates import Predicate
 
@@ -31,6 +32,18 @@ def put_predicate(column: ColumnSchema, predicate: Predicate, message: pb.Column
         message.equality.value = cells[0]
     else:
         _put_range(column, kind, cells[0], message)
+
+
+def put_keys(schema: Schema, keys: Sequence[tuple[bytes, ...]], scan: pb.NewScanRequestPB) -> None:
+    """Add the predicates that select the rows with these keys. Kudu also returns other combinations of their cells."""
+    for column, cells in zip(schema.key_columns, zip(*keys, strict=True), strict=True):
+        message = scan.column_predicates.add(column=column.name)
+        if len(cells) == 1:
+            message.equality.value = cells[0]
+        else:
+            message.in_list.values.extend(cells)        # servers sort a list and drop its duplicates
+    if len(keys) > 1:
+        scan.MergeFromString(pb.LookupExtrasPB(lists_form_keys=True).SerializeToString())
 
 
 def _put_range(column: ColumnSchema, kind: str, cell: bytes, message: pb.ColumnPredicatePB) -> None:

@@ -22,7 +22,10 @@ DELETED_COLUMN = "is_deleted"
 
 @dataclass(slots=True)
 class Wanted:
-    """What a scan returns: the rows after the encoded key `after`, and the columns in `names` (None means all)."""
+    """What a scan returns: the rows in [lower, upper) and after `after`, and the columns in `names` (None means all).
+
+    The keys are encoded.
+    """
 
     predicates: list[Predicate] = field(default_factory=list)
     names: list[str] | None = None
@@ -30,6 +33,8 @@ class Wanted:
     batch_rows: int | None = None
     threads: int = 1
     ordered: bool = False
+    lower: bytes = b""
+    upper: bytes | None = None
     after: bytes | None = None
 
 
@@ -61,10 +66,11 @@ class OpenScan:
         view = self._view
         if view is None:
             raise InvalidArgument("the scanner is closed", advice="a new scanner()")
+        lower = wanted.lower if wanted.after is None else max(wanted.lower, wanted.after + b"\0")
         return TabletScan(view.rowsets, view.memrowsets, self.columns, self._snapshot, columns=wanted.names,
                           predicates=wanted.predicates, ordered=wanted.ordered, threads=wanted.threads,
                           limit=wanted.limit, batch_rows=wanted.batch_rows, since=self._since,
-                          lower=None if wanted.after is None else wanted.after + b"\0",
+                          lower=lower or None, upper=wanted.upper,
                           deleted_column=None if self._since is None else DELETED_COLUMN)
 
     def reading(self, *, outlives_close: bool = False) -> Reading:

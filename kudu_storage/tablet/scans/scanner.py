@@ -13,18 +13,18 @@ A scanner is not thread-safe, but any number of scanners may run at once.
 from __future__ import annotations
 
 import datetime
-import operator
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Literal, NoReturn, get_args
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, get_args
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.arguments import bounded, items, seconds
-from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.hybrid_time import from_micros, hybrid_time_of
 from kudu_storage.common.keys import decode_key
+from kudu_storage.common.partial_row import PartialRow, Record, encoded_key_of
 from kudu_storage.common.schema import Schema, with_deleted_column
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, WrongType
 from kudu_storage.table.predicates import Predicates, predicates_in
@@ -37,6 +37,9 @@ from kudu_storage.tablet.scans.wire_blocks import ColumnarAnswers, RowwiseAnswer
 from kudu_storage.tablet.stores.ports import ReadClock
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
+
+if TYPE_CHECKING:
+    from kudu_storage.table.protocols import ScannerProtocol
 
 BATCH_ROWS = 4096
 THREADS_MAX = 256
@@ -96,6 +99,31 @@ class Scanner:
         found = [bounded(i, "a column's index", -len(names), len(names) - 1)
                  for i in items(indexes, "columns", "a list of column indexes")]
         return self.set_projected_column_names([names[i] for i in found])
+
+    def new_bound(self) -> PartialRow:
+        """Return an empty partial row, to be filled in as a lower or upper primary key bound."""
+        return PartialRow(self._rows.schema)
+
+    def add_lower_bound(self, bound: PartialRow | Record) -> Scanner:
+        """Return only rows whose primary key is greater than or equal to `bound`, which sets all key columns."""
+        self._wanted.lower = max(self._bound_key(bound), self._wanted.lower)
+        return self
+
+    def add_exclusive_upper_bound(self, bound: PartialRow | Record) -> Scanner:
+        """Return only rows whose primary key is less than `bound`, which sets all key columns."""
+        key, upper = self._bound_key(bound), self._wanted.upper
+        self._wanted.upper = key if upper is None else min(key, upper)
+        return self
+
+    def _bound_key(self, bound: PartialRow | Record) -> bytes:
+        self._require_not_open()
+        return encoded_key_of(bound if isinstance(bound, PartialRow) else PartialRow(self._rows.schema, bound))
+
+    def set_timeout_ms(self, ms: float) -> Scanner:
+        """Limit how long a snapshot scan waits for operations in flight, in milliseconds."""
+        self._require_not_open()
+        self._timeout = None if (wait_ms := seconds(ms, "a timeout in ms")) is None else wait_ms / 1000
+        return self
 
     def set_limit(self, limit: int) -> Scanner:
         """Return at most `limit` rows."""
@@ -164,8 +192,8 @@ class Scanner:
     def resume(self, position: ScanPosition | str) -> Scanner:
         """Continue after the last row that another scan returned, in primary key order and at the same snapshot.
 
-        Predicates, the projection and the limit are not carried over; set them again. The other scan may have read
-        another replica of the tablet, or this tablet before it was closed.
+        Predicates, bounds, the projection and the limit are not carried over; set them again. The other scan may have
+        read another replica of the tablet, or this tablet before it was closed.
 
         Args:
             position: The other scanner's `position`, or its text.
@@ -212,7 +240,7 @@ class Scanner:
 
     def read_next_batch_tuples(self) -> list[tuple[Any, ...]]:
         """Return the rows of the next batch as a list of tuples."""
-        return list(self.next_batch().tuples())
+        return self.next_batch().as_tuples()
 
     def blocks(self) -> Iterator[ColumnBlock]:
         """Yield all rows, or those that `next_batch()` left, as column blocks."""
@@ -271,15 +299,18 @@ class Scanner:
         """Return `to_arrow()` as a polars.DataFrame. Raises MissingExtra."""
         return polars_frame(self.to_arrow())
 
-    def to_pandas(self, dtype_backend: DtypeBackend | None = None) -> Any:
+    def to_pandas(self, dtype_backend: DtypeBackend | None = None, *, index: str | None = None,
+                  coerce_float: bool = False) -> Any:
         """Return the rows as a pandas.DataFrame. Raises MissingExtra.
 
         Args:
             dtype_backend: None uses NumPy's types, but pandas' Int64 and the like for integer columns with NULLs, so
                 that no value changes. "numpy_nullable" and "pyarrow" use those types for all columns, as pandas' own
                 readers do. "numpy" uses only NumPy's, so integer columns with NULLs become floats.
+            index: The column to use as the frame's index.
+            coerce_float: Convert decimal columns to floats.
         """
-        return pandas_frame(self.to_arrow(), dtype_backend)
+        return pandas_frame(self.to_arrow(), dtype_backend, index, coerce_float)
 
     def count(self) -> int:
         """Return the number of rows, or of those that `next_batch()` left. They can still be read afterwards."""
@@ -310,6 +341,10 @@ class Scanner:
         names = self._wanted.names
         read = self._rows.schema if names is None else self._rows.schema.project(names)
         return read if self._since is None else with_deleted_column(read, DELETED_COLUMN)
+
+    def get_projection_schema(self) -> Schema:
+        """Return the schema of the returned rows."""
+        return self.schema
 
     def close(self) -> None:
         """Release the scan's files. Idempotent."""
@@ -463,6 +498,10 @@ class Scanner:
             raise InvalidArgument("the scanner is already open", advice="a new scanner()")
 
 
+if TYPE_CHECKING:
+    _conforms: type[ScannerProtocol] = Scanner
+
+
 def scan_view(view: View, layout: RowLayout, snapshot: Snapshot, *, ordered: bool = False, lower: bytes | None = None,
               upper: bytes | None = None, batch_rows: int = BATCH_ROWS) -> Iterator[ColumnBlock]:
     """All rows of a view at a snapshot; see scan_stores."""
@@ -485,16 +524,3 @@ def _position(schema: Schema, name: str) -> int:
     if position is None:
         raise InvalidArgument(f"no column named {name!r}", advice=f"one of {', '.join(schema.names)}")
     return position
-
-
-def hybrid_time_of(at: int | datetime.datetime) -> int:
-    """Convert a time to a hybrid time. Raises InvalidArgument."""
-    if not isinstance(at, datetime.datetime):
-        if isinstance(at, bool) or not hasattr(at, "__index__"):
-            raise WrongType(f"{at!r:.80} is not a valid snapshot time",
-                            advice="a hybrid time, or a datetime with a time zone")
-        return operator.index(at)
-    if at.utcoffset() is None:
-        raise InvalidArgument(f"{at!r} has no time zone")
-    epoch = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
-    return from_micros((at - epoch) // datetime.timedelta(microseconds=1))

@@ -2,8 +2,8 @@
 
 V1  Creating one reads no file and takes no lock. next() does blocking I/O, unless `is_lookup_in_memory`.
 V2  It holds the stores of one view until its last batch, regardless of concurrent flushes, compactions or alters.
-V3  A scan of one key is a point read, without cursors. That caches what row_at_once() needs, so later scans of
-    neighbouring keys need no thread.
+V3  A scan of a list of keys is served by point reads, without cursors. That caches what rows_at_once() needs, so later
+    scans of neighbouring keys need no thread.
 
 Not thread-safe. May not touch: sockets, the log.
 """
@@ -12,10 +12,11 @@ from __future__ import annotations
 import resource
 import threading
 import time
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from kudu_storage._native.cfile.reader import set_thread_caching, thread_reads
 from kudu_storage._native.columns.block import ColumnBlock
@@ -36,6 +37,7 @@ from kudu_storage.tablet.scans.wire_blocks import (
     RowwiseAnswer,
     RowwiseAnswers,
 )
+from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
 
@@ -67,14 +69,14 @@ class Projection:
 class Selection(NamedTuple):
     """The rows of a scan: the first `limit` that pass the predicates and have encoded keys in [lower, upper).
 
-    `key` is set if it is the only key in that range and there is no other condition.
+    `keys` is set if the rows with these encoded keys, which ascend, are all that the client needs.
     """
 
     predicates: Sequence[Predicate]
     lower: bytes | None
     upper: bytes | None
     limit: int | None
-    key: bytes | None = None
+    keys: list[bytes] | None = None
 
 
 @dataclass(slots=True)
@@ -126,49 +128,72 @@ def _encoder(reader: BlockReader, projection: Projection, form: Form, thread: in
     return RowwiseEncoder(reader.schema, places=projection.places, pad_unixtime=form == "padded")
 
 
-def row_at_once(point: ReadPoint, projection: Projection, key: bytes, form: Form) -> Batch | None:
-    """Serve a scan of one key entirely from MemRowSets and cached blocks. Returns None if it needs a ServedScan.
+def rows_at_once(point: ReadPoint, projection: Projection, selection: Selection, form: Form,
+                 size_bytes: int) -> Batch | None:
+    """Serve a scan of a few keys entirely from MemRowSets and cached blocks, in one response of at most `size_bytes`.
 
-    Raises as ServedScan.next() does.
+    Returns None if it needs a ServedScan. Raises as ServedScan.next() does.
     """
-    reader = _reader(point.view.layout, projection, False)
-    if reader is None:
+    reader, keys = _reader(point.view.layout, projection, False), selection.keys
+    if reader is None or keys is None:
         return None
     try:
-        block = reader.find(point.view.keyed, point.snapshot, key)
+        block, end = reader.find(point.view.keyed, point.snapshot, keys)
     except BlockingIOError:
         return None
+    if end < len(keys):
+        return None
     encoder = _encoder(reader, projection, form, threading.get_ident())
-    if block is not None:
-        encoder.add(block, 0, 0)        # one row goes whatever the size, and no room is taken for more
-    rows = RowwiseAnswer(*encoder.take()) if isinstance(encoder, RowwiseEncoder) else ColumnarAnswer(*encoder.take())
-    return Batch(False, rows, key if block is not None and projection.key_places else None)
+    try:
+        # One row goes whatever the size, and no room is taken for more.
+        taken = encoder.add(block, 0, size_bytes if len(block) > 1 else 0) if len(block) else 0
+    finally:
+        encoded: Any = encoder.take()
+    if taken < len(block):
+        return None
+    rows = ColumnarAnswer(*encoded) if form == "columnar" else RowwiseAnswer(*encoded)
+    return Batch(False, rows, _key_of(projection, block, taken - 1) if taken and projection.key_places else None)
+
+
+def _key_of(projection: Projection, block: ColumnBlock, row: int) -> bytes:
+    """Return the encoded key of a row of an ordered scan."""
+    cells, places = block.cells(row), projection.key_places
+    return b"".join(encode_key_cell(column, cells[place] or b"", is_last=place == places[-1])
+                    for column, place in zip(projection.schema, places, strict=False))
 
 
 class _KeyScan:
-    """Stands in for a TabletScan when a scan has one key (V3)."""
+    """Stands in for a TabletScan when a scan has a list of keys (V3)."""
 
     stores_at_once = 1
 
-    def __init__(self, reader: BlockReader, point: ReadPoint, key: bytes) -> None:
-        self.schema, self._reader, self._point, self._key = reader.schema, reader, point, key
-        self.is_lookup_in_memory = not any(one.min_key <= key <= one.max_key for one in point.view.rowsets)
+    def __init__(self, reader: BlockReader, point: ReadPoint, keys: list[bytes]) -> None:
+        self.schema, self._reader, self._point, self._keys = reader.schema, reader, point, keys
+        self.is_lookup_in_memory = len(keys) == 1 and not any(self._rowsets())
+
+    def _rowsets(self) -> Iterator[DiskRowSet]:
+        """Yield the rowsets whose key ranges contain a key."""
+        keys = self._keys
+        for rowset in self._point.view.rowsets:
+            if bisect_left(keys, rowset.min_key) < bisect_right(keys, rowset.max_key):
+                yield rowset
 
     def open_files(self) -> None:
-        for rowset in self._point.view.rowsets:
-            if rowset.min_key <= self._key <= rowset.max_key:
-                open_rowset_files(rowset, self._point.view.schema)
+        for rowset in self._rowsets():
+            open_rowset_files(rowset, self._point.view.schema)
 
     def blocks(self) -> Iterator[ColumnBlock]:
-        block = self._reader.find(self._point.view.keyed, self._point.snapshot, self._key)
-        if block is not None:
+        """Yields an empty block where no key was found, so that the caller can keep its time budget."""
+        first = 0
+        while first < len(self._keys):
+            block, first = self._reader.find(self._point.view.keyed, self._point.snapshot, self._keys, first)
             yield block
 
 
 def _scan_of(point: ReadPoint, projection: Projection, selection: Selection, may_cache: bool) -> TabletScan | _KeyScan:
     view = point.view
-    if selection.key is not None and may_cache and (reader := _reader(view.layout, projection, True)) is not None:
-        return _KeyScan(reader, point, selection.key)
+    if selection.keys is not None and may_cache and (reader := _reader(view.layout, projection, True)) is not None:
+        return _KeyScan(reader, point, selection.keys)
     return TabletScan(view.rowsets, view.memrowsets, projection.schema, point.snapshot, columns=projection.names,
                       predicates=selection.predicates, ordered=bool(projection.key_places), limit=selection.limit,
                       lower=selection.lower, upper=selection.upper, since=point.since,
@@ -230,16 +255,10 @@ class ServedScan:
             batch.rows = answers.next(size_bytes, rows_max=None if wants_rows else 0, rows_min=rows_min,
                                       deadline=deadline)
             if answers.last_row is not None and self._projection.key_places:
-                block, row = answers.last_row
-                batch.last_key = self._key_of(block.cells(row))
+                batch.last_key = _key_of(self._projection, *answers.last_row)
         elif wants_rows:
             # A sum takes eight bytes of a response: as in Kudu, a caller that allows no more gets one step at a time.
             batch.row_count, batch.checksum = answers.next(deadline if size_bytes > 8 else 0)
         batch.has_more = answers.has_more(deadline)
         if not batch.has_more:
             self._scan = None
-
-    def _key_of(self, cells: Sequence[bytes | None]) -> bytes:
-        places = self._projection.key_places
-        return b"".join(encode_key_cell(column, cells[place] or b"", is_last=place == places[-1])
-                        for column, place in zip(self._projection.schema, places, strict=False))

@@ -27,7 +27,7 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
 from kudu_storage._native.rows.gatherer import Gatherer
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.common.arguments import seconds
+from kudu_storage.common.arguments import bounded, seconds
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.row_codec import RowOp
 from kudu_storage.common.sizes import parse_bytes
@@ -50,6 +50,7 @@ from kudu_storage.tablet.writes.sole_leader import InFlight, SoleLeader
 
 if TYPE_CHECKING:
     from kudu_storage.common.schema import Schema
+    from kudu_storage.table.protocols import SessionProtocol
 
 FLUSH_MODES: Final[dict[str, FlushMode]] = {
     "manual": "manual", "sync": "sync", "background": "background",
@@ -151,6 +152,14 @@ class Session:
     def set_timeout_ms(self, timeout_ms: float) -> None:
         """Set how long `flush()` waits by default, in milliseconds."""
         self._timeout = None if (wait_ms := seconds(timeout_ms, "a timeout in ms")) is None else wait_ms / 1000
+
+    def set_mutation_buffer_space(self, size_bytes: int) -> None:
+        """Change `buffer_size`, the limit on buffered operations."""
+        self._buffer_bytes = parse_bytes(size_bytes)
+
+    def set_mutation_buffer_flush_interval(self, millis: int) -> None:
+        """Change `flush_interval`, in milliseconds: how long an operation stays buffered in background mode."""
+        self._interval = bounded(millis, "an interval in ms") / 1000
 
     # -- operations ----------------------------------------------------------------------------------------------------
     def apply(self, operation: WriteOperation) -> None:
@@ -506,6 +515,10 @@ class Session:
         self._leader.rows.require_usable()
         if self._closed:
             raise InvalidArgument("the session is closed", advice="new_session()")
+
+
+if TYPE_CHECKING:
+    _conforms: type[SessionProtocol] = Session
 
 
 def new_operation(schema: Schema, kind: str, record: Record) -> WriteOperation:

@@ -22,6 +22,7 @@ from scanned_table import (
     YOUR_WRITES,
     every_type,
     fill,
+    key_of,
     key_scan,
     new_scan,
     random_scan,
@@ -37,8 +38,11 @@ from kudu_storage._native.cfile.reader import thread_reads
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.keys import encode_key
 from kudu_storage.common.limits import COLUMN_COUNT_MAX
+from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.errors import BadChecksum, InvalidArgument, RemoteError, ServerTooBusy
+from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import typed_method
+from kudu_storage.tablet.scans import served_scan
 
 ROWS = 9000
 ALL = [(row, f"row {row}") for row in range(ROWS)]
@@ -142,6 +146,38 @@ def test_a_scan_of_one_key_gives_what_any_scan_gives_and_the_loop_reads_no_file(
         moments = fill(tablet)
         asyncio.run(main())
     assert rows_at_once > 20
+
+
+def test_lists_of_keys_are_served_by_point_reads_with_the_rows_of_a_scan(tmp_path: Path,
+                                                                         monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        async with serving(tablet, scanner_time_budget_ms=600_000) as (_, caller):
+            for luck in map(random.Random, range(tries(60))):
+                request = random_scan(luck, tablet, moments)
+                scan, rows = request.new_scan_request, luck.choices(range(999), k=luck.choice([2, 30, 600]))
+                del scan.column_predicates[:], scan.DEPRECATED_range_predicates[:]
+                scan.ClearField("limit")
+                for column in tablet.schema.key_columns:
+                    cells = [cell_of(column, key_of(row)[column.name]) for row in rows]
+                    scan.column_predicates.add(column=column.name, in_list={"values": cells})
+                if len(rows) > 30:
+                    scan.MergeFromString(pb.LookupExtrasPB(lists_form_keys=True).SerializeToString())
+                needs_scan = not scan.cache_blocks or "gone" in [column.name for column in scan.projected_columns]
+                with monkeypatch.context() as patch:
+                    if not needs_scan:
+                        patch.delattr(served_scan, "TabletScan")
+                    found = await caller.scan(request)
+                scan.column_predicates.add(column="c_int8", range={"lower": b"\x80"})       # true of each row
+                expected = await caller.scan(request)
+                if scan.order_mode == ORDERED:
+                    assert found.rows == expected.rows, request
+                    assert max(one.last_primary_key for one in found.responses) \
+                        == max(one.last_primary_key for one in expected.responses)
+                assert Counter(found.rows) == Counter(expected.rows), request
+
+    with Tablet.create(tmp_path / "fs", every_type(), durability="os", maintenance="manual") as tablet:
+        moments = fill(tablet)
+        asyncio.run(main())
 
 
 def test_a_row_in_memory_or_in_the_cache_takes_no_scanner(own: Tablet) -> None:

@@ -9,6 +9,7 @@ from kudu_storage.client.scanner import ScanSettings
 from kudu_storage.common.hybrid_time import to_micros
 from sim.cluster.model.rows import Floors, Read
 from sim.cluster.model.tables import Snapshot, Table
+from sim.cluster.violation import Violation
 from sim.cluster.workloads.excuses import Call, clocks_were_right, has_had_faults
 from sim.cluster.workloads.users import Promises, User
 from sim.cluster.world import EPOCH_S
@@ -96,6 +97,21 @@ def scan_some(user: User, table: Table, handle: kudu.Table, *, is_slow: bool = F
             scanner.set_batch_size_bytes(1)
         rows = read_slowly(user, scanner) if is_slow else scanner.read_all_tuples()
         promises.read.lift(check_rows(user, table, read, scanner.schema.names, rows))
+
+
+def look_up_some(user: User, table: Table, handle: kudu.Table) -> None:
+    """A lookup promises what a scan of the leaders' latest rows does. Some keys have no row, or no range."""
+    rng, promises = user.rng, user.promises[table.id]
+    chosen = rng.choices([*table.rows.keys(), -1, 10**6], k=rng.choice((1, 5, 50)))
+    keys = [(key, table.ids.get(key, 0)) for key in chosen] if table.has_ids else chosen
+    covered = {key for key in chosen if not table.has_ids or key in table.ids}
+    with user.call("a lookup", table, handle).judged():
+        read = Read("lookup", _floors(user, table, promises, "latest", "leader"), covered.__contains__)
+        rows = handle.get_many(keys)
+        if any(row is not None and row["key"] != key for key, row in zip(chosen, rows, strict=True)):
+            raise Violation(f"a lookup returns the row of another key\n{table}: {rows} for {chosen}")
+        found = {row["key"]: row for row in rows if row is not None}
+        promises.read.lift(check_rows(user, table, read, handle.schema.names, list(found.values())))
 
 
 def scan_with_tokens(user: User, table: Table, handle: kudu.Table, worker: kudu.Client) -> None:

@@ -13,7 +13,7 @@ from sim.cluster.registry import workload
 from sim.cluster.run import Run
 from sim.cluster.workloads.excuses import clocks_were_right
 from sim.cluster.workloads.raw_rpcs import Unserved, scan_replica
-from sim.cluster.workloads.reading import check_rows, read_snapshot, scan_some, scan_with_tokens
+from sim.cluster.workloads.reading import check_rows, look_up_some, read_snapshot, scan_some, scan_with_tokens
 from sim.cluster.workloads.users import Placement, User, connected
 from sim.cluster.workloads.writing import write_some
 
@@ -34,6 +34,7 @@ def scan_rows(run: Run, rng: random.Random) -> None:
                 if sum(map(table.rows.is_present, table.rows.keys())) < _ROWS_MIN:
                     write_some(user, table, handle, "manual")
             scan_some(user, table, handle, is_slow=is_slow)
+            look_up_some(user, table, handle)
 
 
 @workload()

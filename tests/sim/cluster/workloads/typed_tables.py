@@ -45,6 +45,7 @@ def use_typed_table(run: Run, rng: random.Random) -> None:
                 table.alter()
             for _ in range(4):
                 table.scan()
+            table.look_up()
             if not run.wait(rng.uniform(0, run.plan.duration_s / _ROUNDS_MAX)):
                 break
         if rng.random() < 0.7:
@@ -155,6 +156,13 @@ class _TypedTable:
         if (found := sorted(scanner.set_projected_column_names(names).read_all_tuples())) != expected:
             raise Violation(f"a scan of a table of many types returns other rows than were written\n"
                             f"{self.handle.name}, {scanner._spec}: {found} instead of {expected}")
+
+    def look_up(self) -> None:
+        keys = [(self._draw("host"), self._draw("at")) for _ in range(self._user.rng.choice((1, 3, 20)))]
+        expected = [self._rows.get(key) for key in keys]
+        if (found := [row and row.as_dict() for row in self.handle.get_many(keys)]) != expected:
+            raise Violation(f"a lookup in a table of many types returns other rows than were written\n"
+                            f"{self.handle.name}, {keys}: {found} instead of {expected}")
 
     def _add_predicate(self, scanner: kudu.Scanner, name: str) -> Callable[[Row], bool]:
         """Returns the same test in Python."""

@@ -1,0 +1,83 @@
+"""What the synchronous and the asyncio client share: their settings, and the administrative operations.
+
+An operation is a coroutine here. One client runs it on its own event loop, and the other awaits it.
+"""
+from __future__ import annotations
+
+import datetime
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from kudu_storage.client.cluster.access import connection_options
+from kudu_storage.client.cluster.addresses import parse_addresses
+from kudu_storage.client.cluster.cluster import Cluster
+from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.tablets import TabletServer
+from kudu_storage.client.locations import TabletServerInfo
+from kudu_storage.client.partitioning import Partitioning
+from kudu_storage.client.schema import for_a_cluster
+from kudu_storage.client.settings import ClientSettings
+from kudu_storage.client.util import from_hybridtime
+from kudu_storage.common.schema import Schema
+
+if TYPE_CHECKING:
+    from kudu_storage.client.client import Client
+
+
+class BaseClient:
+    """The base of both clients. `worker_class` reads this client's pickled scan tokens in other processes."""
+
+    def __init__(self, worker_class: type[Client], masters: str | Iterable[str], admin_timeout_s: float,
+                 rpc_timeout_s: float, *, sasl_protocol_name: str | None = None, require_authentication: bool = False,
+                 encryption_policy: int = 0, jwt: str | None = None,
+                 trusted_certificates: Iterable[str | bytes] | None = None) -> None:
+        self._addresses = parse_addresses(masters)
+        self._admin_timeout_s, self._rpc_timeout_s = admin_timeout_s, rpc_timeout_s
+        given = trusted_certificates or ()
+        trusted_certificates = (given,) if isinstance(given, str | bytes) else tuple(given)
+        self._options = connection_options(
+            require_authentication=require_authentication, encryption_policy=encryption_policy, jwt=jwt,
+            trusted_certificates=trusted_certificates, sasl_protocol_name=sasl_protocol_name)
+        self.settings = ClientSettings(
+            worker_class, tuple(self.master_addrs), admin_timeout_s * 1000, rpc_timeout_s * 1000, sasl_protocol_name,
+            bool(require_authentication), encryption_policy, trusted_certificates, has_jwt=bool(jwt))
+
+    @property
+    def cluster(self) -> Cluster:
+        """The core that does the work. For internal use."""
+        raise NotImplementedError
+
+    @property
+    def master_addrs(self) -> list[str]:
+        """The addresses of the masters, as `host:port`."""
+        return [str(address) for address in self._addresses]
+
+    @property
+    def is_multimaster(self) -> bool:
+        """Whether the client was given more than one master address."""
+        return len(self._addresses) > 1
+
+    def latest_observed_timestamp(self) -> datetime.datetime:
+        """Return a UTC time, for Scanner.set_snapshot(), that is after everything this client wrote or read."""
+        return from_hybridtime(self.cluster.latest_timestamp)
+
+    def __repr__(self) -> str:
+        return f"<Client of {', '.join(self.master_addrs)}>"
+
+    def _deadline(self) -> Deadline:
+        return Deadline(self._admin_timeout_s)
+
+    async def _tablet_servers(self) -> list[TabletServerInfo]:
+        servers = await self.cluster.catalog.tablet_servers(self._deadline())
+        return [TabletServerInfo(TabletServer(one.uuid, one.addresses[0], one.location)) for one in servers]
+
+    async def _create_table(self, name: str, schema: Schema, partitioning: Partitioning, n_replicas: int | None,
+                            owner: str | None, comment: str | None) -> None:
+        schema = for_a_cluster(schema)
+        await self.cluster.catalog.create(name, schema, partitioning.partitions(schema), self._deadline(),
+                                          num_replicas=n_replicas, owner=owner, comment=comment)
+
+    async def _table_names(self, containing: str | None, *, soft_deleted: bool) -> list[str]:
+        found = await self.cluster.catalog.tables(self._deadline(), containing=containing or "",
+                                                  soft_deleted=soft_deleted)
+        return [table.name for table in found]
