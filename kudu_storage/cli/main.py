@@ -29,6 +29,7 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
     "remote_replica": ("kudu_storage.cli.online.remote_replica", "remote_replica",
                        "Inspect, copy and repair a running server's replicas."),
     "replay": ("kudu_storage.cli.replay", "replay", "Rebuild a tablet's rows from its WAL segments."),
+    "sql": ("kudu_storage.cli.sql.command", "sql", "Query a cluster or its directories with SQL."),
     "table": ("kudu_storage.cli.online.table", "table", "Create, alter, drop, scan, import and export tables."),
     "tablet": ("kudu_storage.cli.online.tablet", "tablet", "Move tablet replicas and transfer leadership."),
     "tserver": ("kudu_storage.cli.online.servers", "tserver", "Run a tablet server; list, inspect and configure them."),

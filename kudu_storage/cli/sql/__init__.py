@@ -1,0 +1,1 @@
+"""`kudu-storage sql`: the command, its prompt and its output."""

@@ -1,0 +1,131 @@
+"""`kudu-storage sql`: parses the options and opens the source. DuckDB is imported only when the command runs."""
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from kudu_storage.cli.flags import FlagCommand
+from kudu_storage.cli.hybrid_time import HybridTime
+from kudu_storage.cli.online.connection import Connection, Masters, with_connection
+from kudu_storage.cli.roots import with_history_age
+from kudu_storage.cli.row_files import row_file, with_csv_options
+
+if TYPE_CHECKING:
+    from kudu_storage.cli.sql.results import Output
+    from kudu_storage.query.connection import SqlConnection
+
+_FORMATS: Final = ("table", "csv", "json", "jsonl", "arrow", "parquet")
+
+
+@click.command(cls=FlagCommand)
+@click.argument("source", metavar="SOURCE")
+@click.argument("query", required=False)
+@click.option("--format", "result_format", type=click.Choice(_FORMATS),
+              help="Format of the result. json is one array, and jsonl has an object on each line. Default: inferred "
+                   "from the --out file name, or else table.")
+@click.option("--out", type=click.Path(path_type=Path),
+              help="Write the result of the last statement to this file instead of standard output.")
+@with_csv_options
+@click.option("--at", type=HybridTime(), metavar="TIMESTAMP",
+              help="Read the tables as they were at this time, such as 2026-11-23T14:59:24Z, or hybrid time.")
+@click.option("--allow_missing", "--allow-missing", is_flag=True,
+              help="With directories, read the tablets that are there instead of failing if a query needs others.")
+@with_history_age
+@with_connection
+def sql(source: str, query: str | None, result_format: str | None, out: Path | None, csv_raw: bool, csv_bom: bool,
+        at: int | None, allow_missing: bool, history_seconds: int | None, connection: Connection) -> None:
+    """Query the tables of a cluster, or of servers' directories, with DuckDB's SQL.
+
+    SOURCE is a comma-separated list of masters, or of directories. Directories are only read, and their servers may be
+    stopped or running. Name the WAL and data directories of the tablet servers and of a master, or a directory that
+    holds them.
+
+    Without QUERY, statements are read from standard input, or at a prompt if that is a terminal. The exit code is 1 if
+    a statement fails.
+    """
+    from kudu_storage.cli.sql.session import run_prompt, run_script
+    from kudu_storage.cli.sql.statements import statements_in
+
+    is_prompt = query is None and sys.stdin.isatty()
+    if is_prompt and out is not None:
+        raise click.UsageError("--out requires a QUERY, or statements on standard input")
+    output = _output(out, result_format, csv_raw, csv_bom)
+    with _warnings_shown(), _connected(source, at, allow_missing, history_seconds, connection) as connected:
+        if is_prompt:
+            run_prompt(connected, output)
+            return
+        lines = [query] if query is not None else (line.decode("utf-8-sig", "surrogateescape")
+                                                   for line in sys.stdin.buffer)
+        succeeded = run_script(connected, statements_in(lines), output)
+    sys.exit(0 if succeeded else 1)
+
+
+def _output(out: Path | None, form: str | None, csv_raw: bool, csv_bom: bool) -> Output:
+    from kudu_storage.cli.sql.results import Output
+
+    if form is None and out is not None and out.suffix.lower() == ".json":
+        form = "json"
+    file = row_file(out, "jsonl" if form == "json" else form, "table", csv_raw=csv_raw, csv_bom=csv_bom)
+    if file.format in ("arrow", "parquet") and file.path is None and sys.stdout.isatty():
+        raise click.UsageError(f"{file.format} is not text: specify --out FILE")
+    return Output(file, form or file.format)
+
+
+def _directories_in(source: str) -> list[str]:
+    """Return the directories that SOURCE names, or none if it names masters."""
+    if os.path.exists(source):
+        return [source]
+    parts = [os.path.expanduser(part) for part in source.split(",") if part]
+    return parts if any("/" in part or os.path.isdir(part) for part in parts) else []
+
+
+@contextlib.contextmanager
+def _connected(source: str, at: int | None, allow_missing: bool, history_seconds: int | None,
+               connection: Connection) -> Iterator[SqlConnection]:
+    from kudu_storage.common.extras import import_duckdb
+
+    import_duckdb()
+    if paths := _directories_in(source):
+        from kudu_storage.directories import Directories
+
+        with Directories(*paths, allow_missing=allow_missing, history_seconds=history_seconds) as directories, \
+                directories.duckdb(at=at) as connected:
+            yield connected
+        return
+    if allow_missing or history_seconds is not None:
+        raise click.UsageError(f"--allow_missing and --tablet_history_max_age_sec require directories, but {source} is "
+                               "not one")
+    with connection.client(Masters().convert(source, None, None)) as client, client.duckdb(at=at) as connected:
+        yield connected
+
+
+class _Warnings(logging.Handler):
+    """Prints each warning once."""
+
+    def __init__(self) -> None:
+        super().__init__(logging.WARNING)
+        self._shown: set[str] = set()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        from kudu_storage.cli.sql.terminal_text import escaped
+
+        if (text := record.getMessage()) not in self._shown:
+            self._shown.add(text)
+            click.echo(f"warning: {escaped(text)}", err=True)
+
+
+@contextlib.contextmanager
+def _warnings_shown() -> Iterator[None]:
+    logger, handler = logging.getLogger("kudu_storage.directories"), _Warnings()
+    logger.addHandler(handler)
+    try:
+        yield
+    finally:
+        logger.removeHandler(handler)

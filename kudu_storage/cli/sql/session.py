@@ -1,0 +1,119 @@
+"""Runs statements from a script or a prompt, and reports their errors."""
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from kudu_storage.cli.row_files import RowFile
+from kudu_storage.cli.sql.prompt_history import History
+from kudu_storage.cli.sql.results import Output
+from kudu_storage.cli.sql.statements import split
+from kudu_storage.cli.sql.terminal_text import escaped
+from kudu_storage.common.extras import import_duckdb, import_pyarrow
+from kudu_storage.errors import InvalidArgument, KuduStorageError
+
+if TYPE_CHECKING:
+    from kudu_storage.query.connection import SqlConnection
+
+_PROMPT, _CONTINUED = "sql> ", "...> "
+_EXITS: Final = frozenset({"exit", "quit", r"\q", ".exit", ".quit"})
+_HELP: Final = ("End a statement with a semicolon. SHOW TABLES lists the tables, and DESCRIBE name shows one's "
+                "columns.\nCtrl-C cancels a statement, and Ctrl-D exits.")
+_PROMPT_ROWS_MAX: Final = 1000
+
+
+class _Failed(Exception):
+    """A statement failed, and its error was printed."""
+
+
+def run_script(connection: SqlConnection, statements: Iterable[str], output: Output) -> bool:
+    """Run statements until one fails, and return whether none did. A file gets the last statement's result."""
+    try:
+        if output.file.path is None:
+            for statement in statements:
+                _run(connection, statement, output)
+            return True
+        *earlier, last = list(statements) or [""]
+        for statement in earlier:
+            _run(connection, statement, Output(RowFile(None, "jsonl"), "table"))
+        if not last or _run(connection, last, output) is None:
+            raise InvalidArgument("the last statement has no result to write", path=str(output.file.path))
+    except _Failed:
+        return False
+    return True
+
+
+def run_prompt(connection: SqlConnection, output: Output) -> None:
+    """Read and run statements until the user exits."""
+    click.echo(_HELP)
+    history = History()
+    while True:
+        try:
+            entry = _read_entry()
+            if entry is None:
+                return
+            history.add(entry.strip())
+            for statement in split(entry)[0]:
+                _run_timed(connection, statement, output)
+        except KeyboardInterrupt:
+            click.echo("\ncancelled")
+        except _Failed:
+            continue
+
+
+def _read_entry() -> str | None:
+    """Read lines until they hold only complete statements. Returns None to exit."""
+    text = ""
+    while True:
+        try:
+            line = input(_CONTINUED if text else _PROMPT)
+        except EOFError:
+            click.echo()
+            return None
+        word = "" if text else line.strip().rstrip(";").lower()
+        if word in _EXITS:
+            return None
+        if word in ("help", ".help", r"\?"):
+            click.echo(_HELP)
+            continue
+        text += line + "\n"
+        if not split(text)[1]:
+            return text
+
+
+def _run_timed(connection: SqlConnection, statement: str, output: Output) -> None:
+    started = time.monotonic()
+    rows_max = _PROMPT_ROWS_MAX if output.format == "table" else None
+    count = _run(connection, statement, output, rows_max)
+    if count is not None:
+        rows = f"the first {rows_max} rows" if rows_max and count > rows_max else f"{count} row{'s' * (count != 1)}"
+        click.echo(f"({rows}, {time.monotonic() - started:.3f} s)", err=True)
+
+
+def _is_status(relation: Any) -> bool:
+    """Whether a statement has no result. For SET or CREATE, DuckDB 2.0 returns a status and older versions None."""
+    return relation is None or (relation.type == "MATERIALIZED_RELATION"
+                                and relation.columns in (["Success"], ["Count"]))
+
+
+def _run(connection: SqlConnection, statement: str, output: Output, table_rows_max: int | None = None) -> int | None:
+    """Return the number of rows, or None if the statement has no result. Raises _Failed, KeyboardInterrupt."""
+    try:
+        statement.encode()
+        relation = connection.sql(statement)
+        return None if _is_status(relation) else output.write(relation, table_rows_max=table_rows_max)
+    except BrokenPipeError:
+        raise
+    except UnicodeEncodeError:
+        message = "the statement is not UTF-8"
+    except KuduStorageError as error:
+        message = f"{type(error).__name__}: {error}"
+    except (import_duckdb().Error, import_pyarrow().ArrowException, OSError) as error:
+        message = str(error)
+    sys.stdout.flush()
+    click.echo(escaped(message), err=True)      # it may quote a value
+    raise _Failed

@@ -1,0 +1,185 @@
+"""`Directories`: the tables in servers' directories, as a Catalog of the scan interface.
+
+D1  Nothing is created, locked or changed, so the servers may be running.
+D2  Each statement reads the files as they are then. Replayed tablets are kept for as long as their files do not change.
+"""
+from __future__ import annotations
+
+import datetime
+import logging
+import os
+import threading
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Self
+
+from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage.common.arguments import path
+from kudu_storage.common.limits import BLOCK_CACHE_BYTES
+from kudu_storage.directories.catalog import read_catalog
+from kudu_storage.directories.replicas import ReplaySettings, Replica, find_replicas, log_stamp, metadata_stamp
+from kudu_storage.directories.scan_source import LazyTablet, TableSource, missing_text
+from kudu_storage.directories.servers import Server, find_servers
+from kudu_storage.directories.table import DirectoryTable
+from kudu_storage.directories.tables import layout_by_catalog, layout_by_replicas, newest
+from kudu_storage.errors import InvalidArgument, NotFound, TabletClosed
+from kudu_storage.fs.files.layout import CATALOG_TABLET
+from kudu_storage.query.connection import Database, SqlConnection
+from kudu_storage.query.source import Source
+from kudu_storage.tablet.scans.scanner import hybrid_time_of
+from kudu_storage.tablet.stores.history import checked_history_seconds
+
+_log = logging.getLogger(__name__)
+
+
+class Directories:
+    """The tables in the directories of stopped or running servers, or of embedded tablets. It only reads.
+
+    Args:
+        *directories: The WAL, metadata and data directories of tablet servers and masters, in any order, or
+            directories that hold them.
+        allow_missing: Read the tablets that are there, with a warning, instead of failing if a query needs others.
+        history_seconds: The servers' `--tablet_history_max_age_sec`, which no file records; -1 means forever. Without
+            it, snapshots go back as far as the files prove complete.
+
+    Raises:
+        NotFound: A directory does not exist or has no server's files.
+        InvalidArgument: Two directories are copies of one server's.
+        Unsupported: A server's files are encrypted.
+    """
+
+    def __init__(self, *directories: str | os.PathLike[str], allow_missing: bool = False,
+                 history_seconds: int | None = None) -> None:
+        if not directories:
+            raise InvalidArgument("no directory was specified", advice="Directories(path)")
+        self._servers = find_servers(Path(path(directory)) for directory in directories)
+        self._allow_missing = allow_missing
+        self._settings = ReplaySettings(BlockCache(BLOCK_CACHE_BYTES),
+                                        None if history_seconds is None else checked_history_seconds(history_seconds))
+        self._lock = threading.RLock()
+        self._tables: _Tables | None = None
+        self._database: Database | None = None      # of sql(), because starting one takes long
+        self._is_closed = False
+
+    def sql(self, query: str, *, params: object = None, at: int | datetime.datetime | None = None) -> Any:
+        """Return a query's result as a DuckDB relation. The arguments are as for `Client.sql()`."""
+        with self._lock:
+            database = self._database = self._database or Database()
+        return self._connect(database, at).sql(query, params=params)
+
+    def duckdb(self, *, at: int | datetime.datetime | None = None) -> SqlConnection:
+        """Return a DuckDB connection that knows all tables by name. Raises MissingExtra.
+
+        Args:
+            at: A hybrid time, or a datetime with a time zone, as of which the tables are read.
+        """
+        return self._connect(Database(), at)
+
+    def _connect(self, database: Database, at: int | datetime.datetime | None) -> SqlConnection:
+        return SqlConnection(database, self, None if at is None else hybrid_time_of(at))
+
+    def names(self) -> list[str]:
+        """Return the names of all tables."""
+        with self._lock:
+            return sorted(self._current().ids)
+
+    def table(self, name: str) -> DirectoryTable:
+        """Return a table, for `scan_polars()`, `to_dataset()` and consumers of Arrow streams. Raises NotFound."""
+        self.open(name)
+        return DirectoryTable(name, self.open)
+
+    def open(self, name: str) -> Source:
+        """Return a table as a source of the scan interface. For internal use."""
+        with self._lock:
+            return self._current().open(name, self._allow_missing)
+
+    def close(self) -> None:
+        """Release the files and the replayed rows."""
+        with self._lock:
+            tables, self._tables, self._is_closed = self._tables, None, True
+            self._database = None
+            if tables is not None:
+                tables.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"<Directories of {len(self._servers)} servers{', closed' if self._is_closed else ''}>"
+
+    def _current(self) -> _Tables:
+        if self._is_closed:
+            raise TabletClosed("the directories are closed", advice="a new Directories()")
+        if self._tables is None or self._tables.is_outdated():      # D2
+            self._tables = _Tables(self._servers, self._settings)
+        return self._tables
+
+
+class _Tables:
+    """The tables that the superblocks and the masters' catalog show at one time. `ids` has their ids by name."""
+
+    def __init__(self, servers: Sequence[Server], settings: ReplaySettings) -> None:
+        self._servers, self._settings = servers, settings
+        self._metadata_stamp = metadata_stamp(servers)
+        self._masters: list[Replica] = []
+        self._replicas: dict[str, list[Replica]] = defaultdict(list)        # by table id
+        for replica in find_replicas(servers):
+            if replica.superblock.tablet_id != CATALOG_TABLET:
+                self._replicas[replica.superblock.table_id].append(replica)
+            elif replica.superblock.is_ready:
+                self._masters.append(replica)
+        # The catalog is read last, so that it knows every replica that was found on a running server.
+        self._catalog_stamp = log_stamp(self._masters)
+        self._catalog = read_catalog(self._masters, settings) if self._masters else {}
+        self.ids = self._ids_by_name()
+        self._sources: dict[str, TableSource] = {}
+
+    def is_outdated(self) -> bool:
+        return self._metadata_stamp != metadata_stamp(self._servers) or self._catalog_stamp != log_stamp(self._masters)
+
+    def _ids_by_name(self) -> dict[str, str]:
+        ids = {table.name: table_id for table_id, table in self._catalog.items() if table.is_live}
+        others = {table_id: newest([replica.superblock for replica in replicas]).table_name
+                  for table_id, replicas in self._replicas.items()
+                  if table_id not in self._catalog and any(replica.superblock.is_ready for replica in replicas)}
+        uses = Counter([*ids, *others.values()])
+        for table_id, name in others.items():
+            if uses[name] > 1:
+                _log.warning('several tables are named %r; the one in %s is called "%s@%s" here', name,
+                             self._replicas[table_id][0].server.roots.wal_root, name, table_id)
+            ids[name if uses[name] == 1 else f"{name}@{table_id}"] = table_id
+        return ids
+
+    def open(self, name: str, allow_missing: bool) -> TableSource:
+        if name not in self.ids:
+            raise NotFound(f"these directories have no table {name!r}", advice="one of names()")
+        source = self._sources.get(name) or self._new_source(name, allow_missing)
+        source = self._sources[name] = replace(source, tablets=[tablet.current() for tablet in source.tablets])
+        return source
+
+    def _new_source(self, name: str, allow_missing: bool) -> TableSource:
+        table_id = self.ids[name]
+        superblocks = [replica.superblock for replica in self._replicas[table_id]]
+        known = self._catalog.get(table_id)
+        layout = layout_by_replicas(superblocks) if known is None else layout_by_catalog(known, superblocks)
+        ready: dict[str | None, list[Replica]] = defaultdict(list)
+        for replica in self._replicas[table_id]:
+            if replica.superblock.is_ready:
+                ready[replica.superblock.tablet_id].append(replica)
+        tablets = [LazyTablet(ready[part.tablet_id], self._settings) for part in layout.present]
+        warnings = [missing_text(name, layout.missing)] if allow_missing and layout.missing else []
+        if few := sum(2 * len(tablet.replicas) <= len(tablet.replicas[0].voters()) for tablet in tablets):
+            warnings.append(f"table {name!r} may lack its latest writes: these directories have no majority of the "
+                            f"replicas of {few} of its {len(tablets)} tablets")
+        return TableSource(name, layout, tablets, allow_missing, warnings)
+
+    def close(self) -> None:
+        for source in self._sources.values():
+            for tablet in source.tablets:
+                if tablet.opened is not None:
+                    tablet.opened.close()

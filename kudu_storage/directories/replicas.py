@@ -1,0 +1,175 @@
+"""Lists the replicas on some servers, and opens the best replica of a tablet. Read-only.
+
+B1  The best replica is the one whose log is known to be committed furthest.
+B2  An operation is known to be committed if it has a COMMIT, or if a majority of the voters received it from the leader
+    that created it. A cluster that was killed has acknowledged writes of the second kind.
+B3  A replica that cannot be opened gives way to the next best, with a warning.
+"""
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage.common.opid import OpId
+from kudu_storage.common.shortages import is_shortage
+from kudu_storage.directories.servers import Server
+from kudu_storage.embedded.view import FixedRows, SharedBlocks, take_rows
+from kudu_storage.errors import BlankSegment, KuduStorageError, NotFound
+from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata
+from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, superblocks_in
+from kudu_storage.fs.superblock import Superblock, read_superblock
+from kudu_storage.wal.log_scan import LogScan
+from kudu_storage.wal.reader import list_segments, open_segment
+
+_log = logging.getLogger(__name__)
+_MTIME_RESOLUTION_NS: Final = 20_000_000     # two ticks of the slowest kernel clock
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Replica:
+    """A replica on a server. It may be a tombstone or an incomplete copy."""
+
+    server: Server
+    superblock: Superblock
+    blocks: SharedBlocks
+
+    def consensus(self) -> ConsensusMetadata:
+        """Read its consensus metadata."""
+        return read_consensus_metadata(self.server.roots.metadata_root / CONSENSUS_META / self.superblock.tablet_id)
+
+    def voters(self) -> frozenset[str]:
+        """Return the voters of its committed configuration, or none if that cannot be read."""
+        try:
+            return frozenset(peer.uuid for peer in self.consensus().voters)
+        except KuduStorageError:
+            return frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class ReplaySettings:
+    """What all replicas are opened with. `history_seconds` is the servers' history retention, if it is known."""
+
+    cache: BlockCache
+    history_seconds: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class LogEnd:
+    """How far a replica's log goes.
+
+    Attributes:
+        last: Its last operation.
+        commit_index: The highest index that has a COMMIT.
+        current_term: The term in its consensus metadata.
+        voters: The uuids of the voters, or none while the configuration is changing.
+    """
+
+    uuid: str | None
+    last: OpId
+    commit_index: int
+    current_term: int
+    voters: frozenset[str]
+
+
+def find_replicas(servers: Iterable[Server]) -> Iterator[Replica]:
+    """Yield the replicas on these servers. One whose superblock cannot be read is left out with a warning."""
+    for server in servers:
+        blocks = SharedBlocks(server.roots)
+        for path in superblocks_in(server.roots.metadata_root):
+            try:
+                yield Replica(server, read_superblock(path), blocks)
+            except NotFound:
+                continue        # its running server has just deleted it
+            except KuduStorageError as error:
+                if is_shortage(error):
+                    raise
+                _log.warning("ignoring a replica: %s", error)
+
+
+def metadata_stamp(servers: Iterable[Server]) -> object:
+    """Return a value that changes when a superblock is added, replaced or removed."""
+    return [_stamp(server.roots.metadata_root / TABLET_META) for server in servers]
+
+
+def log_stamp(replicas: Iterable[Replica]) -> object:
+    """Return a value that changes when one of these replicas' logs is written to."""
+    stamps = []
+    for replica in replicas:
+        directory = replica.server.roots.wal_root / WALS / replica.superblock.tablet_id
+        with contextlib.suppress(KuduStorageError):
+            stamps += [_stamp(file.path) for file in list_segments(directory)[-2:]]     # the last may still be blank
+    return stamps
+
+
+def _stamp(path: str | Path) -> object:
+    try:
+        found = os.stat(path)
+    except OSError:
+        return None
+    if abs(time.time_ns() - found.st_mtime_ns) < _MTIME_RESOLUTION_NS:
+        return object()         # equals nothing, because the next write may get the same modification time
+    return found.st_ino, found.st_size, found.st_mtime_ns
+
+
+def committed_index(end: LogEnd, ends: Iterable[LogEnd]) -> int:
+    """Return the index up to which a log is known to be committed, given the ends of all replicas' logs (B2). Pure."""
+    holders = {other.uuid for other in ends if other.uuid in end.voters and other.last.index >= end.last.index
+               and other.last.term == other.current_term == end.last.term}
+    return end.last.index if 2 * len(holders) > len(end.voters) else end.commit_index
+
+
+def open_best(replicas: Sequence[Replica], settings: ReplaySettings) -> FixedRows:
+    """Replay the best of a tablet's ready replicas (B1). If none can be opened, raises the first error."""
+    failures: dict[Replica, KuduStorageError] = {}
+    ends: dict[Replica, LogEnd] = {}
+    for replica in replicas if len(replicas) > 1 else ():
+        with _noting_failure(replica, failures):
+            ends[replica] = _log_end(replica)
+    indexes = {replica: committed_index(end, ends.values()) for replica, end in ends.items()}
+    for replica in sorted(replicas, key=lambda replica: indexes.get(replica, -1), reverse=True):
+        tablet_id, roots, end = replica.superblock.tablet_id, replica.server.roots, ends.get(replica)
+        committed = end.last if end is not None and indexes[replica] > end.commit_index else None
+        with _noting_failure(replica, failures):
+            rows = take_rows(roots, tablet_id, settings.cache, settings.history_seconds, shared=replica.blocks,
+                             committed=committed)
+            for failure in failures.values():       # B3
+                _log.warning("tablet %s: reading the replica in %s, which may be behind one that cannot be read: %s",
+                             tablet_id, roots.wal_root, failure)
+            return rows
+    raise next(iter(failures.values()))
+
+
+@contextlib.contextmanager
+def _noting_failure(replica: Replica, failures: dict[Replica, KuduStorageError]) -> Iterator[None]:
+    try:
+        yield
+    except KuduStorageError as error:
+        if is_shortage(error):
+            raise
+        failures[replica] = error
+
+
+def _log_end(replica: Replica) -> LogEnd:
+    """Read the last segments of a replica's log, back to an operation that has a COMMIT."""
+    files = replica.server.roots.tablet(replica.superblock.tablet_id)
+    consensus = replica.consensus()
+    segments = list_segments(files.log_dir or files.wal_dir)
+    scan = LogScan()
+    for first in reversed(range(len(segments))):
+        scan = LogScan()
+        for file in segments[first:]:
+            with contextlib.suppress(BlankSegment, NotFound), open_segment(file.path) as segment:
+                for chunk in segment.scan():
+                    scan.add(chunk)
+        if 0 < scan.first_index <= scan.commit_index:
+            break
+    is_changing = any(index > consensus.opid_index for index, _ in scan.configs)
+    return LogEnd(replica.server.uuid, OpId(scan.spans[-1][0] if scan.spans else 0, scan.last_index), scan.commit_index,
+                  consensus.current_term, frozenset(() if is_changing else (peer.uuid for peer in consensus.voters)))

@@ -1,0 +1,33 @@
+"""A table in servers' directories, for DuckDB, polars and pyarrow."""
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kudu_storage._native.columns.arrow import ArrowStream
+from kudu_storage.common.schema import Schema
+from kudu_storage.query.scannable import Scannable
+from kudu_storage.query.source import ReadPoint, Source
+
+
+class DirectoryTable(Scannable):
+    """A table that `Directories.table()` returns. Every library that accepts an Arrow stream can read it."""
+
+    def __init__(self, name: str, open_source: Callable[[str], Source]) -> None:
+        self.name = name
+        self._open_source = open_source
+
+    def _scan_source(self) -> Source:
+        return self._open_source(self.name)
+
+    @property
+    def schema(self) -> Schema:
+        """The table's columns."""
+        return self._scan_source().schema
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        source = self._scan_source()
+        blocks = source.scan(source.schema.names, (), None, ReadPoint())
+        return ArrowStream(source.schema, blocks).__arrow_c_stream__(requested_schema)
+
+    def __repr__(self) -> str:
+        return f"<DirectoryTable {self.name!r}>"

@@ -1,0 +1,242 @@
+"""Tables in servers' directories: which are found, which replicas are read, and what is refused."""
+from __future__ import annotations
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import wal_format
+from stopped import golden_servers
+
+import kudu_storage.client as kudu
+from consensus.local import LocalCluster
+from kudu_storage import Tablet
+from kudu_storage._native.columns.row_checksum import checksum
+from kudu_storage.common.opid import OpId
+from kudu_storage.directories import Directories
+from kudu_storage.directories.replicas import LogEnd, committed_index
+from kudu_storage.errors import InvalidArgument, NotFound, TabletClosed
+from kudu_storage.fs.files.layout import superblocks_in
+from kudu_storage.fs.superblock import read_superblock, write_superblock
+from kudu_storage.query.source import ReadPoint
+from kudu_storage.table.predicates import Column
+from kudu_storage.wal.reader import list_segments
+
+
+def schema():
+    builder = kudu.schema_builder()
+    builder.add_column("id").type(kudu.int64).nullable(False).primary_key()
+    builder.add_column("name", kudu.string)
+    builder.add_column("note", kudu.string)
+    return builder.build()
+
+
+def write(owner, table, keys, **values):
+    session = owner.new_session()
+    for key in keys:
+        session.apply(table.new_upsert({"id": key, **values}))
+    session.flush()
+
+
+def rows_of(directories, name, where=lambda key: (), *, limit=None, at=None):
+    source = directories.open(name)
+    predicates = list(where(Column(source.schema.columns[0])))
+    return sorted(row for block in source.scan(source.schema.names, predicates, limit, ReadPoint(at))
+                  for row in block.to_tuples())
+
+
+def by_range(*bounds, buckets=0):
+    partitioning = kudu.Partitioning().set_range_partition_columns("id")
+    for lower, upper in bounds:
+        partitioning.add_range_partition({"id": lower}, {"id": upper})
+    return partitioning.add_hash_partitions("id", buckets) if buckets else partitioning
+
+
+@pytest.fixture(scope="module")
+def killed(tmp_path_factory):
+    """The directory of a killed cluster. Its third tablet server was stopped earlier, and missed all later changes."""
+    folder = tmp_path_factory.mktemp("killed")
+    with LocalCluster(3, folder=folder, flags={"log_segment_size_mb": 1}) as cluster, cluster.connect() as client:
+        for name, partitioning, replicas in (
+                ("events", by_range((0, 10), (10, 20)), 3), ("dropped", by_range((0, 20)), 3),
+                ("soft", by_range((0, 20)), 3), ("plain", by_range((0, 30)), 3),
+                ("spread", kudu.Partitioning().add_hash_partitions("id", 3), 1)):
+            client.create_table(name, schema(), partitioning, n_replicas=replicas)
+            write(client, client.table(name), range(20), name="old", note="note")
+        cluster.stop(cluster.tservers[2])
+        alterer = client.new_table_alterer(client.table("events")).rename("renamed").drop_column("note")
+        alterer.alter_column("name", rename_to="label")
+        alterer.add_column("score", kudu.int32, default=7)
+        alterer.drop_range_partition({"id": 10}, {"id": 20})
+        write(client, alterer.alter(), range(5), label="new", score=1)
+        write(client, client.table("plain"), [20])
+        client.delete_table("dropped")
+        client.soft_delete_table("soft", 3600)
+        cluster.kill(*cluster.masters, *cluster.tservers[:2])
+    return folder
+
+
+RENAMED = [(key, "new", 1) if key < 5 else (key, "old", 7) for key in range(10)]
+
+
+def test_a_masters_catalog_decides_names_columns_and_tablets(killed):
+    with Directories(killed) as found:
+        assert found.names() == ["plain", "renamed", "spread"]
+        assert found.open("renamed").schema.names == ["id", "label", "score"]
+        assert rows_of(found, "renamed") == RENAMED
+        assert rows_of(found, "spread") == [(key, "old", "note") for key in range(20)]
+        assert len(rows_of(found, "spread", limit=11)) == 11
+    with pytest.raises(TabletClosed):
+        found.names()
+
+
+def test_an_outdated_replica_is_read_with_the_current_columns_and_a_warning(killed, caplog):
+    with Directories(killed / "master-1", killed / "tserver-3") as found:
+        assert {row[1:] for row in rows_of(found, "renamed")} == {("old", 7)}
+    assert "may lack its latest writes" in caplog.text
+
+
+def test_without_a_master_the_newest_replica_names_the_table_and_gaps_are_refused(killed):
+    with Directories(*(killed / f"tserver-{number}" for number in (3, 1, 2))) as found:
+        assert found.names() == ["dropped", "plain", "renamed", "soft", "spread"]
+        assert len(rows_of(found, "spread")) == 20
+        assert rows_of(found, "renamed", lambda key: key.between(0, 9)) == RENAMED
+        with pytest.raises(NotFound, match=r"may be incomplete.* VALUES < 0; .* 20 <= VALUES.*directories of a master"):
+            rows_of(found, "renamed")
+
+
+@pytest.mark.parametrize("masters", [["master-1"], []])
+def test_a_missing_tablet_fails_only_the_scans_that_need_it(killed, masters, caplog):
+    paths = [killed / name for name in (*masters, "tserver-1", "tserver-2")]
+    with Directories(*paths, allow_missing=True) as found:
+        there = rows_of(found, "spread")
+    assert 0 < len(there) < 20 and "is incomplete" in caplog.text
+    with Directories(*paths) as found:
+        with pytest.raises(NotFound, match=r"is incomplete.*HASH \(id\) PARTITION \d"):
+            rows_of(found, "spread")
+        assert rows_of(found, "spread", lambda key: key == there[0][0]) == there[:1]
+        assert sum(tablet.opened is not None for tablet in found.open("spread").tablets) == 1
+
+
+def replicas_of(root, name):
+    return [path for path in superblocks_in(root) if read_superblock(path).table_name == name]
+
+
+@pytest.fixture
+def copy(killed, tmp_path):
+    return shutil.copytree(killed, tmp_path / "copy")
+
+
+def test_a_replica_that_cannot_be_read_gives_way_to_the_next(copy, caplog):
+    [superblock] = replicas_of(copy / "tserver-1", "plain")
+    shutil.rmtree(copy / "tserver-1/wals" / superblock.name)
+    with Directories(copy) as found:
+        assert [row[0] for row in rows_of(found, "plain")][:20] == list(range(20))
+    assert "may be behind one that cannot be read" in caplog.text
+
+
+def test_a_tombstone_is_no_replica(copy):
+    [path] = replicas_of(copy / "tserver-1", "spread")
+    message = read_superblock(path).message
+    message.tablet_data_state = "TABLET_DATA_TOMBSTONED"
+    write_superblock(path, message)
+    shutil.rmtree(copy / "master-1")
+    with Directories(copy) as found, pytest.raises(NotFound, match=f"no usable replica of tablet {path.name}"):
+        rows_of(found, "spread")
+
+
+def test_tablets_that_overlap_or_that_the_catalog_lacks_are_refused(copy):
+    [path] = replicas_of(copy / "tserver-1", "spread")
+    message = read_superblock(path).message
+    message.tablet_id = b"f" * 32
+    write_superblock(path.with_name("f" * 32), message)
+    with Directories(copy) as found, pytest.raises(InvalidArgument, match="from different times"):
+        rows_of(found, "spread")
+    with Directories(*copy.glob("tserver-?")) as found, pytest.raises(InvalidArgument, match="overlaps"):
+        rows_of(found, "spread")
+
+
+def drop_last_commit(log):
+    """Rewrite a log without the COMMIT of its last write."""
+    [path] = (Path(file.path) for file in list_segments(log))
+    data = path.read_bytes()
+    entries, _ = wal_format.read_entries(data)
+    last = max(entry.replicate.id.index for entry in entries if entry.replicate.HasField("write_request"))
+    segment = wal_format.parse_segment(data)
+    kept = [[entry] for entry in entries if entry.commit.commited_op_id.index < last]
+    path.write_bytes(wal_format.build_segment(segment.header, kept, segment.codec))
+
+
+def test_acknowledged_writes_count_although_no_log_has_their_commit(copy):
+    for root in (copy / "tserver-1", copy / "tserver-2"):
+        [superblock] = replicas_of(root, "plain")
+        drop_last_commit(root / "wals" / superblock.name)
+    with Directories(copy) as found:
+        assert len(rows_of(found, "plain")) == 21
+    with Directories(copy / "master-1", copy / "tserver-1") as found:       # one log proves nothing
+        assert len(rows_of(found, "plain")) == 20
+
+
+def test_an_operation_is_committed_once_a_majority_has_it_from_its_own_leader():
+    leader = LogEnd("a", OpId(2, 9), 5, 2, frozenset("abc"))
+    follower = replace(leader, uuid="b", last=OpId(2, 7))
+    assert [committed_index(end, [leader, follower]) for end in (leader, follower)] == [5, 7]
+    # A later leader may have copied the operation, and yet another may replace it (figure 8 of the Raft paper).
+    assert committed_index(follower, [replace(leader, current_term=4), follower]) == 5
+    assert committed_index(follower, [replace(leader, uuid="learner"), follower]) == 5
+
+
+@pytest.mark.parametrize("server", golden_servers(), ids=lambda server: server.name)
+def test_real_servers_directories_have_the_rows_that_the_servers_reported(server, tmp_path):
+    with Directories(server.unpack(tmp_path), allow_missing=True) as found:
+        assert {name: len(rows_of(found, name)) for name in found.names()} == server.facts["tables"]
+        sources = [found.open(name) for name in found.names()]
+        total = sum(checksum(block) for source in sources
+                    for block in source.scan(source.schema.names, (), None, ReadPoint()))
+    assert total == sum(server.checksums.values())
+
+
+def test_each_statement_sees_what_a_running_writer_has_added(tmp_path):
+    with Tablet.open(tmp_path / "wal", create=schema(), table_name="t", fs_data_dirs=[tmp_path / "a", tmp_path / "b"],
+                     fs_metadata_dir=tmp_path / "meta") as tablet, Directories(tmp_path) as found:
+        write(tablet, tablet, [1])
+        before = tablet.now()
+        assert len(rows_of(found, "t")) == 1
+        write(tablet, tablet, [2])
+        assert len(rows_of(found, "t")) == found.open("t").estimate_rows() == 2
+        tablet.flush()
+        write(tablet, tablet, [3])
+        assert sum(map(len, found.open("t").scan((), (), None, ReadPoint()))) == 3
+        assert len(rows_of(found, "t", at=before)) == 1
+
+
+@pytest.mark.frames
+def test_query_engines_read_a_table_with_push_down(tmp_path):
+    polars, duckdb = pytest.importorskip("polars"), pytest.importorskip("duckdb")
+    with Tablet.open(tmp_path, create=schema(), table_name="t") as tablet:
+        write(tablet, tablet, range(5), name="a")
+    with Directories(tmp_path) as found:
+        table = found.table("t")
+        assert found.sql("select id from t where id > ?", params=[3]).fetchall() == [(4,)]
+        assert duckdb.from_arrow(table).filter("id > 3").fetchall() == [(4, "a", None)]
+        assert table.scan_polars().filter(polars.col("id") > 3).collect().rows() == [(4, "a", None)]
+        assert table.to_dataset().count_rows() == len(polars.DataFrame(table)) == 5
+
+
+def test_tables_of_the_same_name_are_told_apart_by_their_ids(tmp_path, caplog):
+    for key in (1, 2):
+        with Tablet.open(tmp_path / str(key), create=schema(), table_name="t") as tablet:
+            write(tablet, tablet, [key])
+    with Directories(tmp_path) as found:
+        assert sorted(rows_of(found, name)[0][0] for name in found.names() if name.startswith("t@")) == [1, 2]
+    assert "several tables are named 't'" in caplog.text
+
+
+def test_directories_that_cannot_be_meant_are_refused(killed, copy, tmp_path):
+    (tmp_path / "empty").mkdir()
+    for path in (tmp_path / "empty", tmp_path / "absent"):
+        with pytest.raises(NotFound, match=path.name):
+            Directories(killed, path)
+    with pytest.raises(InvalidArgument, match="copies of the same server"):
+        Directories(killed, copy)
