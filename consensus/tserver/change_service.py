@@ -2,9 +2,9 @@
 
 The RPC is described in kudu_storage/protos/kudu_storage/changes.proto.
 
- W1  A tablet is reported as unchanged up to `until` only after the wait that a scan at `until` would make. Where a scan
-     would fail, the answer is "unknown", so that the client scans and gets that error.
- W2  A waiting RPC holds no thread and no rows, and ends after WAIT_S_MAX.
+ H1  A tablet is reported as unchanged up to `until` only after the wait that a scan at `until` would make. Where a scan
+     would fail, it is reported as unknown, so that the client scans and gets that error.
+ H2  A waiting RPC holds no thread and no rows, and ends after WAIT_S_MAX.
 May not touch: files. Runs on the event loop.
 """
 from __future__ import annotations
@@ -85,7 +85,7 @@ class ChangeService:
         await asyncio.gather(*(_until_clean(tablet, until, wait_s) for tablet in tablets
                                if tablet is not None and _last_change(tablet) < since and tablet.clean_time < until))
         return [_last_change(tablet) if tablet is not None and tablet.clean_time >= until
-                and since >= tablet.rows.ancient_history_mark else _UNKNOWN for tablet in tablets]      # W1
+                and since >= tablet.rows.ancient_history_mark else _UNKNOWN for tablet in tablets]      # H1
 
 
 def _last_change(tablet: ReplicatedTablet | None) -> int:

@@ -1,9 +1,9 @@
 """The iterator that `changes()` returns, for sources whose methods block."""
 from __future__ import annotations
 
-import asyncio
 import math
 import threading
+from collections.abc import Awaitable, Callable
 from typing import Any, Final, NoReturn, Self
 
 from kudu_storage.changes.events import Event
@@ -21,8 +21,8 @@ class ChangeStream:
     An error, Ctrl-C or a cancellation loses no event: the next call continues. `async for` waits in a thread.
     """
 
-    def __init__(self, rounds: Rounds) -> None:
-        self._rounds = rounds
+    def __init__(self, rounds: Rounds, in_thread: Callable[[Callable[[], None]], Awaitable[None]]) -> None:
+        self._rounds, self._in_thread = rounds, in_thread
         self._lock = threading.RLock()      # held during a step
         self._is_closed = False
 
@@ -58,7 +58,7 @@ class ChangeStream:
 
     async def __anext__(self) -> Event:
         while self._needs_step:
-            await asyncio.to_thread(self._step_if_needed)
+            await self._in_thread(self._step_if_needed)
         if self._is_closed or not self._rounds.events:
             raise StopAsyncIteration
         return self._rounds.events.popleft()
@@ -72,7 +72,7 @@ class ChangeStream:
     async def aclose(self) -> None:
         """Like close(), without blocking the event loop."""
         self._is_closed = True
-        await asyncio.to_thread(self.close)
+        await self._in_thread(self.close)
 
     def __enter__(self) -> Self:
         return self

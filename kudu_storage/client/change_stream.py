@@ -32,7 +32,7 @@ class TableChanges(ChangeStream):
     def __init__(self, table: Table, since: str | None, follow: bool, timeout: float, poll_interval: float) -> None:
         self._client = table.client
         self._feed = _feed_of(table, since, follow, timeout, poll_interval)
-        super().__init__(self._feed.rounds)
+        super().__init__(self._feed.rounds, asyncio.to_thread)
 
     def _step(self) -> None:
         if self._feed.cluster is not self._client.cluster:

@@ -19,6 +19,7 @@ from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.stores.ports import ReadClock
 from kudu_storage.tablet.stores.rows import TabletRows
+from kudu_storage.wal.asyncio_support import aside
 
 _POLL_S: Final = 0.01
 
@@ -28,7 +29,7 @@ class TabletChanges(ChangeStream):
 
     def __init__(self, source: Callable[[], tuple[TabletRows, ReadClock]], table_name: str, since: str | None,
                  follow: bool, timeout: float) -> None:
-        super().__init__(Rounds(source()[0].tablet_id, table_name, since, follow=follow))
+        super().__init__(Rounds(source()[0].tablet_id, table_name, since, follow=follow), aside)
         self._source, self._table_name, self._timeout_s = source, table_name, positive_seconds(timeout, "timeout")
         self._reading: tuple[TabletRows, Round, Iterator[ColumnBlock]] | None = None
         self._due_at = 0.0      # when a round begins even without changes, by time.monotonic()

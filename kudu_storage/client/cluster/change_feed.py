@@ -4,7 +4,7 @@
  F2  A server matches a scan's columns by name, and its schema may be newer than the one that the master reports during
      an alteration. So a round that had events ends only when no alteration is in progress and the schema is still the
      round's. Otherwise the round is repeated, which replaces any values that came from the wrong column.
-     Replicas with an older schema are not read (tablet_scan.S10).
+     Replicas with an older schema are not read (cluster/tablet_scan.S10).
  F3  A scan that fails because a tablet or a column is gone repeats the round too. Other errors reach the consumer, and
      its next call repeats the round.
  F4  A step that is cancelled loses nothing.

@@ -3,9 +3,9 @@
 The RPC is described in protos/kudu_storage/changes.proto. Each server is first sent a Ping that requires the feature,
 and one that declines never sees the RPC.
 
- W1  A wakeup is only a hint. A tablet is left out of a round only if a replica has said that it is unchanged.
- W2  No error is raised here. A tablet whose server fails is scanned, and the scan retries or reports the error.
- W3  Each server has at most one waiting RPC of a stream. It stays in flight during rounds.
+ H1  A wakeup is only a hint. A tablet is left out of a round only if a replica has said that it is unchanged.
+ H2  No error is raised here. A tablet whose server fails is scanned, and the scan retries or reports the error.
+ H3  Each server has at most one waiting RPC of a stream. It stays in flight during rounds.
 Runs on the event loop.
 """
 from __future__ import annotations
@@ -31,7 +31,7 @@ _SERVICE: Final = "kudu_storage.ChangeService"
 _WAIT_S: Final = 5.0
 # How long a server may take beyond the wait that it was asked for.
 _RESPONSE_S: Final = 1.0
-# A server's answer to the Ping is kept this long, since it may be upgraded. One that has failed is left alone for less.
+# A server's response to the Ping is kept this long, since it may be upgraded. One that has failed is left alone for less.
 _KNOWN_S: Final = 60.0
 _FAILED_S: Final = 1.0
 
@@ -71,8 +71,8 @@ class ChangeWatch:
 
     async def is_ours(self, tablets: Sequence[Tablet]) -> bool:
         """Return whether some server of the tablets has the feature, and none is known to lack it."""
-        answers = await self._supported({server for tablet in tablets for server in tablet.replicas})
-        return not tablets or (True in answers.values() and False not in answers.values())
+        support = await self._supported({server for tablet in tablets for server in tablet.replicas})
+        return not tablets or (True in support.values() and False not in support.values())
 
     async def wait(self, tablets: Sequence[Tablet], since: int, timeout_s: float) -> bool:
         """Wait until a server responds or the time is over. Returns whether a tablet has changed from `since` on."""
@@ -141,7 +141,7 @@ class ChangeWatch:
 
     async def _call(self, server: TabletServer, tablets: list[Tablet], since: int,
                     until: int | None) -> pb.WatchTabletsResponsePB | None:
-        """Send the RPC, and return its response, or None if it has failed (W2)."""
+        """Send the RPC, and return its response, or None if it has failed (H2)."""
         cluster, wait_s = self._cluster, _WAIT_S if until is None else _RESPONSE_S
         request = pb.WatchTabletsRequestPB(tablet_ids=[tablet.id.encode() for tablet in tablets], since=since,
                                            until=until, wait_ms=int(wait_s * 1000))

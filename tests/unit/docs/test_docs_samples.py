@@ -23,8 +23,8 @@ from typing import Any, NamedTuple
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-GUIDES = ("quickstart", "log", "embedding", "row_files", "replica", "replay", "tablet_copy", "rpc", "cluster",
-          "tserver", "master")
+GUIDES = ("quickstart", "log", "embedding", "changes", "row_files", "replica", "replay", "tablet_copy", "rpc",
+          "cluster", "tserver", "master")
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 ADDRESS = re.compile(r"127\.0\.0\.1:[1-9]\d*")
 # Commands that tests run stay in their folder and on the loopback.
