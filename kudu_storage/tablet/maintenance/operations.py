@@ -103,7 +103,7 @@ class Maintenance:
         # Since opening; written under _idle. The first is the size of the rowsets of flushes and merge compactions.
         self.written_rowset_bytes = self.dropped_undo_bytes = 0
         self.orphans = OrphanedBlocks(metadata)
-        self.sizes = RowSetSizes(blocks)
+        self.sizes = RowSetSizes(blocks, metadata)
 
     def close(self, *, at_once: bool = False) -> None:
         """Wait for running operations and reject new ones. Raises CalledWithin.

@@ -4,30 +4,42 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from kudu_storage.errors import NoSuchBlock
-from kudu_storage.fs.block_references import COLUMN, REDO, UNDO, rowset_blocks
+from kudu_storage.fs.block_references import COLUMN, REDO, UNDO, named_block_ids, rowset_blocks
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.tablet.maintenance.compaction import RowSetFiles
 from kudu_storage.tablet.maintenance.delta_policy import DeltaFileFacts, RowSetDeltas
 from kudu_storage.tablet.maintenance.rowset_layout import RowSetFacts
+from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.tablet.stores.view import FlushedRowSet
 
-_REMEMBERED_MAX = 100_000
+_SLACK_COUNT = 32       # so that a small tablet does not prune its cache after every flush
 
 
 class RowSetSizes:
     """A cache of block sizes, which never change, and of delta file statistics. Thread-safe."""
 
-    def __init__(self, blocks: BlockManager) -> None:
-        self._blocks = blocks
-        # Caches by block id. The entries of deleted blocks stay until a cache grows too large and is cleared.
-        self._bytes: dict[int, int] = {}
-        self._deltas: dict[int, DeltaFileFacts] = {}
+    def __init__(self, blocks: BlockManager, metadata: TabletMetadata) -> None:
+        self._blocks, self._metadata = blocks, metadata
+        self._bytes: dict[int, int] = {}                # by block id
+        self._deltas: dict[int, DeltaFileFacts] = {}    # likewise
+        self._prune_at = _SLACK_COUNT
+
+    def __len__(self) -> int:
+        """Return the number of cached entries."""
+        return len(self._bytes) + len(self._deltas)
+
+    def _prune(self) -> None:
+        """Forget deleted blocks whenever the cache has doubled. An entry that a race loses is only read again."""
+        if len(self) >= self._prune_at:
+            named = set(named_block_ids(self._metadata.message))
+            self._bytes = {block_id: size for block_id, size in self._bytes.copy().items() if block_id in named}
+            self._deltas = {block_id: facts for block_id, facts in self._deltas.copy().items() if block_id in named}
+            self._prune_at = 2 * len(self) + _SLACK_COUNT
 
     def block_bytes(self, block_id: int) -> int:
         found = self._bytes.get(block_id)
         if found is None:
-            if len(self._bytes) >= _REMEMBERED_MAX:
-                self._bytes.clear()
+            self._prune()
             with self._blocks.open_block(block_id) as block:
                 found = self._bytes[block_id] = block.length
         return found
@@ -65,7 +77,6 @@ class RowSetSizes:
     def _facts(self, files: RowSetFiles, block_id: int) -> DeltaFileFacts:
         found = self._deltas.get(block_id)
         if found is None:
-            if len(self._deltas) >= _REMEMBERED_MAX:
-                self._deltas.clear()
+            self._prune()
             found = self._deltas[block_id] = files.facts(block_id)
         return found

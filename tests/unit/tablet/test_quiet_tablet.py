@@ -97,6 +97,15 @@ def test_overwritten_values_give_their_space_back_by_the_end_of_a_compaction(tab
     assert stored_bytes(tablet) < before // 5
 
 
+def test_the_sizes_of_deleted_blocks_are_forgotten(tablet: Tablet) -> None:
+    for number in range(40):
+        write(tablet, "update", [{"id": 0, "a": str(number), "b": ""}])
+        tablet.flush()
+        tablet.maintained.facts()
+        tablet.compact()
+    assert len(tablet.maintenance.sizes) < 50
+
+
 def test_a_dropped_column_gives_its_space_back(tablet: Tablet) -> None:
     before = stored_bytes(tablet)
     tablet.alter(SchemaAlterer().drop_column("b"))
