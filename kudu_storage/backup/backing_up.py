@@ -14,7 +14,7 @@ import os
 from collections.abc import Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -22,6 +22,7 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.backup import layout
 from kudu_storage.backup.chains import Backups, backups_in, newest_chain, open_backup
 from kudu_storage.backup.definition import Definition, definition_of
+from kudu_storage.backup.manifest import FileSum
 from kudu_storage.backup.metadata import Metadata
 from kudu_storage.backup.parts import ROW_GROUP_BYTES, PartWriter
 from kudu_storage.backup.rows import Progress, RowCount
@@ -75,7 +76,8 @@ def backup_table(table: Table, directory: str | os.PathLike[str], *, full: bool 
         directory: The root of the backups, which may hold those of other tables too. It is created if necessary.
         full: Write all rows, even if there is an earlier backup.
         timeout: The timeout for each request to the cluster, in seconds.
-        progress: A function that is called now and then with the number of rows written so far.
+        progress: A function that is called now and then with the number of rows written so far. It must not use
+            the client.
 
     Raises:
         CheckpointExpired: The previous backup is older than the table's history. Pass `full=True`.
@@ -100,9 +102,9 @@ def backup_table(table: Table, directory: str | os.PathLike[str], *, full: bool 
             previous = None
         count = RowCount(progress)
         with ThreadPoolExecutor(_TABLETS_AT_ONCE, "kudu backup") as threads:
-            client.run(_Parts(snapshot, previous, staging.path, threads, count).write())
+            parts = client.run(_Parts(snapshot, previous, staging.path, threads, count).write())
         from_ms = 0 if previous is None else previous.to_ms
-        path = staging.publish(Metadata(from_ms, snapshot.to_ms, snapshot.definition),
+        path = staging.publish(Metadata(from_ms, snapshot.to_ms, snapshot.definition), parts,
                                max(highest_column_id, newest_column_id(snapshot.table.schema)))
     return Backup(path, layout.time_of(snapshot.to_ms), layout.time_of(from_ms) if from_ms else None, count.rows)
 
@@ -202,8 +204,10 @@ class _Parts:
     directory: Path
     threads: Executor
     count: RowCount
+    written: dict[str, FileSum] = field(default_factory=dict)
 
-    async def write(self) -> None:
+    async def write(self) -> dict[str, FileSum]:
+        """Return the parts by name."""
         waiting = iter(self.snapshot.tablets)
 
         async def take_tablets() -> None:
@@ -223,6 +227,7 @@ class _Parts:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
         await self.snapshot.require_unaltered()
+        return self.written
 
     def _expired(self, error: ClusterError) -> CheckpointExpired:
         longer = "a longer history (--tablet_history_max_age_sec, or the table's kudu.table.history_max_age_sec)"
@@ -253,24 +258,29 @@ class _Parts:
         path = self.directory / layout.part_name(tablet.number, tablet.id)
         scan = TabletScan(snapshot.cluster, snapshot.table, tablet, spec, Metrics(), set())
         writer = PartWriter(path, snapshot.table.schema, incremental=self.previous is not None)
-        rows = 0
+        rows, writing = 0, None
         try:
-            while blocks := await _next_row_group(scan):
-                await loop.run_in_executor(self.threads, writer.write, blocks)
+            while blocks := await _next_row_group(scan):        # while the one before is written
+                if writing is not None:
+                    await writing
+                writing = loop.run_in_executor(self.threads, writer.write, blocks)
                 rows += (added := sum(map(len, blocks)))
                 self.count.add(added)
-        except BaseException as error:
-            with suppress(OSError):     # the first error is the one to report
-                writer.close()
-            if spec.by_key or not isinstance(error, ClusterError) or scan.server is None:
+            if writing is not None:
+                await writing
+                self.written[path.name] = await loop.run_in_executor(self.threads, writer.finish)
+            return True
+        except ClusterError:
+            if spec.by_key or scan.server is None:
                 raise
-            path.unlink(missing_ok=True)
-            self.count.add(-rows)
-            return False
         finally:
+            if writing is not None:
+                writing.cancel()
+            writer.close()
             await scan.close()
-        await loop.run_in_executor(self.threads, writer.close)
-        return True
+        path.unlink(missing_ok=True)
+        self.count.add(-rows)
+        return False
 
 
 async def _next_row_group(scan: TabletScan) -> list[ColumnBlock]:

@@ -9,14 +9,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, TypeVar
 from urllib.parse import unquote_plus
 
-from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.backup import layout
 from kudu_storage.backup.manifest import FileSum, Manifest
 from kudu_storage.backup.metadata import Metadata, decode_metadata
@@ -60,10 +59,7 @@ class StoredBackup:
 def file_sum(path: Path) -> FileSum:
     """Read a file, and return its size and checksum. Raises OSError."""
     with open(path, "rb") as file:
-        checksum = 0
-        while chunk := file.read(MIB):
-            checksum = crc32c(chunk, checksum)
-        return FileSum(file.tell(), checksum)
+        return FileSum().continued(file)
 
 
 def backups_in(root: Path, table_id: str | None = None) -> dict[str, Backups]:
@@ -111,18 +107,6 @@ def backups_of(root: Path, table_name: str | None, at_ms: int | None) -> Backups
     return by_name[layout.encoded_name(table_name)]
 
 
-def newest_chain(backups: Mapping[int, Path]) -> list[StoredBackup]:
-    """Return the chain that ends with the newest backup, oldest first. Raises CorruptionError or DiskError."""
-    chain = [open_backup(backups[max(backups)])]
-    while from_ms := chain[-1].metadata.from_ms:
-        if from_ms not in backups:
-            raise CorruptionError(f"this incremental backup continues the backup {from_ms} "
-                                  f"({layout.time_text(from_ms)}), which is missing or unfinished",
-                                  path=str(chain[-1].path))
-        chain.append(open_backup(backups[from_ms]))
-    return chain[::-1]
-
-
 def open_backup(path: Path) -> StoredBackup:
     """Read a backup's metadata, and check the names and sizes of its files. Raises CorruptionError or DiskError."""
     with _reading(path):
@@ -145,6 +129,18 @@ def open_backup(path: Path) -> StoredBackup:
     if manifest is not None:
         metadata = replace(metadata, definition=replace(definition, table=manifest.completed(definition.table)))
     return StoredBackup(path, metadata, manifest, tuple(path / name for name in parts))
+
+
+def newest_chain(backups: Backups, open_: Callable[[Path], StoredBackup] = open_backup) -> list[StoredBackup]:
+    """Return the chain that ends with the newest backup, oldest first. Raises CorruptionError or DiskError."""
+    chain = [open_(backups[max(backups)])]
+    while from_ms := chain[-1].metadata.from_ms:
+        if from_ms not in backups:
+            raise CorruptionError(f"this incremental backup continues the backup {from_ms} "
+                                  f"({layout.time_text(from_ms)}), which is missing or unfinished",
+                                  path=str(chain[-1].path))
+        chain.append(open_(backups[from_ms]))
+    return chain[::-1]
 
 
 def _is_ours(name: str) -> bool:

@@ -1,7 +1,8 @@
 """Where `table copy --follow` has got to. It is a row of a table in the target's cluster, so any machine can resume.
 
-The row's key is the target's ID and a generation. Each run takes over by inserting the next generation and deleting
-the older ones. It then only updates its own row, so it notices when another run has taken over.
+The row's key is the target's ID and a generation. A run takes over by inserting the next generation, and only then
+reads the state to resume from. A run that has stored its state looks for a later generation before it goes on. So
+either the old run stops, or the new one sees its state.
 """
 from __future__ import annotations
 
@@ -58,52 +59,66 @@ class StateRow:
     def __init__(self, target: Table, timeout_s: float) -> None:
         self._target, self._timeout_s = target, timeout_s
         self._table = _state_table(target.client, target.num_replicas, timeout_s)
-        # A snapshot waits for a new leader to have all that the old one acknowledged.
-        scan = self._table.scan(self._table["table_id"] == target.id).set_read_mode("snapshot")
-        self._found = sorted(scan.set_timeout_ms(int(timeout_s * 1000)).read_all_tuples())
-        self._key = (target.id, self._found[-1][1] + 1 if self._found else 1)
+        self._generation = 0
+        self._older: list[tuple[Any, ...]] = []     # the keys of earlier runs' rows
 
     def stored(self) -> CopyState | None:
-        """Return the state that the last run left, or None if there was no run. Raises CorruptionError."""
-        if not self._found:
+        """Return the last state that any run has stored. Raises CorruptionError."""
+        text = next((text for row in reversed(self._rows(_SCHEMA.names)) if (text := "".join(row[-_CELLS:]))), None)
+        if text is None:
             return None
         try:
-            fields = json.loads("".join(self._found[-1][-_CELLS:]))
-            return CopyState(fields["source_id"], *([CopiedColumn(**column) for column in fields[name]]
-                                                    for name in ("columns", "altered_columns")),
+            fields = json.loads(text)
+            columns, altered = ([CopiedColumn(**column) for column in fields[name]]
+                                for name in ("columns", "altered_columns"))
+            return CopyState(fields["source_id"], columns, altered,
                              fields["checkpoint"] and Checkpoint(fields["checkpoint"]))
         except (ValueError, LookupError, TypeError) as error:
             raise BadFormat(f"the state of table {self._target.name!r} in {STATE_TABLE} is corrupt: {error}",
                             advice=f"drop {self._target.name!r}, to copy it from the start") from None
 
-    def take_over(self, state: CopyState) -> None:
-        """Make this run the one that writes to the target."""
-        self._write("insert", [self._row(state)])
-        if self._found:
-            self._write("delete_ignore", [row[:2] for row in self._found])
+    def take_over(self) -> None:
+        """Make this run the one that writes to the target. Call stored() afterwards."""
+        self._older = self._rows(_SCHEMA.primary_keys())
+        self._generation = self._older[-1][1] + 1 if self._older else 1
+        if not self._write("insert", [self._row(None, "")]):
+            raise statuses.cluster_error(statuses.ABORTED, "another `table copy --follow` is starting on table "
+                                                           f"{self._target.name!r}")
 
     def store(self, state: CopyState) -> None:
-        self._write("update", [self._row(state)])
-
-    def require_own(self) -> None:
-        """Raise if another run has taken over."""
-        self._write("update", [(*self._key, self._target.name)])
-
-    def _row(self, state: CopyState) -> tuple[Any, ...]:
+        """Store the state. Raises if another run has taken over."""
         text = json.dumps({"source_id": state.source_id, "columns": list(map(asdict, state.columns)),
                            "altered_columns": list(map(asdict, state.altered_columns)), "checkpoint": state.checkpoint})
         if len(text) > _CELLS * _CELL_BYTES:
             raise LimitExceeded(f"the source has too many tablets: its checkpoint takes {len(text)} bytes")
-        return (*self._key, self._target.name, None if state.checkpoint is None else state.checkpoint.time,
-                *(text[number * _CELL_BYTES:(number + 1) * _CELL_BYTES] for number in range(_CELLS)))
+        is_stored = self._write("update", [self._row(state.checkpoint, text)])
+        self.require_own()
+        if not is_stored:
+            raise statuses.cluster_error(statuses.ABORTED, f"table {STATE_TABLE} has rejected a checkpoint")
+        if self._older:
+            self._write("delete_ignore", self._older)
+            self._older = []
 
-    def _write(self, kind: str, rows: Sequence[tuple[Any, ...]]) -> None:
-        """Write rows that have the table's first columns."""
-        columns = Schema(_SCHEMA.columns[:len(rows[0])])
-        data = ScanResult(columns, [ColumnBlock.from_tuples(columns, rows)])
-        if self._table.apply_arrow(data, kind, timeout=self._timeout_s).refused:
+    def require_own(self) -> None:
+        """Raise if another run has taken over."""
+        if self._rows(_SCHEMA.primary_keys())[-1:] != [(self._target.id, self._generation)]:
             raise statuses.cluster_error(statuses.ALREADY_PRESENT, "another `table copy --follow` has taken over table "
                                                                    f"{self._target.name!r}")
+
+    def _rows(self, columns: Sequence[str]) -> list[tuple[Any, ...]]:
+        """Read the target's rows in key order. A snapshot has all acknowledged writes, even just after an election."""
+        scan = self._table.scan(self._table["table_id"] == self._target.id, columns).set_fault_tolerant()
+        return scan.set_timeout_ms(int(self._timeout_s * 1000)).read_all_tuples()
+
+    def _row(self, checkpoint: Checkpoint | None, text: str) -> tuple[Any, ...]:
+        return (self._target.id, self._generation, self._target.name, None if checkpoint is None else checkpoint.time,
+                *(text[number * _CELL_BYTES:(number + 1) * _CELL_BYTES] for number in range(_CELLS)))
+
+    def _write(self, kind: str, rows: Sequence[tuple[Any, ...]]) -> bool:
+        """Write rows that have the table's first columns. Returns whether all were accepted."""
+        columns = Schema(_SCHEMA.columns[:len(rows[0])])
+        data = ScanResult(columns, [ColumnBlock.from_tuples(columns, rows)])
+        return not self._table.apply_arrow(data, kind, timeout=self._timeout_s).refused
 
 
 def _state_table(client: Client, num_replicas: int, timeout_s: float) -> Table:

@@ -39,9 +39,12 @@ class Definition:
 
 
 def open_table(client: Client, name: str, timeout_s: float, table_id: str | None = None) -> Table:
-    """Like Client.open_table(), with a timeout of its own."""
+    """Open a table once no alteration of it is in progress. Until then, masters describe it with its old columns."""
     async def fetch() -> TableInfo:
-        return await client.cluster.open_table(name, Deadline(timeout_s), table_id=table_id)
+        cluster, deadline = client.cluster, Deadline(timeout_s)
+        found_id = table_id or (await cluster.open_table(name, deadline)).id
+        await cluster.catalog.until_altered(found_id, deadline)
+        return await cluster.open_table(name, deadline, table_id=found_id)
 
     return client.table_from(client.run(fetch()))
 

@@ -81,7 +81,8 @@ class Follower:
                 error.advice = f"drop table {self._target_name!r} and copy it again, with a longer history"
                 raise
             except ClusterError as error:
-                if self._target_id is None or error.code in _FINAL:
+                # An alteration that was sent twice may have been refused because it had succeeded.
+                if self._target_id is None or (error.code in _FINAL and not error.repeated):
                     raise
                 self.trouble = error
                 self._stopping.wait(_RETRY_S)
@@ -92,7 +93,11 @@ class Follower:
         row = StateRow(table, self.timeout_s)
         state = row.stored()
         source = self._open_source(state)
-        target = _Target(table, source, row, state or self._first_state(source, table), self.timeout_s, self.count)
+        state = state or self._first_state(source, table)
+        row.take_over()     # only after the checks, so that a mistyped command does not end a good run
+        state = row.stored() or state
+        table = open_table(self._target, table.name, self.timeout_s, table.id)
+        target = _Target(table, source, row, state, self.timeout_s, self.count)
         self._target_id = table.id
         since = target.state.checkpoint
         self.copied_until = None if since is None else since.time
@@ -160,9 +165,9 @@ class _Target:
                  count: RowCount) -> None:
         self._client, self._table, self._row, self._timeout_s, self._count = table.client, table, row, timeout_s, count
         self._source_hashing = source.info.partition_schema.hash_dimensions
-        self._is_own = False        # the last thing done was to store the state, which proves it
-        self.state = self._with_current_columns(state)
-        row.take_over(self.state)
+        self.state = state
+        self._is_own = False        # whether the last step has shown that no other run has taken over
+        self._store(self._with_current_columns(state))
 
     def apply(self, event: Event) -> None:
         if isinstance(event, Checkpoint):

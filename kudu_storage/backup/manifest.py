@@ -1,4 +1,4 @@
-"""The manifest of a backup: the checksums of its files, and what Kudu's metadata has no field for. Pure.
+"""The manifest of a backup: the checksums of its files, and what Kudu's metadata has no field for.
 
 It is a JSON object, which holds the manifest proper and the CRC-32C of its canonical form. Kudu's job neither writes
 nor reads it.
@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
-from typing import Final
+from typing import BinaryIO, Final
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.backup.metadata import cell_of_text, text_of_cell
@@ -23,8 +23,15 @@ _VERSION: Final = 1
 class FileSum:
     """The size and the checksum of a file."""
 
-    size_bytes: int
-    crc32c: int
+    size_bytes: int = 0
+    crc32c: int = 0
+
+    def continued(self, file: BinaryIO) -> FileSum:
+        """Return the sum of these bytes and the rest of a file."""
+        size_bytes, checksum = self.size_bytes, self.crc32c
+        while chunk := file.read(256 << 10):
+            size_bytes, checksum = size_bytes + len(chunk), crc32c(chunk, checksum)
+        return FileSum(size_bytes, checksum)
 
 
 @dataclass(frozen=True, slots=True)

@@ -131,14 +131,20 @@ def _metadata(found: _Json) -> Metadata:
     if not schema.key_columns:
         raise BadFormat("the table has no primary key")
     rules, ranges = _partitioning(found["partitions"], schema)
-    table = TableInfo(str(found["tableId"]), str(found["tableName"]), schema, rules, int(found["numReplicas"]),
+    table = TableInfo(str(found["tableId"]), str(found["tableName"]), schema, rules, _int32(found["numReplicas"]),
                       str(found.get("tableOwner", "")), str(found.get("tableComment", "")))
     return Metadata(from_ms, to_ms, Definition(table, _tablets(found.get("tablets", {}), rules, ranges)))
 
 
+def _int32(value: Any) -> int:
+    if not -2**31 <= int(value) < 2**31:
+        raise BadFormat(f"the number {value} is out of range")
+    return int(value)
+
+
 def _column(found: _Json, ids: _Json) -> ColumnSchema:
     name, kind, attributes = found["name"], found["type"], found.get("typeAttributes", {})
-    precision, scale, length = (int(attributes.get(key, 0)) for key in ("precision", "scale", "length"))
+    precision, scale, length = (_int32(attributes.get(key, 0)) for key in ("precision", "scale", "length"))
     if kind == "DECIMAL":
         kind = next((known for known, digits in DECIMAL_DIGITS_MAX.items() if 0 < precision <= digits),
                     f"DECIMAL({precision})")
@@ -147,7 +153,7 @@ def _column(found: _Json, ids: _Json) -> ColumnSchema:
     column = ColumnSchema(
         name, BY_NAME[kind], bool(found.get("isNullable")), bool(found.get("isKey")), int(ids[name]),
         precision=precision, scale=scale, length=length, encoding=_ENCODINGS.index(found["encoding"]),
-        compression=_COMPRESSIONS.index(found["compression"]), cfile_block_size=int(found.get("blockSize", 0)),
+        compression=_COMPRESSIONS.index(found["compression"]), cfile_block_size=_int32(found.get("blockSize", 0)),
         auto_incrementing=bool(found.get("isAutoIncrementing")), comment=str(found.get("comment", "")))
     default = cell_of_text(column, found["defaultValue"]) if "defaultValue" in found else None
     return replace(column, read_default=default, write_default=default)
@@ -158,7 +164,7 @@ def _partitioning(found: _Json, schema: Schema) -> tuple[PartitionSchema, dict[b
     positions = {column.name: position for position, column in enumerate(schema.key_columns)}
 
     def hashing(owner: _Json) -> tuple[HashDimension, ...]:
-        return tuple(HashDimension(tuple(positions[name] for name in one["columnNames"]), int(one["numBuckets"]),
+        return tuple(HashDimension(tuple(positions[name] for name in one["columnNames"]), _int32(one["numBuckets"]),
                                    int(one.get("seed", 0)) % 2**32) for one in owner.get("hashPartitions", ()))
 
     by_range = found.get("rangePartitions", {})

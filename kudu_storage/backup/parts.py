@@ -4,15 +4,17 @@ A part has the table's columns in order. In an incremental backup, a last column
 """
 from __future__ import annotations
 
+import os
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.backup.julian import from_julian, to_julian
+from kudu_storage.backup.manifest import FileSum
 from kudu_storage.common.extras import import_pyarrow
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.schema import Schema
@@ -20,6 +22,7 @@ from kudu_storage.errors import BadFormat, DiskError, KuduStorageError
 
 UPSERT, DELETE = 0, 1       # the values of the last column
 ROW_GROUP_BYTES: Final = 8 * MIB
+_PAGE_BYTES: Final = 64 << 10
 _BATCH_BYTES: Final = MIB
 _BATCH_ROWS_MAX: Final = 16_384
 _SPARK_VERSION, _JULIAN_DATES = b"org.apache.spark.version", b"org.apache.spark.legacyDateTime"
@@ -49,7 +52,9 @@ class PartWriter:
         if incremental:
             self._stored = self._stored.append(pyarrow.field(_action_name(schema), pyarrow.int8()))
         self._lock = threading.Lock()       # a cancelled task closes the writer while its thread may still write
+        self._files = ExitStack()
         self._writer: Any = None
+        self._sum = FileSum()
         self._is_closed = False
 
     def write(self, blocks: Sequence[ColumnBlock]) -> None:
@@ -61,11 +66,9 @@ class PartWriter:
             if self._is_closed:
                 return
             if self._writer is None:
-                # Dictionaries of numbers and statistics would take most of the time, and a restore reads every row.
-                self._writer = pyarrow.parquet.ParquetWriter(
-                    pyarrow.OSFile(bytes(self._path), "wb"), self._stored, compression="snappy",
-                    use_dictionary=False, write_statistics=False)
+                self._writer = self._open()
             self._writer.write_table(rows, row_group_size=len(rows))
+            self._sum_new_bytes()
 
     def _as_stored(self, batch: Any) -> Any:
         pyarrow = import_pyarrow()
@@ -77,16 +80,34 @@ class PartWriter:
             columns.append(pyarrow.repeat(pyarrow.scalar(UPSERT, pyarrow.int8()), len(batch)))
         return pyarrow.RecordBatch.from_arrays(columns, schema=self._stored)
 
-    def close(self) -> None:
+    def _open(self) -> Any:
+        pyarrow = import_pyarrow()
+        sink = self._files.enter_context(pyarrow.OSFile(bytes(self._path), "wb"))
+        self._written = self._files.enter_context(self._path.open("rb", buffering=0))
+        # For speed, only strings and narrow numbers get dictionaries, and pages fit into the CPU's cache.
+        return self._files.enter_context(pyarrow.parquet.ParquetWriter(
+            sink, self._stored, compression="snappy", write_statistics=False, data_page_size=_PAGE_BYTES,
+            use_dictionary=[column.name for column in self._schema if column.type.width_bytes <= 4],
+            dictionary_pagesize_limit=_PAGE_BYTES))
+
+    def _sum_new_bytes(self) -> None:
+        """Add them to the checksum while they are cached, and start their writeback, so that little is left to sync."""
+        self._sum = self._sum.continued(self._written)
+        os.posix_fadvise(self._written.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+    def finish(self) -> FileSum:
+        """Complete a file that has rows."""
         with self._lock:
+            if not self._is_closed:
+                self._writer.close()
+                self._sum_new_bytes()
+            return self._sum
+
+    def close(self) -> None:
+        """Release the file, whether it is complete or not."""
+        with self._lock, suppress(OSError):     # completing it fails as an earlier write did
             self._is_closed = True
-            writer, self._writer = self._writer, None
-            if writer is not None:
-                with writer.where:
-                    try:
-                        writer.close()
-                    finally:
-                        writer.is_open = False      # or its finalizer would fail again, and print that
+            self._files.close()
 
 
 def read_part(path: Path, schema: Schema, *, incremental: bool) -> Iterator[list[Any]]:
@@ -96,7 +117,7 @@ def read_part(path: Path, schema: Schema, *, incremental: bool) -> Iterator[list
     names = schema.names + [_action_name(schema)] * incremental
     with _reading(path), pyarrow.OSFile(bytes(path)) as source:
         # Spark's INT96 timestamps have microseconds. As nanoseconds they would overflow after the year 2262.
-        file = pyarrow.parquet.ParquetFile(source, buffer_size=64 << 10, pre_buffer=False,
+        file = pyarrow.parquet.ParquetFile(source, buffer_size=_PAGE_BYTES, pre_buffer=False,
                                            coerce_int96_timestamp_unit="us", page_checksum_verification=True)
         if file.schema_arrow.names != names:
             raise BadFormat(f"the file has the columns {file.schema_arrow.names}, and the backup's metadata has "

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import datetime
+import functools
 import os
 from collections.abc import Sequence
 from contextlib import suppress
@@ -15,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.backup import layout
-from kudu_storage.backup.chains import StoredBackup, backups_of, newest_chain
+from kudu_storage.backup.chains import StoredBackup, backups_of, newest_chain, open_backup
 from kudu_storage.backup.definition import add_ranges, all_mutable, alter, create_like
 from kudu_storage.backup.replaying import Replay
 from kudu_storage.backup.rows import Progress, RowCount, write_all
@@ -72,13 +73,14 @@ def chain_to_restore(root: Path, table_name: str | None, at_ms: int | None) -> l
     """Find the backups to apply. If they are incomplete, the error names the newest time whose backups are not."""
     import_pyarrow()
     backups = backups_of(root, table_name, at_ms)
+    open_once = functools.cache(open_backup)
     try:
-        return newest_chain(backups)
+        return newest_chain(backups, open_once)
     except CorruptionError as error:
         while len(backups) > 1 and error.advice is None:
             del backups[max(backups)]
             with suppress(CorruptionError):
-                error.advice = _earlier(newest_chain(backups)[-1].metadata.to_ms)
+                error.advice = _earlier(newest_chain(backups, open_once)[-1].metadata.to_ms)
         raise
 
 

@@ -10,7 +10,7 @@ import errno
 import fcntl
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -18,7 +18,7 @@ from typing import Final
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.backup import layout
 from kudu_storage.backup.chains import file_sum
-from kudu_storage.backup.manifest import Manifest
+from kudu_storage.backup.manifest import FileSum, Manifest
 from kudu_storage.backup.metadata import Metadata, encode_metadata
 from kudu_storage.errors import DirectoryLocked, DiskError, KuduStorageError
 
@@ -36,11 +36,11 @@ class Staging:
     def clear(self) -> None:
         shutil.rmtree(self._parent, ignore_errors=True)
 
-    def publish(self, metadata: Metadata, highest_column_id: int) -> Path:
+    def publish(self, metadata: Metadata, parts: Mapping[str, FileSum], highest_column_id: int) -> Path:
         """Add the metadata and the manifest to the parts, and move the backup to its place, which is returned."""
         table = metadata.definition.table
         (self.path / layout.METADATA).write_bytes(encode_metadata(metadata))
-        files = {path.name: file_sum(path) for path in sorted(self.path.iterdir())}
+        files = {layout.METADATA: file_sum(self.path / layout.METADATA), **parts}
         (self.path / layout.MANIFEST).write_bytes(Manifest.of(table, files, highest_column_id).encode())
         for path in (*self.path.iterdir(), self.path):
             _sync(path)

@@ -12,7 +12,8 @@ import pyarrow.parquet
 import pytest
 from both_engines import ENGINES, new_cluster
 from commands import refusal, succeeds
-from table_histories import HISTORIES, altered, contents, rows_of, write
+from oracle import wait_for
+from table_histories import all_types, altered, contents, counted, hashed_ranges, ranges, rows_of, write
 
 import kudu_storage.client as kudu
 from consensus.local.tables import create_table
@@ -63,7 +64,10 @@ def files_in(directory):
     return sorted(path for path in directory.rglob("*") if path.is_file() and path.suffix != ".lock")
 
 
-@pytest.mark.parametrize("history", HISTORIES)
+@pytest.mark.parametrize(("cluster", "history"), [
+    ("ours", all_types), ("ours", ranges), ("ours", counted),
+    pytest.param("real", all_types, marks=pytest.mark.interop),
+    pytest.param("real", hashed_ranges, marks=pytest.mark.interop)], indirect=["cluster"])
 def test_a_table_is_restored_from_our_backups_and_from_those_of_kudus_job(client, history, tmp_path):
     states = [(backup_table(client.table(name), tmp_path), contents(client.table(name)))
               for name in history(client, history.__name__)]
@@ -163,6 +167,7 @@ def test_a_backup_that_is_unfinished_or_fails_is_not_seen(cluster, client, tmp_p
     table, killed = small_table(client), tmp_path / "killed"
 
     def look(rows):
+        wait_for("a part", lambda: files_in(tmp_path / "root") != [])
         shutil.copytree(tmp_path / "root", killed)
         assert "another backup of this table" in refusal("table", "backup", cluster.master_addresses, table.name,
                                                          str(tmp_path / "root"))

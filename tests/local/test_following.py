@@ -8,12 +8,13 @@ import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from functools import partialmethod
 
 import pytest
 from both_engines import new_cluster
 from commands import refusal
 from oracle import wait_for
-from table_histories import HISTORIES, altered, contents, rows_of, write
+from table_histories import all_types, altered, contents, counted, hashed_ranges, rows_of, write
 
 import kudu_storage.client as kudu
 from consensus.local.tables import create_table
@@ -58,13 +59,10 @@ def catch_up(clients, name, target_name, *, killed_at=None, follower=None):
             return function(*arguments)
         return call
 
-    real_changes = kudu.Table.changes
     follower = follower or Follower(source, name, target, target_name, CopySettings(), 60)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(kudu.Table, "changes", lambda table, since, **options: real_changes(table, since, follow=False,
-                                                                                           **options))
-        for owner, function in ((StateRow, "take_over"), (StateRow, "store"), (following, "alter"),
-                                (following, "write_all")):
+        patch.setattr(kudu.Table, "changes", partialmethod(kudu.Table.changes, follow=False))
+        for owner, function in ((StateRow, "store"), (following, "alter"), (following, "write_all")):
             patch.setattr(owner, function, mortal(getattr(owner, function)))
         try:
             follower.follow_once()
@@ -77,14 +75,15 @@ def assert_equal(source, target):
     assert contents(target, with_owner=False) == contents(source, with_owner=False)
 
 
-@pytest.mark.parametrize("history", HISTORIES)
+@pytest.mark.parametrize("history", [all_types, hashed_ranges, counted])
 def test_a_copy_follows_its_source_however_often_it_is_killed(clients, history):
     """Each attempt gets one write further, and the source's name is the first one throughout."""
     source, target = clients
     name, first_name = history.__name__, None
     for current in history(source, name):
+        counts = itertools.count(step=1 if first_name else 4)       # the first snapshot starts over each time
         first_name = first_name or current
-        kills = next(count for count in itertools.count() if catch_up(clients, first_name, name, killed_at=count))
+        kills = next(count for count in counts if catch_up(clients, first_name, name, killed_at=count))
         assert kills >= 3
         assert_equal(source.table(current), target.table(name))
 
@@ -101,6 +100,24 @@ def test_a_row_that_a_killed_run_copied_is_gone_once_the_source_has_deleted_it(c
                 break
         write(table, "delete", {"id": key})
         assert catch_up(clients, table.name, table.name) and rows_of(target.table(table.name)) == []
+
+
+def test_a_run_that_takes_over_resumes_from_what_the_other_has_done_until_then(clients, monkeypatch):
+    source, target = clients
+    table, take_over = create_table(source, "handed over", {"id": "int64 key"}), StateRow.take_over
+    catch_up(clients, table.name, table.name)
+
+    def after_another_round(row):
+        monkeypatch.setattr(StateRow, "take_over", take_over)
+        write(table, "insert", {"id": 1})
+        catch_up(clients, table.name, table.name)
+        write(table, "delete", {"id": 1})
+        take_over(row)
+
+    monkeypatch.setattr(StateRow, "take_over", after_another_round)
+    catch_up(clients, table.name, table.name)
+    copy, states = target.table(table.name), target.table("kudu_storage_copies")
+    assert rows_of(copy) == [] and states.scan(states["table_id"] == copy.id).count() == 1
 
 
 def test_columns_are_followed_by_their_ids(clients):
