@@ -225,6 +225,11 @@ class KeyRange:
     upper: bytes | None
     rest: tuple[Predicate, ...]
 
+    def within(self, lower: bytes | None, upper: bytes | None) -> tuple[bytes | None, bytes | None]:
+        """Return the bounds of the keys that are also in [lower, upper)."""
+        return (self.lower if lower is None else lower if self.lower is None else max(lower, self.lower),
+                self.upper if upper is None else upper if self.upper is None else min(upper, self.upper))
+
 
 def key_range(schema: Schema, predicates: Sequence[Predicate]) -> KeyRange:
     """Turn equalities on a key prefix, and a range on the next key column, into a key range that replaces those

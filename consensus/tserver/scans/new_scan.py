@@ -14,7 +14,7 @@ from consensus.tserver.scans.selections import VALUE_BYTES, selection_of
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
-from kudu_storage.tablet.scans.served_scan import Batch, Form, ReadPoint, Selection, ServedScan, rows_at_once
+from kudu_storage.tablet.scans.served_scan import Batch, Form, ReadPoint, Selection, ServedScan, only_batch
 
 READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = 1, 2, 3       # kudu.ReadMode
 UNORDERED, ORDERED = 1, 2                                       # kudu.OrderMode
@@ -28,7 +28,7 @@ class NewScan:
     def __init__(self, message: pb.NewScanRequestPB, tablet: Readable, is_checksum: bool,
                  key: bytes | None = None) -> None:
         self._message = message
-        self._tablet = tablet
+        self.tablet = tablet
         self._columns = asked_columns(message.projected_columns)
         self._ordered = message.order_mode == ORDERED
         if message.order_mode != UNORDERED and not (self._ordered and message.read_mode == READ_AT_SNAPSHOT):
@@ -46,7 +46,7 @@ class NewScan:
 
     def pick_timestamp(self, clock: HybridClock) -> int | None:
         """Return the timestamp to read at, which the tablet may have to wait for, or None for the latest rows."""
-        message, mode, clean_time = self._message, self._message.read_mode, self._tablet.clean_time
+        message, mode, clean_time = self._message, self._message.read_mode, self.tablet.clean_time
         if not clean_time:
             raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.UNINITIALIZED,
                                 "this replica has not yet learned the commit index from a leader")
@@ -60,11 +60,11 @@ class NewScan:
         clock.observe(propagated)
         at = clock.timestamp()
         if mode == READ_YOUR_WRITES:
-            return max(propagated + 1, clean_time, self._tablet.oldest_read_time, self._tablet.rows.history_mark)
+            return max(propagated + 1, clean_time, self.tablet.oldest_read_time, self.tablet.rows.history_mark)
         if message.HasField("snap_timestamp"):
             at = _validated(clock, message.snap_timestamp, "the snapshot time")
             self._check_age(at, "end")
-            if clock.is_far_ahead(self._tablet.rows.applied_timestamp) and not clock.is_far_ahead(at):
+            if clock.is_far_ahead(self.tablet.rows.applied_timestamp) and not clock.is_far_ahead(at):
                 raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.ILLEGAL_STATE,
                                     f"a snapshot at {at} would lack acknowledged writes: this replica has writes with "
                                     "timestamps in the future, because a server's clock is or was wrong")
@@ -80,7 +80,7 @@ class NewScan:
 
         Older versions may still exist, but the response must not depend on when a replica last compacted.
         """
-        mark = self._tablet.rows.ancient_history_mark
+        mark = self.tablet.rows.ancient_history_mark
         if timestamp < mark:
             raise invalid(TabletError.INVALID_SNAPSHOT, f"snapshot scan {which} timestamp {_ANCIENT}: {timestamp} is "
                                                         f"below {mark}; see --tablet_history_max_age_sec")
@@ -101,11 +101,11 @@ class NewScan:
         if self._since is not None or point.view.layout is not self._layout:
             return None
         projection = self._columns.projection(point.view.layout, ordered=self._ordered, is_diff=False)
-        return rows_at_once(point, projection, self._selection, self._form, size_bytes)
+        return only_batch(point, projection, self._selection, self._form, size_bytes)
 
     def _read_point(self, at: int | None) -> ReadPoint:
         try:
-            return ReadPoint.of(self._tablet.rows, at, self._since)
+            return ReadPoint.of(self.tablet.rows, at, self._since)
         except InvalidArgument as error:
             raise invalid(TabletError.INVALID_SNAPSHOT, f"the snapshot {_ANCIENT}: {error.detail}") from None
 

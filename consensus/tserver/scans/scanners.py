@@ -71,6 +71,7 @@ class Scanner:
     call_seq_id: int = 0                            # of the next call
     idle_since: float | None = None                 # by the loop's clock; None: a call is being served
     charged_bytes: int = 0
+    has_waited: bool = False                        # for its snapshot
     ended: bool = False
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 

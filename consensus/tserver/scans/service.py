@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -110,20 +111,12 @@ class ScanService:
         await self._scanners.close()
 
     # -- the calls: each fills its response, and gives the sidecars ----------------------------------------------------
-    async def _scan(self, call: Request, request: pb.ScanRequestPB, response: pb.ScanResponsePB) -> list[memoryview]:
-        received_ns = time.monotonic_ns()
-        if call.peer.unsent_bytes > UNSENT_BYTES_MAX:
-            raise busy(f"more than {UNSENT_BYTES_MAX // MIB} MiB of responses are waiting for the client to read them "
-                       "from this connection")
-        if _is_first_of(request, "new_scan_request", "scanner_id"):
-            batch = await self._begin(call, request, request.new_scan_request, response, is_checksum=False)
-        else:
-            batch = await self._continue(call, request, request.scanner_id, is_checksum=False)
-        return self._answer(batch, received_ns, response)
-
     def _scan_at_once(self, call: Request, request: pb.ScanRequestPB,
-                      response: pb.ScanResponsePB) -> list[memoryview] | None:
-        """Serve a short scan in the event loop (C2). Returns None to leave the RPC, and any error, to _scan()."""
+                      response: pb.ScanResponsePB) -> list[memoryview] | NewScan | None:
+        """Serve a short scan in the event loop (C2). Any other RPC, and any error, is left to _scan().
+
+        Returns the sidecars, or else the validated scan if it got that far.
+        """
         size_bytes = self._batch_bytes(request)
         if (len(call.message) > _SMALL_REQUEST_BYTES or request.call_seq_id or request.HasField("scanner_id")
                 or self.quiescing or call.peer.unsent_bytes > UNSENT_BYTES_MAX or not size_bytes
@@ -140,11 +133,23 @@ class ScanService:
         except (TabletRefusal, *READ_ERRORS):
             return None
         if batch is None:
-            return None
+            return new
         tablet.scan_counts.started += 1
         _count(tablet.scan_counts, batch, len(asked.projected_columns))
         if at is not None:
             response.snap_timestamp = at
+        return self._answer(batch, received_ns, response)
+
+    async def _scan(self, call: Request, request: pb.ScanRequestPB, response: pb.ScanResponsePB,
+                    new: NewScan | None) -> list[memoryview]:
+        received_ns = time.monotonic_ns()
+        if call.peer.unsent_bytes > UNSENT_BYTES_MAX:
+            raise busy(f"more than {UNSENT_BYTES_MAX // MIB} MiB of responses are waiting for the client to read them "
+                       "from this connection")
+        if _is_first_of(request, "new_scan_request", "scanner_id"):
+            batch = await self._begin(call, request, request.new_scan_request, response, is_checksum=False, new=new)
+        else:
+            batch = await self._continue(call, request, request.scanner_id, is_checksum=False)
         return self._answer(batch, received_ns, response)
 
     def _answer(self, batch: Batch, received_ns: int, response: pb.ScanResponsePB) -> list[memoryview]:
@@ -199,7 +204,8 @@ class ScanService:
         return self._scanners.add(self._tablet(call, tablet_id), call.peer.user, len(call.message))
 
     async def _begin(self, call: Request, request: pb.ScanRequestPB | pb.ChecksumRequestPB, asked: pb.NewScanRequestPB,
-                     response: pb.ScanResponsePB | pb.ChecksumResponsePB, *, is_checksum: bool) -> Batch:
+                     response: pb.ScanResponsePB | pb.ChecksumResponsePB, *, is_checksum: bool,
+                     new: NewScan | None = None) -> Batch:
         if self.quiescing:
             raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.SERVICE_UNAVAILABLE,
                                 "Tablet server is quiescing")
@@ -207,7 +213,7 @@ class ScanService:
         scanner.is_checksum, scanner.column_count = is_checksum, len(asked.projected_columns)
         try:
             self._scanners.charge(scanner, size_bytes)
-            at = await self._open(scanner, asked, call)
+            at = await self._open(scanner, asked, call, new)
             scanner.tablet.scan_counts.started += 1
             if size_bytes:
                 batch = await self._next_batch(scanner, request, size_bytes)
@@ -223,13 +229,15 @@ class ScanService:
             response.snap_timestamp = at
         return batch
 
-    async def _open(self, scanner: Scanner, asked: pb.NewScanRequestPB, call: Request) -> int | None:
+    async def _open(self, scanner: Scanner, asked: pb.NewScanRequestPB, call: Request,
+                    new: NewScan | None) -> int | None:
         """Open the scanner's scan. Returns the snapshot's timestamp, or None for the latest rows."""
         tablet, is_small = scanner.tablet, len(call.message) <= _SMALL_REQUEST_BYTES
         if must_catch_up(asked, tablet):
             await tablet.until_caught_up(max(0.0, min(self._waits_s(call.deadline))))
-        check = partial(NewScan, asked, tablet, scanner.is_checksum)
-        new = check(key_of(asked, tablet.rows.schema)) if is_small else await self._scanners.start(scanner, check)
+        if new is None or new.tablet is not tablet:
+            check = partial(NewScan, asked, tablet, scanner.is_checksum)
+            new = check(key_of(asked, tablet.rows.schema)) if is_small else await self._scanners.start(scanner, check)
         scanner.request_bytes += new.values_bytes
         at = new.pick_timestamp(self._clock)
         if at is not None and at > tablet.clean_time:
@@ -238,6 +246,7 @@ class ScanService:
             call.trace = (tablet.tablet_id, steps)
             await self._until_clean(tablet, at, call.deadline)
             steps.append(("safe", now()))
+            scanner.has_waited = True
         scanner.require_alive()
         scanner.scan = new.open(at) if is_small else await self._scanners.start(scanner, partial(new.open, at))
         return at
@@ -291,8 +300,8 @@ class ScanService:
             size_bytes = min(size_bytes, 1)     # one batch of rows for each delay, so a scan takes as long as in Kudu
         if ahead is not None:
             batch = await scanner.result_of(ahead)
-        elif scanner.scan is not None and scanner.scan.is_lookup_in_memory:     # C2
-            batch = self._reading(scanner, size_bytes)()
+        elif (short := _short_batch(scanner, size_bytes)) is not None:
+            batch = short
         else:
             batch = await scanner.result_of(self._scanners.start(scanner, self._reading(scanner, size_bytes)))
         if latency_ms and (batch.has_more or batch.row_count or (batch.rows is not None and batch.rows.row_count)):
@@ -327,18 +336,23 @@ class ScanService:
         return min(int(request.batch_size_bytes), self._options.scanner_max_batch_size_bytes)
 
 
-def _handler(name: str, serve: Callable[[Request, Any, Any], Awaitable[list[memoryview]]],
-             at_once: Callable[[Request, Any, Any], list[memoryview] | None] = lambda *_: None) -> Handler:
+def _handler(name: str, serve: Callable[..., Awaitable[list[memoryview]]],
+             at_once: Callable[[Request, Any, Any], object] | None = None) -> Handler:
+    """`at_once` returns a list of sidecars, or what `serve` gets as a further argument."""
     request_type, response_type = (message_class(f"kudu.tserver.{name}{kind}PB") for kind in ("Request", "Response"))
 
     def handle(call: Request) -> Answer | Awaitable[Answer]:
         request, response = parse_message(request_type, call), response_type()
-        sidecars = at_once(call, request, response)
-        return later(call, request, response) if sidecars is None else Response(response.SerializeToString(), sidecars)
+        if at_once is None:
+            return later(call, request, response)
+        done = at_once(call, request, response)
+        if isinstance(done, list):
+            return Response(response.SerializeToString(), done)
+        return later(call, request, response, done)
 
-    async def later(call: Request, request: Message, response: Message) -> Answer:
+    async def later(call: Request, request: Message, response: Message, *more: object) -> Answer:
         try:
-            sidecars = await serve(call, request, response)
+            sidecars = await serve(call, request, response, *more)
         except TabletRefusal as refusal:
             return refusing(response_type, refusal)
         return Response(response.SerializeToString(), sidecars)
@@ -352,6 +366,14 @@ def _is_first_of(request: Message, first: str, second: str) -> bool:
     if has_first == request.HasField(second):
         raise CallRefused(f"Invalid argument: a request must have either {first} or {second}")
     return has_first
+
+
+def _short_batch(scanner: Scanner, size_bytes: int) -> Batch | None:
+    """Serve a short scan in the event loop (C2) after it has waited for its snapshot. A worker reports any error."""
+    if scanner.has_waited and scanner.scan is not None:
+        with suppress(*READ_ERRORS):
+            return scanner.scan.at_once(size_bytes)
+    return None
 
 
 def _count(counts: ScanCounts, batch: Batch, column_count: int) -> int:

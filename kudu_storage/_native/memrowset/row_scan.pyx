@@ -4,7 +4,7 @@ A scan may run beside the writer (memrowset.M5), so it reads the tree only throu
 May not touch: files, the tree's nodes.
 """
 from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport UINT64_MAX, int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy, memset
 
@@ -29,6 +29,7 @@ from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef enum:
     BLOCK_BINARY_BYTES = 4 << 20        # a scan's block ends when its binary cells have so many
+    TOO_MANY_SKIPS = -2
 
 
 cdef struct ScanSource:
@@ -57,6 +58,7 @@ cdef class RowScan:
         lower: the first encoded key wanted. upper: the first not wanted any more. Either may be a part of a key.
         since: a diff scan: only rows to which something was applied that this snapshot lacks.
         deleted_column: of a diff scan: rows deleted since are there too, and a BOOL column of that name says so.
+        skips_max: for a caller that may not take long: after more rows that are not shown, BlockingIOError is raised.
     """
     cdef list rows
     cdef list keeps                     # bounds and snapshots that the sources point into
@@ -67,13 +69,14 @@ cdef class RowScan:
     cdef Snapshot since
     cdef object deleted_column
     cdef object schema                  # of the blocks
+    cdef uint64_t skips_left
     cdef bint dead                      # the row in hand is: only in diff scans
     cdef const uint8_t** cells          # of the row in hand
     cdef uint32_t* sizes
     cdef uint8_t* states
 
     def __cinit__(self, list rows not None, RowLayout layout not None, timestamps not None, Py_ssize_t batch_rows, *,
-                  bytes lower=None, bytes upper=None, Snapshot since=None, deleted_column=None):
+                  bytes lower=None, bytes upper=None, Snapshot since=None, deleted_column=None, skips_max=None):
         cdef int32_t columns = layout.info.column_count
         if batch_rows < 1:
             raise InvalidArgument("the batch size must be at least one row")
@@ -82,6 +85,7 @@ cdef class RowScan:
         if deleted_column is not None and since is None:
             raise InvalidArgument("only a diff scan shows deleted rows")
         self.since = since
+        self.skips_left = UINT64_MAX if skips_max is None else skips_max
         self.deleted_column = deleted_column
         self.schema = layout.schema if deleted_column is None else with_deleted_column(layout.schema, deleted_column)
         self.keeps = [lower, upper]
@@ -152,7 +156,7 @@ cdef class RowScan:
                 status = _fill(self, block)
         if status < 0:
             block_release(block)
-            raise MemoryError()
+            raise BlockingIOError() if status == TOO_MANY_SKIPS else MemoryError()
         if block.row_count == 0:
             block_release(block)
             raise StopIteration
@@ -247,6 +251,10 @@ cdef int _fill(RowScan scan, BlockBuffers* block) noexcept nogil:
         if _resolve_any(scan, source):
             if _emit(scan, block, &binary_bytes) < 0:
                 return -1
+        elif scan.skips_left == 0:
+            return TOO_MANY_SKIPS
+        else:
+            scan.skips_left -= 1
         source.at.slot += 1
     return 0
 

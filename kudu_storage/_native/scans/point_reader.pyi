@@ -6,6 +6,7 @@ from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.scans.point_rows import StoredRows
 from kudu_storage.common.schema import Schema
 
 class KeyedStores:
@@ -39,3 +40,8 @@ class BlockReader(PointReader):
     def find(self, stores: KeyedStores, snapshot: Snapshot, keys: list[bytes],
              first: int = 0) -> tuple[ColumnBlock, int]:
         """Look up some encoded keys from index `first` on. Returns their rows, and the index of the next key."""
+    def read(self, rows: StoredRows, snapshot: Snapshot, first: int, end: int, limit: int) -> ColumnBlock:
+        """Return the first `limit` live rows of [first, end) from the cache. With `waits`, it unpacks blocks.
+
+        Raises BlockingIOError where a scan does better: a block is not cached, or the rows are large or mostly deleted.
+        """

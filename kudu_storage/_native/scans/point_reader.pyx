@@ -16,8 +16,11 @@ from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, qsort
 from libc.string cimport memcpy, memset
 
+from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_release
 from kudu_storage._native.cfile.bloom cimport city_hash64
-from kudu_storage._native.cfile.index cimport compare_bytes
+from kudu_storage._native.cfile.cursor cimport ColumnCursor
+from kudu_storage._native.cfile.index cimport BlockPointer, compare_bytes, flat_pointer
+from kudu_storage._native.cfile.reader cimport CFileReader
 from kudu_storage._native.columns.block cimport (
     KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
     value_at,
@@ -31,6 +34,9 @@ from kudu_storage._native.rows.layout cimport ColumnLayout, RowLayout
 from kudu_storage._native.memrowset.lookup cimport find_in_memory
 from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_UNSET
 from kudu_storage._native.scans.point_rows cimport CellOwner, StoredRows, cell_owner_release
+from kudu_storage._native.scans.unpacked_block cimport (
+    block_of_row, is_cached, unpacked_cell, unpacked_find, unpacked_of, unpacked_open,
+)
 
 from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage.errors import BadFormat, InvalidArgument
@@ -43,6 +49,7 @@ cdef extern from "Python.h":
 
 cdef enum:
     KEYS_A_TURN = 256               # of get_many(), between two offers of the GIL; and of one find()
+    SKIPPED_ROWS_MAX = 1024         # that read() finds deleted before it gives up
     BLOCK_BYTES = 1 << 20           # of byte strings, after which find() takes no further key
 
 cdef enum ValueWay:
@@ -336,6 +343,55 @@ cdef class BlockReader(PointReader):
             at += 1
         return block, at
 
+    def read(self, StoredRows rows not None, Snapshot snapshot not None, uint64_t first, uint64_t end, int64_t limit):
+        cdef ColumnBlock block
+        cdef FoundCell* cells
+        cdef CachedBlock** held
+        cdef uint64_t row
+        cdef int32_t i
+        if rows.layout is not self.layout or not first <= end <= <uint64_t> rows.row_count or limit < 0:
+            raise InvalidArgument(f"cannot read {limit} of the rows {first} to {end} of this rowset")
+        block = self._new_block(min(limit, <int64_t> (end - first)))
+        cells = <FoundCell*> calloc(<size_t> self.column_count + 1, sizeof(FoundCell))
+        held = <CachedBlock**> calloc(<size_t> self.column_count + 1, sizeof(CachedBlock*))
+        try:
+            if cells == NULL or held == NULL:
+                raise MemoryError()
+            for row in range(first, end):
+                if block.buffers.row_count == limit:
+                    break
+                if row - first > <uint64_t> (limit + SKIPPED_ROWS_MAX) or _is_full(block.buffers):
+                    raise BlockingIOError()
+                self._read_next(rows, row, &snapshot.info, cells, held, block)
+        finally:
+            for i in range(self.column_count if held != NULL else 0):
+                cached_block_release(held[i])
+            free(cells)
+            free(held)
+        return block
+
+    cdef int _read_next(self, StoredRows rows, uint64_t row, const SnapshotInfo* snapshot, FoundCell* cells,
+                        CachedBlock** held, ColumnBlock into) except -1:
+        """Appends the row if it is live. `held` keeps each column's unpacked block for the rows after it."""
+        cdef RowDeltas deltas
+        cdef CFileReader file
+        cdef int32_t place
+        memset(&deltas, 0, sizeof(RowDeltas))
+        memset(cells, 0, <size_t> self.column_count * sizeof(FoundCell))        # CELL_UNSET
+        try:
+            if not rows.settle(row, snapshot, &deltas, cells, self.waits):
+                return 0
+            for place in self.places:
+                file = rows.files[place]
+                if cells[place].state == CELL_UNSET and file is not None:
+                    _hold_block(file, row, &held[place], self.waits)
+                    unpacked_cell(unpacked_of(held[place]), &file.dictionary, row - unpacked_of(held[place]).first_row,
+                                  &cells[place])
+            self._row(cells, rows, row, into)
+        finally:
+            row_deltas_free(&deltas)
+        return 0
+
     cdef ColumnBlock _new_block(self, int64_t row_capacity):
         cdef ColumnBlock made = ColumnBlock.blank()
         cdef const ColumnLayout* info
@@ -385,6 +441,26 @@ cdef class BlockReader(PointReader):
         if not info.width:
             column.offsets[row + 1] = <int32_t> column.data_bytes
         return 0
+
+
+cdef int _hold_block(CFileReader file, uint64_t row, CachedBlock** held, bint unpacks) except -1:
+    """Make `held` the unpacked block of the row. Raises BlockingIOError unless the cache has it, or its body to unpack."""
+    cdef int64_t index
+    cdef BlockPointer pointer
+    cdef ColumnCursor cursor
+    if held[0] != NULL and row - unpacked_of(held[0]).first_row < unpacked_of(held[0]).row_count:
+        return 0
+    index = block_of_row(file, row)
+    pointer = flat_pointer(&file.positions, <unsigned int> index)
+    cached_block_release(held[0])
+    held[0] = unpacked_find(file, pointer.offset)
+    if held[0] == NULL and unpacks and is_cached(file, pointer.offset):
+        cursor = ColumnCursor(file)
+        with nogil:
+            held[0] = unpacked_open(cursor, pointer, index)
+    if held[0] == NULL or row - unpacked_of(held[0]).first_row >= unpacked_of(held[0]).row_count:
+        raise BlockingIOError()
+    return 0
 
 
 cdef bint _is_full(const BlockBuffers* block) noexcept nogil:

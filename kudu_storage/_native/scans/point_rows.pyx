@@ -75,6 +75,16 @@ cdef class StoredRows:
             raise BlockingIOError()
         return row
 
+    def first_row_at_once(self, bytes key not None):
+        cdef KeyFinder finder = self.idle
+        self.idle = None
+        if finder is None:
+            finder = KeyFinder(*self.finder_arguments)
+        try:
+            return finder.first_row_at_once(key)
+        finally:
+            self.idle = finder
+
     cdef bint settle(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found, FoundCell* cells,
                      bint waits) except -1:
         cdef bint live = True

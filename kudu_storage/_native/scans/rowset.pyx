@@ -149,6 +149,29 @@ cdef class KeyFinder:
             row = self.find_bound(data, size)
         return row
 
+    def first_row_at_once(self, bytes key not None):
+        """As first_row(), but raises BlockingIOError where that would have to read a file."""
+        cdef size_t width = self.index.shape.width, size
+        cdef bint is_beyond = 0 < width < <size_t> len(key)        # the row with its first bytes is below it
+        cdef const uint8_t* data
+        cdef int64_t found
+        cdef uint64_t row = 0
+        cdef bint exact = False
+        if width:
+            key = key[:width].ljust(width, b"\0")
+        data, size = <const uint8_t*> PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)
+        found = self._open_keys(data, size, False)
+        if found == KEY_WAITS:
+            raise BlockingIOError()
+        if found == KEY_ABSENT:
+            return 0
+        if self.keys == NULL:
+            self.cursor.seek_key(data, size, &row, &exact)
+            return row + (is_beyond and exact)
+        self.near = unpacked_guess(unpacked_of(self.keys), data, size)
+        found = unpacked_row_of_key(unpacked_of(self.keys), &self.index.dictionary, data, size, &self.near)
+        return unpacked_of(self.keys).first_row + self.near + (is_beyond and found >= 0)
+
 
 # -- rows --------------------------------------------------------------------------------------------------------------
 cdef int _fill_default(const ColumnLayout* info, ColumnBuffers* column, int64_t count) noexcept nogil:

@@ -1,9 +1,10 @@
 """A scan that a tablet server runs for a client: one batch per Scan RPC, with its resource metrics.
 
-V1  Creating one reads no file and takes no lock. next() does blocking I/O, unless `is_lookup_in_memory`.
+V1  Creating one reads no file and takes no lock, and neither does at_once(). next() does blocking I/O.
 V2  It holds the stores of one view until its last batch, regardless of concurrent flushes, compactions or alters.
-V3  A scan of a list of keys is served by point reads, without cursors. That caches what rows_at_once() needs, so later
-    scans of neighbouring keys need no thread.
+V3  A scan of a list of keys is served by point reads, and so is a short range whose blocks are cached. That caches what
+    at_once() needs, so later scans of neighbouring keys need no thread.
+V4  A scan that point reads serve in one batch is never planned: it gets no cursors and no encoder of its own.
 
 Not thread-safe. May not touch: sockets, the log.
 """
@@ -28,7 +29,8 @@ from kudu_storage._native.scans.point_reader import BlockReader
 from kudu_storage.common.keys import encode_key_cell
 from kudu_storage.common.limits import KIB
 from kudu_storage.common.schema import Schema
-from kudu_storage.table.predicates import Predicate
+from kudu_storage.table.predicates import Predicate, key_range
+from kudu_storage.tablet.scans.short_range import ROWS_MAX, ShortRange
 from kudu_storage.tablet.scans.tablet_scan import TabletScan, open_rowset_files
 from kudu_storage.tablet.scans.wire_blocks import (
     Checksums,
@@ -37,7 +39,6 @@ from kudu_storage.tablet.scans.wire_blocks import (
     RowwiseAnswer,
     RowwiseAnswers,
 )
-from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
 
@@ -46,6 +47,7 @@ Form = Literal["rowwise", "padded", "columnar", "checksum"]
 DELETED: Final = "\0deleted"
 # Memory that a scan holds between batches for each column of a rowset: one decoded block of Kudu's default size.
 _CURSOR_BYTES: Final = 256 * KIB
+_CELL_BYTES_MAX: Final = 17     # that a cell adds to a response beyond its value: a slice and its NULL bit
 _READERS_MAX: Final = 1024      # that are kept: making one takes longer than reading a row
 
 
@@ -128,31 +130,61 @@ def _encoder(reader: BlockReader, projection: Projection, form: Form, thread: in
     return RowwiseEncoder(reader.schema, places=projection.places, pad_unixtime=form == "padded")
 
 
-def rows_at_once(point: ReadPoint, projection: Projection, selection: Selection, form: Form,
-                 size_bytes: int) -> Batch | None:
-    """Serve a scan of a few keys entirely from MemRowSets and cached blocks, in one response of at most `size_bytes`.
+@lru_cache(_READERS_MAX)
+def _layout(reader: BlockReader) -> RowLayout:
+    return RowLayout(reader.schema)
 
-    Returns None if it needs a ServedScan. Raises as ServedScan.next() does.
-    """
-    reader, keys = _reader(point.view.layout, projection, False), selection.keys
-    if reader is None or keys is None:
+
+def _short_range(point: ReadPoint, projection: Projection, selection: Selection) -> ShortRange | None:
+    """Return the selection as a range of keys, if it is no more than that and may be short."""
+    if projection.key_places or point.since is not None:
         return None
+    lower, upper = selection.lower, selection.upper
+    if selection.predicates:
+        keys = key_range(projection.schema, selection.predicates)
+        if keys.rest:
+            return None
+        lower, upper = keys.within(lower, upper)
+    if (lower is None or upper is None) and (selection.limit is None or selection.limit > ROWS_MAX):
+        return None
+    return ShortRange(lower, upper, selection.limit)
+
+
+def _few_rows(point: ReadPoint, projection: Projection, selection: Selection, reader: BlockReader,
+              waits: bool) -> list[ColumnBlock] | None:
     try:
+        if (keys := selection.keys) is None:
+            short = _short_range(point, projection, selection)
+            return short and short.read(point.view, point.snapshot, reader, _layout(reader), waits=waits)
+        if len(keys) > ROWS_MAX:
+            return None
         block, end = reader.find(point.view.keyed, point.snapshot, keys)
     except BlockingIOError:
         return None
-    if end < len(keys):
+    return [block] if end == len(keys) else None
+
+
+def only_batch(point: ReadPoint, projection: Projection, selection: Selection, form: Form, size_bytes: int, *,
+               waits: bool = False) -> Batch | None:
+    """Serve a scan of a few rows in one response of at most `size_bytes`, or return None.
+
+    Without `waits`, it reads only MemRowSets and cached blocks. Raises as ServedScan.next() does.
+    """
+    reader = _reader(point.view.layout, projection, waits)
+    if reader is None or (blocks := _few_rows(point, projection, selection, reader, waits)) is None:
         return None
-    encoder = _encoder(reader, projection, form, threading.get_ident())
+    encoder, row_count = _encoder(reader, projection, form, threading.get_ident()), sum(map(len, blocks))
+    # An encoder takes room for all that it may be given.
+    room_bytes = sum([block.cell_bytes for block in blocks]) + row_count * len(projection.places) * _CELL_BYTES_MAX
     try:
-        # One row goes whatever the size, and no room is taken for more.
-        taken = encoder.add(block, 0, size_bytes if len(block) > 1 else 0) if len(block) else 0
+        for block in blocks:
+            if encoder.add(block, 0, min(size_bytes, room_bytes)) < len(block):
+                return None
     finally:
         encoded: Any = encoder.take()
-    if taken < len(block):
-        return None
     rows = ColumnarAnswer(*encoded) if form == "columnar" else RowwiseAnswer(*encoded)
-    return Batch(False, rows, _key_of(projection, block, taken - 1) if taken and projection.key_places else None)
+    last_key = _key_of(projection, blocks[0], row_count - 1) if row_count and projection.key_places else None
+    return Batch(False, rows, last_key)
 
 
 def _key_of(projection: Projection, block: ColumnBlock, row: int) -> bytes:
@@ -169,18 +201,11 @@ class _KeyScan:
 
     def __init__(self, reader: BlockReader, point: ReadPoint, keys: list[bytes]) -> None:
         self.schema, self._reader, self._point, self._keys = reader.schema, reader, point, keys
-        self.is_lookup_in_memory = len(keys) == 1 and not any(self._rowsets())
-
-    def _rowsets(self) -> Iterator[DiskRowSet]:
-        """Yield the rowsets whose key ranges contain a key."""
-        keys = self._keys
-        for rowset in self._point.view.rowsets:
-            if bisect_left(keys, rowset.min_key) < bisect_right(keys, rowset.max_key):
-                yield rowset
 
     def open_files(self) -> None:
-        for rowset in self._rowsets():
-            open_rowset_files(rowset, self._point.view.schema)
+        for rowset in self._point.view.rowsets:
+            if bisect_left(self._keys, rowset.min_key) < bisect_right(self._keys, rowset.max_key):
+                open_rowset_files(rowset, self._point.view.schema)
 
     def blocks(self) -> Iterator[ColumnBlock]:
         """Yields an empty block where no key was found, so that the caller can keep its time budget."""
@@ -205,52 +230,70 @@ class ServedScan:
 
     def __init__(self, point: ReadPoint, projection: Projection, selection: Selection, form: Form, *,
                  cache_blocks: bool = True) -> None:
-        scan = _scan_of(point, projection, selection, cache_blocks)
-        self.is_lookup_in_memory = scan.is_lookup_in_memory
-        self._scan: TabletScan | _KeyScan | None = scan     # None after the last batch (V2)
-        self._projection = projection
+        self._point: ReadPoint | None = point       # None after the last batch (V2)
+        self._projection, self._selection, self._form = projection, selection, form
         self._cache_blocks = cache_blocks
-        self._stores_at_once = scan.stores_at_once
+        self._answers: RowwiseAnswers | ColumnarAnswers | Checksums | None = None       # until it is planned (V4)
+        self._stores_at_once = 0
         self._cursor_bytes = len(projection.names) * _CURSOR_BYTES if point.view.flushed else 0
-        self._answers: RowwiseAnswers | ColumnarAnswers | Checksums
-        if form == "checksum":
-            self._answers = Checksums(scan, projection.places)
-        elif form == "columnar":
-            self._answers = ColumnarAnswers(scan, places=projection.places)
-        else:
-            self._answers = RowwiseAnswers(scan, places=projection.places, pad_unixtime=form == "padded")
 
     @property
     def held_bytes(self) -> int:
         """An estimate of the memory that it holds between two batches, without the stores themselves."""
-        return self._stores_at_once * (self._cursor_bytes + self._answers.block_bytes)
+        return 0 if self._answers is None else self._stores_at_once * (self._cursor_bytes + self._answers.block_bytes)
 
     def open_files(self) -> None:
         """Make the scan independent of its tablet, which may then be closed and deleted. The space of its files is
         returned when the scan ends. May run beside next(), and raises as that does."""
-        if (scan := self._scan) is not None:
-            scan.open_files()
+        if (point := self._point) is not None:
+            _scan_of(point, self._projection, self._selection, self._cache_blocks).open_files()
+
+    def at_once(self, size_bytes: int) -> Batch | None:
+        """Return the scan's only batch if that needs no file, or else None. Raises as next() does."""
+        return self._only_batch(size_bytes, waits=False)
 
     def next(self, size_bytes: int, rows_min: int, budget_s: float) -> Batch:
         """Return the next batch. With neither a size nor `rows_min`, it only finds out whether rows are left.
 
         Raises CorruptionError, DiskError, NoSuchBlock, MemoryError.
         """
-        batch = Batch(began_ns=time.monotonic_ns())
+        began_ns = time.monotonic_ns()
         reads, usage = thread_reads(), resource.getrusage(resource.RUSAGE_THREAD)
         set_thread_caching(self._cache_blocks)
         try:
-            self._fill(batch, size_bytes, rows_min, batch.began_ns / 1e9 + budget_s)
+            batch = self._only_batch(size_bytes, waits=self._cache_blocks) \
+                or self._next_of_plan(size_bytes, rows_min, began_ns / 1e9 + budget_s)
         finally:
             set_thread_caching(True)
         reads_now, usage_now = thread_reads(), resource.getrusage(resource.RUSAGE_THREAD)
+        batch.began_ns = began_ns
         batch.cache_hit_bytes, batch.cache_miss_bytes = reads_now[0] - reads[0], reads_now[1] - reads[1]
         batch.cpu_user_ns = int((usage_now.ru_utime - usage.ru_utime) * 1e9)
         batch.cpu_system_ns = int((usage_now.ru_stime - usage.ru_stime) * 1e9)
         return batch
 
-    def _fill(self, batch: Batch, size_bytes: int, rows_min: int, deadline: float) -> None:
-        answers, wants_rows = self._answers, bool(size_bytes or rows_min)
+    def _only_batch(self, size_bytes: int, *, waits: bool) -> Batch | None:
+        if self._point is None or self._answers is not None or self._form == "checksum" or not size_bytes:
+            return None
+        batch = only_batch(self._point, self._projection, self._selection, self._form, size_bytes, waits=waits)
+        if batch is not None:
+            self._point = None
+        return batch
+
+    def _planned(self) -> RowwiseAnswers | ColumnarAnswers | Checksums:
+        assert self._point is not None
+        scan = _scan_of(self._point, self._projection, self._selection, self._cache_blocks)
+        self._stores_at_once, places = scan.stores_at_once, self._projection.places
+        if self._form == "checksum":
+            return Checksums(scan, places)
+        if self._form == "columnar":
+            return ColumnarAnswers(scan, places=places)
+        return RowwiseAnswers(scan, places=places, pad_unixtime=self._form == "padded")
+
+    def _next_of_plan(self, size_bytes: int, rows_min: int, deadline: float) -> Batch:
+        if self._answers is None:
+            self._answers = self._planned()
+        batch, answers, wants_rows = Batch(), self._answers, bool(size_bytes or rows_min)
         if not isinstance(answers, Checksums):
             batch.rows = answers.next(size_bytes, rows_max=None if wants_rows else 0, rows_min=rows_min,
                                       deadline=deadline)
@@ -261,4 +304,5 @@ class ServedScan:
             batch.row_count, batch.checksum = answers.next(deadline if size_bytes > 8 else 0)
         batch.has_more = answers.has_more(deadline)
         if not batch.has_more:
-            self._scan = None
+            self._point = None
+        return batch

@@ -288,7 +288,6 @@ class TabletScan:
 
     Attributes:
         schema: The schema of the returned rows.
-        is_lookup_in_memory: Whether the scan is for one key that no flushed rowset can hold, and so takes microseconds.
 
     Raises:
         InvalidArgument: A column does not exist.
@@ -303,8 +302,7 @@ class TabletScan:
         self._threads = threads
         self._limit = limit
         keys = key_range(schema, predicates)
-        lower = keys.lower if lower is None else lower if keys.lower is None else max(lower, keys.lower)
-        upper = keys.upper if upper is None else upper if keys.upper is None else min(upper, keys.upper)
+        lower, upper = keys.within(lower, upper)
         only = only_key(schema, lower, upper)
         points = key_points(schema, predicates, POINTS_MAX) if only is None else [only]
         self._rowsets = [r for r in rowsets if _may_hold(r, lower, upper, points)
@@ -313,7 +311,6 @@ class TabletScan:
         self._ordered = ordered
         # The merge also gathers the scattered rows of a diff scan into blocks.
         self._merged = ordered and len(self._rowsets) + len(self._memory) > (1 if deleted_column is None else 0)
-        self.is_lookup_in_memory = only is not None and not self._rowsets
         shape = _shape(_Same(schema), None if columns is None else tuple(columns),
                        frozenset([p.column for p in keys.rest]), self._merged)
         self.schema = shape.shown if deleted_column is None else with_deleted_column(shape.shown, deleted_column)

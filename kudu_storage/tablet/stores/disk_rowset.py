@@ -223,10 +223,15 @@ class DiskRowSet:
             end = finder.first_row(upper)
         return first, max(first, end)
 
-    def stored_rows(self, layout: RowLayout) -> StoredRows:
-        """Return an object for point reads of these columns. Raises the errors of reading."""
+    def stored_rows(self, layout: RowLayout, *, waits: bool = True) -> StoredRows:
+        """Return an object for point reads of these columns. Raises the errors of reading.
+
+        Without `waits`, it raises BlockingIOError if it would have to open files.
+        """
         rows = self._stored_rows
         if rows is None or rows.layout is not layout:
+            if not waits:
+                raise BlockingIOError
             rows = self._stored_rows = StoredRows(layout, self.finder(), [self.column(c.id) for c in layout.schema],
                                                   self._delta_finders(), self.memory, self.flushing)
         return rows

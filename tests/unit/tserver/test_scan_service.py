@@ -7,6 +7,7 @@ import os
 import random
 import struct
 import threading
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -178,6 +179,68 @@ def test_lists_of_keys_are_served_by_point_reads_with_the_rows_of_a_scan(tmp_pat
     with Tablet.create(tmp_path / "fs", every_type(), durability="os", maintenance="manual") as tablet:
         moments = fill(tablet)
         asyncio.run(main())
+
+
+def test_short_ranges_give_what_any_scan_gives_and_the_loop_reads_no_file(tmp_path: Path) -> None:
+    counts: Counter[bool] = Counter()
+
+    async def main() -> None:
+        _, missed_bytes = thread_reads()
+        async with serving(tablet, scanner_time_budget_ms=600_000) as (_, caller):
+            for luck in map(random.Random, range(tries(80))):
+                request, row = random_scan(luck, tablet, moments), luck.randrange(ROWS)
+                scan = request.new_scan_request
+                for name in ("column_predicates", "DEPRECATED_range_predicates", "order_mode", "snap_start_timestamp",
+                             "last_primary_key", "limit"):
+                    scan.ClearField(name)
+                if luck.random() < 0.5:
+                    scan.limit = luck.choice([0, 1, 30, 256])
+                if luck.random() < 0.7:
+                    scan.column_predicates.add(column="k1", range={
+                        "lower": b"key %06d" % row, "upper": b"key %06d" % (row + luck.choice([0, 3, 100, 300]))})
+                request.batch_size_bytes = luck.choice([500, 2**20, 2**20])
+                with pytest.MonkeyPatch.context() as patch:
+                    patch.setattr(served_scan, "_short_range", lambda *_: None)
+                    expected = await caller.scan(request)
+                for _ in range(2):      # a worker unpacks the blocks, and then the loop reads them
+                    found = await caller.scan(request)
+                    assert found.rows == expected.rows, request
+                    counts[not found.responses[0].resource_metrics.queue_duration_nanos] += bool(found.rows)
+        assert thread_reads()[1] == missed_bytes
+
+    with Tablet.create(tmp_path / "fs", every_type(), durability="os", maintenance="manual") as tablet:
+        moments = fill(tablet)
+        asyncio.run(main())
+    assert counts[True] > 10 and counts[False] > 10
+
+
+def test_a_bound_is_found_in_cached_key_blocks_as_it_is_in_the_file(tablet: Tablet) -> None:
+    rowset = tablet._rows.view.rowsets[1]
+    keys = [encode_key(tablet.schema, [cell(row)]) for row in (-1, 0, 1, 2, 255, 256, 5999, 6000)]
+    every_key = [encode_key(tablet.schema, [cell(row)]) for row in range(1, 6000, 2)]
+    rowset.finder().first_row(keys[2])
+    for key in (*keys, *(key + b"\0" for key in keys), *(key[:7] for key in keys), b""):
+        assert rowset.finder().first_row_at_once(key) == bisect_left(every_key, key), key
+
+
+@pytest.mark.parametrize("first", [10, 6010], ids=["flushed", "in memory"])
+def test_a_cached_short_range_takes_no_scanner_unless_many_of_its_rows_are_deleted(own: Tablet, first: int) -> None:
+    async def main() -> None:
+        async with serving(own) as (served, caller):
+            bounds = {"lower": cell(first), "upper": cell(first + 2900)}
+            limited = scan_of(own, where={"column": "id", "range": bounds}, limit=3)
+            closed = scan_of(own, where={"column": "id", "range": {**bounds, "upper": cell(first + 5)}})
+            for request in (limited, closed) * 2:       # a block is unpacked when it is read again
+                await caller.scan(request)
+            scanner_count = len(served.service.finished_scans())
+            assert sorted((await caller.scan(closed)).rows) == ALL[first:first + 5]
+            assert (await caller.scan(limited)).rows[0] == ALL[first]
+            assert len(served.service.finished_scans()) == scanner_count
+            write(own, "delete", [(row,) for row in range(first, first + 2899)])
+            assert (await caller.scan(limited)).rows == [ALL[first + 2899]]
+            assert len(served.service.finished_scans()) == scanner_count + 1
+
+    asyncio.run(main())
 
 
 def test_a_row_in_memory_or_in_the_cache_takes_no_scanner(own: Tablet) -> None:
