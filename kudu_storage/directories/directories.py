@@ -17,6 +17,7 @@ from typing import Any, Self
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage.common.arguments import path
+from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.limits import BLOCK_CACHE_BYTES
 from kudu_storage.directories.catalog import read_catalog
 from kudu_storage.directories.replicas import ReplaySettings, Replica, find_replicas, log_stamp, metadata_stamp
@@ -28,7 +29,6 @@ from kudu_storage.errors import InvalidArgument, NotFound, TabletClosed
 from kudu_storage.fs.files.layout import CATALOG_TABLET
 from kudu_storage.query.connection import Database, SqlConnection
 from kudu_storage.query.source import Source
-from kudu_storage.tablet.scans.scanner import hybrid_time_of
 from kudu_storage.tablet.stores.history import checked_history_seconds
 
 _log = logging.getLogger(__name__)

@@ -24,7 +24,15 @@ if TYPE_CHECKING:
 _FORMATS: Final = ("table", "csv", "json", "jsonl", "arrow", "parquet")
 
 
-@click.command(cls=FlagCommand)
+class _SqlCommand(FlagCommand):
+    """A command whose query may begin with a comment, which would look like an option."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        return super().parse_args(ctx, [" " + argument if argument.startswith("--") and "\n" in argument else argument
+                                        for argument in args])
+
+
+@click.command(cls=_SqlCommand)
 @click.argument("source", metavar="SOURCE")
 @click.argument("query", required=False)
 @click.option("--format", "result_format", type=click.Choice(_FORMATS),

@@ -24,6 +24,7 @@ _EXITS: Final = frozenset({"exit", "quit", r"\q", ".exit", ".quit"})
 _HELP: Final = ("End a statement with a semicolon. SHOW TABLES lists the tables, and DESCRIBE name shows one's "
                 "columns.\nCtrl-C cancels a statement, and Ctrl-D exits.")
 _PROMPT_ROWS_MAX: Final = 1000
+_SCAN_FAILED: Final = "Invalid Input Error: reading the Arrow source failed: "      # DuckDB puts it before our errors
 
 
 class _Failed(Exception):
@@ -113,7 +114,7 @@ def _run(connection: SqlConnection, statement: str, output: Output, table_rows_m
     except KuduStorageError as error:
         message = f"{type(error).__name__}: {error}"
     except (import_duckdb().Error, import_pyarrow().ArrowException, OSError) as error:
-        message = str(error)
+        message = str(error).removeprefix(_SCAN_FAILED)
     sys.stdout.flush()
     click.echo(escaped(message), err=True)      # it may quote a value
     raise _Failed

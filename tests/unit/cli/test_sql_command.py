@@ -73,7 +73,7 @@ def source(tmp_path_factory):
     ("csv", "id,name\n1,'=1+1\n2,\"\x1b[2J\n\"\n3,\n"),
     ("jsonl", "".join(json.dumps(row, separators=(",", ":")) + "\n" for row in ROWS))])
 def test_text_stays_text(source, form, printed):
-    assert succeeds("sql", source, "from people order by id", "--format", form) == printed
+    assert succeeds("sql", source, "-- all\nfrom people order by id", "--format", form) == printed
 
 
 @pytest.mark.frames
