@@ -31,7 +31,7 @@ _SERVICE: Final = "kudu_storage.ChangeService"
 _WAIT_S: Final = 5.0
 # How long a server may take beyond the wait that it was asked for.
 _RESPONSE_S: Final = 1.0
-# A server's response to the Ping is kept this long, since it may be upgraded. One that has failed is left alone for less.
+# A server's response to the Ping is kept this long, since it may be upgraded. A failure is kept for less.
 _KNOWN_S: Final = 60.0
 _FAILED_S: Final = 1.0
 
