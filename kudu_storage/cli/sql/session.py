@@ -1,9 +1,12 @@
 """Runs statements from a script or a prompt, and reports their errors."""
 from __future__ import annotations
 
+import contextlib
+import signal
 import sys
+import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -105,8 +108,9 @@ def _run(connection: SqlConnection, statement: str, output: Output, table_rows_m
     """Return the number of rows, or None if the statement has no result. Raises _Failed, KeyboardInterrupt."""
     try:
         statement.encode()
-        relation = connection.sql(statement)
-        return None if _is_status(relation) else output.write(relation, table_rows_max=table_rows_max)
+        with _cancelled_by_ctrl_c(connection):
+            relation = connection.sql(statement)
+            return None if _is_status(relation) else output.write(relation, table_rows_max=table_rows_max)
     except BrokenPipeError:
         raise
     except UnicodeEncodeError:
@@ -118,3 +122,29 @@ def _run(connection: SqlConnection, statement: str, output: Output, table_rows_m
     sys.stdout.flush()
     click.echo(escaped(message), err=True)      # it may quote a value
     raise _Failed
+
+
+@contextlib.contextmanager
+def _cancelled_by_ctrl_c(connection: SqlConnection) -> Iterator[None]:
+    """Raise KeyboardInterrupt after Ctrl-C. DuckDB turns it into various errors, depending on where it arrives."""
+    if threading.current_thread() is not threading.main_thread() \
+            or signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
+        yield
+        return
+    was_pressed = False
+
+    def interrupt(*_: object) -> None:
+        nonlocal was_pressed
+        was_pressed = True
+        connection.interrupt()
+        raise KeyboardInterrupt
+
+    signal.signal(signal.SIGINT, interrupt)
+    try:
+        yield
+    except Exception:
+        if was_pressed:
+            raise KeyboardInterrupt from None
+        raise
+    finally:
+        signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import io
 import json
+import signal
 import stat
 import sys
 
@@ -14,6 +15,7 @@ from consensus.local import LocalCluster
 from kudu_storage import Tablet
 from kudu_storage.cli.sql.statements import split, statements_in
 from kudu_storage.cli.sql.terminal_text import table_pages
+from kudu_storage.directories.scan_source import LazyTablet
 
 ROWS = [{"id": 1, "name": "=1+1"}, {"id": 2, "name": "\x1b[2J\n"}, {"id": 3, "name": None}]
 
@@ -119,6 +121,28 @@ def test_the_prompt_survives_errors_and_keeps_a_private_history(source, monkeypa
     history = tmp_path / "kudu-storage/sql_history"
     assert json.loads(history.read_text().splitlines()[1]) == "select count(*) n\nfrom people;"
     assert stat.S_IMODE(history.stat().st_mode) == 0o600
+
+
+@pytest.mark.frames
+def test_ctrl_c_cancels_only_the_running_statement(source, monkeypatch, tmp_path):
+    typed = io.StringIO("select sum(hash(range)) from people, range(1 << 30, 1::bigint << 60);\nselect 'next';\n")
+    typed.isatty = lambda: True
+    monkeypatch.setattr(sys, "stdin", typed)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    rows, presses = LazyTablet.rows, [signal.SIGINT]
+
+    def press_once(tablet):
+        if presses:
+            signal.raise_signal(presses.pop())
+        return rows(tablet)
+
+    monkeypatch.setattr(LazyTablet, "rows", press_once)
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        done = run_ours("sql", source)
+    finally:
+        signal.signal(signal.SIGINT, before)
+    assert done.returncode == 0 and "cancelled" in done.stdout and "next\n" in done.stdout
 
 
 @pytest.mark.frames
