@@ -11,11 +11,14 @@ class ArrowStream:
         blocks: taken one at a time, on the consumer's thread, as it asks for batches.
         strings_as_binary: STRING and VARCHAR as Arrow binary, with no look at their bytes. Without it a cell that is
             not UTF-8 is a BadFormat naming column and row.
+        narrow_decimals: DECIMAL32 and DECIMAL64 as Arrow's decimals of that width, which saves a copy. Not every
+            consumer knows these types.
 
     Raises BadFormat for a schema that Arrow cannot express (a decimal's precision or scale).
     """
 
-    def __init__(self, schema: Schema, blocks: Iterable[ColumnBlock], *, strings_as_binary: bool = False) -> None: ...
+    def __init__(self, schema: Schema, blocks: Iterable[ColumnBlock], *, strings_as_binary: bool = False,
+                 narrow_decimals: bool = False) -> None: ...
     @property
     def schema(self) -> Schema: ...
     @property

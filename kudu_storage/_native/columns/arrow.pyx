@@ -5,7 +5,7 @@ Invariants:
      in any order, also when the consumer moved it out of its parent.
  A2  The stream itself holds its Python state (schema, iterator, error) and takes the GIL for each call.
  A3  What goes out by reference is never changed afterwards (columns/block.B1). BOOL (packed to bits) and DECIMAL32 and
-     DECIMAL64 (widened to 128 bits) are the only copies.
+     DECIMAL64 (widened to 128 bits, unless `narrow_decimals`) are the only copies.
  A4  After an error the stream gives the same error for ever; after its end it stays ended.
 The mapping of types and the fields' metadata are described in docs/formats/rows.md.
 """
@@ -196,13 +196,15 @@ cdef void release_schema(ArrowSchema* schema) noexcept nogil:
     schema.release = NULL
 
 
-cdef str format_of(object column, bint strings_as_binary):
+cdef str format_of(object column, bint strings_as_binary, bint narrow_decimals):
     cdef str kind = column.type.name
     if not column.type.is_decimal:
         return "z" if strings_as_binary and column.type.is_binary else _FORMATS[kind]
     precision = column.precision or _DECIMAL_DIGITS_MAX[kind]
     if not 0 < precision <= _DECIMAL_DIGITS_MAX[kind] or not 0 <= column.scale <= precision:
         raise BadFormat(f"column {column.name!r}: {kind} cannot have precision {precision} and scale {column.scale}")
+    if narrow_decimals and kind != "DECIMAL128":
+        return f"d:{precision},{column.scale},{8 * column.type.width_bytes}"
     return f"d:{precision},{column.scale}"
 
 
@@ -240,7 +242,7 @@ cdef int fill_schema(ArrowSchema* out, bytes format, bytes name, bytes metadata,
     return 0
 
 
-cdef int export_schema(ArrowSchema* out, object schema, bint strings_as_binary) except -1:
+cdef int export_schema(ArrowSchema* out, object schema, bint strings_as_binary, bint narrow_decimals) except -1:
     """A struct with one child a column. When it raises nothing is held."""
     cdef ArrowSchema* child
     fill_schema(out, b"+s", b"", b"", 0)
@@ -254,7 +256,7 @@ cdef int export_schema(ArrowSchema* out, object schema, bint strings_as_binary) 
                 raise MemoryError("not enough memory for an Arrow schema")
             out.children[out.n_children] = child
             out.n_children += 1
-            fill_schema(child, format_of(column, strings_as_binary).encode("ascii"),
+            fill_schema(child, format_of(column, strings_as_binary, narrow_decimals).encode("ascii"),
                         column.name.replace("\0", "\ufffd").encode("utf-8", "replace"), metadata_of(column),
                         ARROW_FLAG_NULLABLE if column.nullable else 0)
     except BaseException:
@@ -269,26 +271,28 @@ cdef class _StreamState:
     cdef object schema
     cdef object blocks                  # iterator; None after the end or an error
     cdef bint strings_as_binary
+    cdef bint narrow_decimals
     cdef ColumnPlan* plans
     cdef readonly object error          # the exception that stopped it
     cdef bytes error_text
     cdef int error_number
     cdef int64_t rows_before            # of the blocks already given
 
-    def __cinit__(self, schema, blocks, bint strings_as_binary):
+    def __cinit__(self, schema, blocks, bint strings_as_binary, bint narrow_decimals):
         cdef int32_t i
         self.schema = schema
         self.blocks = iter(blocks)
         self.strings_as_binary = strings_as_binary
+        self.narrow_decimals = narrow_decimals
         self.plans = <ColumnPlan*> calloc(<size_t> len(schema) + 1, sizeof(ColumnPlan))
         if self.plans == NULL:
             raise MemoryError("not enough memory for an Arrow stream")
         for i, column in enumerate(schema):
-            format_of(column, strings_as_binary)    # refuses here, not in the consumer
+            format_of(column, strings_as_binary, narrow_decimals)    # refuses here, not in the consumer
             self.plans[i].is_text = column.type.is_binary and column.type.name != "BINARY" and not strings_as_binary
             if column.type.name == "BOOL":
                 self.plans[i].copy = COPY_BITS
-            elif column.type.name == "DECIMAL32" or column.type.name == "DECIMAL64":
+            elif column.type.name in ("DECIMAL32", "DECIMAL64") and not narrow_decimals:
                 self.plans[i].copy = COPY_WIDENED
 
     def __dealloc__(self):
@@ -344,7 +348,7 @@ cdef class _StreamState:
 cdef int stream_get_schema(ArrowArrayStream* stream, ArrowSchema* out) noexcept with gil:
     cdef _StreamState state = <_StreamState> stream.private_data
     try:
-        export_schema(out, state.schema, state.strings_as_binary)
+        export_schema(out, state.schema, state.strings_as_binary, state.narrow_decimals)
     except BaseException as error:
         return state.fail(error)
     return 0
@@ -395,9 +399,9 @@ cdef class ArrowStream:
     cdef readonly object schema
     cdef bint exported
 
-    def __cinit__(self, schema, blocks, *, bint strings_as_binary=False):
+    def __cinit__(self, schema, blocks, *, bint strings_as_binary=False, bint narrow_decimals=False):
         self.schema = schema
-        self.state = _StreamState(schema, blocks, strings_as_binary)
+        self.state = _StreamState(schema, blocks, strings_as_binary, narrow_decimals)
         self.exported = False
 
     @property
@@ -431,7 +435,7 @@ cdef class ArrowStream:
         if schema == NULL:
             raise MemoryError("not enough memory for an Arrow schema")
         try:
-            export_schema(schema, self.schema, self.state.strings_as_binary)
+            export_schema(schema, self.schema, self.state.strings_as_binary, self.state.narrow_decimals)
             return PyCapsule_New(schema, "arrow_schema", drop_schema)
         except BaseException:
             if schema.release != NULL:

@@ -15,7 +15,7 @@ from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
 from libc.string cimport memcpy, memset
 
 from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column,
+    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_unset,
     block_new, block_release,
 )
 from kudu_storage._native.columns.kudu_buffer cimport (
@@ -368,7 +368,7 @@ cdef int decode_column(BlockBuffers* block, int32_t number, object column, objec
     if wrong is not None:
         raise BadFormat(f"column {column.name!r} of a scan response of {rows} rows has {wrong.decode()}")
     with nogil:
-        if block_init_column(block, number, KIND_BINARY if binary else KIND_FIXED, width, nullable) < 0:
+        if block_init_unset(block, number, KIND_BINARY if binary else KIND_FIXED, width, nullable) < 0:
             fault = FAULT_MEMORY
         elif rows:
             if nullable:

@@ -324,19 +324,30 @@ cdef void _pack_fixed(const ColumnBuffers* base, const uint8_t* shown, int64_t c
 
 
 cdef int _pack_strings(const ColumnBuffers* base, const uint8_t* shown, int64_t count, ColumnBuffers* out) noexcept nogil:
-    cdef int64_t row, at = 0
-    cdef size_t bytes = 0, size
+    """Copies the bytes of each run of shown rows at once."""
+    cdef const int32_t* offsets = base.offsets
+    cdef int32_t* ends = out.offsets + 1
+    cdef int64_t row, first
+    cdef int32_t shift
+    cdef size_t bytes = 0
     for row in range(count):
-        bytes += <size_t> (base.offsets[row + 1] - base.offsets[row]) * shown[row]
+        bytes += <size_t> (offsets[row + 1] - offsets[row]) * shown[row]
     if column_reserve(out, bytes):
         return -1
-    for row in range(count):
-        if shown[row]:
-            size = <size_t> (base.offsets[row + 1] - base.offsets[row])
-            memcpy(out.data + out.data_bytes, base.data + base.offsets[row], size)
-            out.data_bytes += size
-            at += 1
-            out.offsets[at] = <int32_t> out.data_bytes
+    row = 0
+    while row < count:
+        if not shown[row]:
+            row += 1
+            continue
+        first = row
+        shift = <int32_t> out.data_bytes - offsets[first]
+        while row < count and shown[row]:
+            row += 1
+            ends[0] = offsets[row] + shift
+            ends += 1
+        bytes = <size_t> (offsets[row] - offsets[first])
+        memcpy(out.data + out.data_bytes, base.data + offsets[first], bytes)
+        out.data_bytes += bytes
     return 0
 
 
