@@ -40,6 +40,7 @@ from kudu_storage.client.shared_loop import SharedLoop
 from kudu_storage.client.table import Column, Table
 from kudu_storage.client.time_delta import TimeDelta
 from kudu_storage.client.tokens import ScanToken, ScanTokenBuilder, scanner_of
+from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.partial_row import PartialRow
 from kudu_storage.common.process_end import Finalizer
 from kudu_storage.common.process_lock import process_lock
@@ -298,7 +299,6 @@ class Client(BaseClient):
     def _connect(self, database: Database, at: int | datetime.datetime | None) -> SqlConnection:
         from kudu_storage.client.scan_source import ClusterCatalog
         from kudu_storage.query.connection import SqlConnection
-        from kudu_storage.tablet.scans.scanner import hybrid_time_of
 
         return SqlConnection(database, ClusterCatalog(self), None if at is None else hybrid_time_of(at))
 

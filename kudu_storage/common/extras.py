@@ -25,4 +25,7 @@ def import_duckdb() -> Any:
     except ImportError as error:
         raise MissingExtra("SQL needs the package duckdb, which cannot be imported",
                            advice="pip install 'kudu-storage[sql]'") from error
+    if int(duckdb.__version__.partition(".")[0]) < 2:       # their relations do not keep a connection open
+        raise MissingExtra(f"SQL needs duckdb 2.0 or newer, not {duckdb.__version__}",
+                           advice="pip install --upgrade duckdb, or give it a table's to_dataset()")
     return duckdb

@@ -9,11 +9,14 @@ V3  A name that could mean two tables, or two columns, because DuckDB ignores ca
 """
 from __future__ import annotations
 
+import ctypes
 import difflib
+import os
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, Self
+from weakref import WeakSet
 
 from kudu_storage.common.extras import import_duckdb, import_pyarrow
 from kudu_storage.common.schema import Schema
@@ -43,6 +46,17 @@ class Database:
         # Python's variables are not tables here: DuckDB would look for them in this module's frames.
         self.root = import_duckdb().connect(config={"python_enable_replacements": False})
         self.stored_names: set[str] = set()     # the tables that views, macros and prepared statements may read
+        _databases.add(self)
+
+
+def _abandon_databases() -> None:
+    """Keep a forked child from ever freeing its parent's databases: DuckDB would join threads that it lacks."""
+    for database in _databases:
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(database.root))
+
+
+_databases: WeakSet[Database] = WeakSet()
+os.register_at_fork(after_in_child=_abandon_databases)
 
 
 def connect(catalog: Catalog, at: int | None = None) -> SqlConnection:

@@ -11,7 +11,6 @@ K3  For count(*), DuckDB reads a table's first column. A connection therefore pu
 """
 from __future__ import annotations
 
-import _thread
 import inspect
 import sys
 from collections.abc import Iterator, Sequence
@@ -57,12 +56,11 @@ class DuckDbScan:
     def __init__(self, source: Source, snapshots: Snapshots, *, has_placeholder: bool) -> None:
         self.source = source
         self._snapshots = snapshots
-        self._placeholder = (_PLACEHOLDER,) if has_placeholder else ()      # K3
+        self._declared = Schema((_PLACEHOLDER, *map(_plain, source.schema))) if has_placeholder else source.schema  # K3
 
     def __arrow_c_schema__(self) -> object:
         self._snapshots.begin_query()       # K2
-        declared = Schema((*self._placeholder, *map(_plain, self.source.schema)))
-        return ArrowStream(declared, ()).__arrow_c_schema__()
+        return ArrowStream(self._declared, (), narrow_decimals=True).__arrow_c_schema__()
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         """DuckDB accepts only objects that have this method, though it calls stream()."""
@@ -75,18 +73,16 @@ class DuckDbScan:
         return self._pushed_down(predicate).is_exact        # K1
 
     def stream(self, columns: Sequence[int] | None, filters: Sequence[Any]) -> tuple[object, bool]:
-        source, first = self.source, len(self._placeholder)
-        positions = range(first + len(source.schema)) if columns is None else columns
-        names = [source.schema.columns[position - first].name for position in positions if position >= first]
+        source = self.source
+        wanted = self._declared.columns if columns is None else [self._declared.columns[index] for index in columns]
+        names = [column.name for column in wanted if column is not _PLACEHOLDER]
         predicates = [one for node in filters for one in self._pushed_down(node).predicates]
         schema = source.schema.project(names)
         blocks = source.scan(names, predicates, None, self._snapshots.current())
-        if len(names) < len(positions):
-            place = positions.index(0)
-            parts = [_plain(column) for column in schema]
-            schema = Schema((*parts[:place], _PLACEHOLDER, *parts[place:]))
-            blocks = _with_placeholders(blocks, schema, place)
-        return ArrowStream(schema, _interruptible(blocks)).__arrow_c_stream__(), True
+        if len(names) < len(wanted):
+            schema = Schema(tuple(wanted))
+            blocks = _with_placeholders(blocks, schema, wanted.index(_PLACEHOLDER))
+        return ArrowStream(schema, blocks, narrow_decimals=True).__arrow_c_stream__(), True
 
     def _pushed_down(self, node: Any) -> PushedDown:
         try:
@@ -147,12 +143,3 @@ def _with_placeholders(blocks: Iterator[ColumnBlock], schema: Schema, place: int
     for block in blocks:
         _, (_, row_count, columns) = block.__reduce__()
         yield restored(schema, row_count, [*columns[:place], (None, bytes(row_count), b""), *columns[place:]])
-
-
-def _interruptible(blocks: Iterator[ColumnBlock]) -> Iterator[ColumnBlock]:
-    """Arrow's C interface turns an exception into text, so a Ctrl-C that hits a scan is raised again after it."""
-    try:
-        yield from blocks
-    except KeyboardInterrupt:
-        _thread.interrupt_main()
-        raise

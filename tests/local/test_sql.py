@@ -9,6 +9,7 @@ import sys
 import weakref
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -247,6 +248,9 @@ def test_sql_without_duckdb_names_the_extra(client: kudu.Client, monkeypatch: py
     monkeypatch.setitem(sys.modules, "duckdb", None)
     with pytest.raises(MissingExtra, match=r"kudu-storage\[sql\]"):
         client.duckdb()
+    monkeypatch.setitem(sys.modules, "duckdb", SimpleNamespace(__version__="1.4.4"))
+    with pytest.raises(MissingExtra, match=r"2\.0 or newer"):
+        client.duckdb()
 
 
 # -- threads and processes ---------------------------------------------------------------------------------------------
@@ -260,7 +264,10 @@ def test_queries_run_in_threads_and_in_a_forked_child(client: kudu.Client, duckd
         assert list(threads.map(name_of, range(8))) == [f"n{key}" for key in range(8)]
     if not (pid := os.fork()):
         try:
-            os._exit(name_of(3) != "n3")
+            name = name_of(3)
+            client._databases.clear()       # as the end of the interpreter does
+            gc.collect()
+            os._exit(name != "n3")
         finally:
             os._exit(2)
     assert os.waitpid(pid, 0)[1] == 0

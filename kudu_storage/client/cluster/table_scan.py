@@ -119,7 +119,8 @@ class TableScan:
                 raise
 
     async def _next_batch(self) -> ColumnBlock | None:
-        if not self._is_open:
+        # With its tablets and its snapshot given, a scan need not wait for the first tablet before it starts others.
+        if not self._is_open and (self._waiting is None or self.snapshot is None):
             await self.open()
         while self.spec.limit is None or self._rows < self.spec.limit:
             await self._start_tablets(self._at_once)
