@@ -9,11 +9,14 @@ use. Source: common/key_encoder.h.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kudu_storage.common.limits import ENCODED_KEY_BYTES_MAX
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
+
+if TYPE_CHECKING:
+    from kudu_storage.common.partial_row import PartialRow
 
 _SEPARATOR: Final = b"\x00\x00"
 
@@ -83,3 +86,11 @@ def _take_separated(column: ColumnSchema, encoded: bytes) -> tuple[bytes, bytes]
                             f"{column.name!r}")
         cell.append(0)
         at = zero + 2
+
+
+def encoded_key_of(row: PartialRow) -> bytes:
+    """Return the row's encoded primary key. Raises InvalidArgument unless all key columns are set."""
+    cells, columns = row.cells(), row.schema.key_columns
+    if missing := [column.name for i, column in enumerate(columns) if i not in cells]:
+        raise InvalidArgument(f"All key columns must be set: {', '.join(missing)}")
+    return encode_key(row.schema, [cells[i] for i in range(len(columns))])

@@ -5,11 +5,9 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from kudu_storage.common.cell_text import debug_text, type_name
-from kudu_storage.common.keys import encode_key
 from kudu_storage.common.plain_values import is_nan, pandas_row
 from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.common.row_values import UNSET, cell_value
-from kudu_storage.errors import InvalidArgument
 
 if TYPE_CHECKING:
     from kudu_storage.common.schema import Schema
@@ -90,11 +88,3 @@ class PartialRow:
         return ", ".join(
             f"{type_name(column)} {column.name}={debug_text(column, None if value is None else cell_of(column, value))}"
             for column, value in zip(self.schema, self.values, strict=True) if value is not UNSET)
-
-
-def encoded_key_of(row: PartialRow) -> bytes:
-    """Return the row's encoded primary key. Raises InvalidArgument unless all key columns are set."""
-    cells, columns = row.cells(), row.schema.key_columns
-    if missing := [column.name for i, column in enumerate(columns) if i not in cells]:
-        raise InvalidArgument(f"All key columns must be set: {', '.join(missing)}")
-    return encode_key(row.schema, [cells[i] for i in range(len(columns))])

@@ -13,7 +13,7 @@ from kudu_storage.common.schema import Schema
 from kudu_storage.errors import RowError, RowExists, RowImmutable, RowInvalid, RowNotFound
 
 # The row error for each kudu.AppStatusPB.ErrorCode. Any other code becomes RowInvalid.
-_ROW_ERRORS: Final = {error.code: error for error in (RowNotFound, RowExists, RowImmutable)}
+_ROW_ERRORS: Final[dict[int, type[RowError]]] = {error.code: error for error in (RowNotFound, RowExists, RowImmutable)}
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,8 +33,9 @@ class NewScan:
         self._ordered = message.order_mode == ORDERED
         if message.order_mode != UNORDERED and not (self._ordered and message.read_mode == READ_AT_SNAPSHOT):
             raise bad_spec("a scan must be UNORDERED, or ORDERED with the read mode READ_AT_SNAPSHOT")
-        self._layout = tablet.rows.view.layout
-        self._selection = (selection_of(message, self._layout, ordered=self._ordered) if key is None
+        view = tablet.rows.view
+        self._layout = view.layout
+        self._selection = (selection_of(message, view, ordered=self._ordered) if key is None
                            else Selection((), key, key + b"\0", None, [key]))
         self._form: Form = "checksum" if is_checksum else _form_of(message.row_format_flags)
         self._since: int | None = message.snap_start_timestamp if message.HasField("snap_start_timestamp") else None
@@ -91,7 +92,7 @@ class NewScan:
         """
         point, selection = self._read_point(at), self._selection
         if point.view.layout is not self._layout:       # it was altered while the scan waited
-            selection = selection_of(self._message, point.view.layout, ordered=self._ordered)
+            selection = selection_of(self._message, point.view, ordered=self._ordered)
         projection = self._columns.projection(point.view.layout, ordered=self._ordered, is_diff=self._since is not None)
         return ServedScan(point, projection, selection, self._form, cache_blocks=self._message.cache_blocks)
 

@@ -5,7 +5,6 @@ The rules are those of Kudu's tablet_service.cc (SetupScanSpec), wire_protocol.c
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable
 from itertools import product
 from math import prod
 from typing import Final
@@ -15,15 +14,14 @@ from google.protobuf.message import Message
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from consensus.tserver.scans.projections import check_defaults, matching_column
 from consensus.tserver.scans.refusals import bad_spec, invalid
-from kudu_storage._native.rows.key_encoder import KeyEncoder
-from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.keys import decode_key_cell, encode_key_cell
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat
 from kudu_storage.protos import pb
 from kudu_storage.table.predicates import Predicate, PredicateKind, only_key
-from kudu_storage.tablet.scans.served_scan import Selection
+from kudu_storage.tablet.scans.served_scan import Selection, sorted_keys
+from kudu_storage.tablet.stores.view import View
 
 # Clients merge the predicates of a column, so they send a few hundred at most. Each bloom filter counts as one.
 PREDICATE_COUNT_MAX: Final = 2_000
@@ -39,9 +37,9 @@ _BLOOM_FIELDS: Final = ("log_space_bytes", "bloom_data", "hash_algorithm", "alwa
 _BLOOM_LOG_BYTES_MIN: Final = 6
 
 
-def selection_of(scan: pb.NewScanRequestPB, layout: RowLayout, *, ordered: bool) -> Selection:
+def selection_of(scan: pb.NewScanRequestPB, view: View, *, ordered: bool) -> Selection:
     """Return the rows that the scan selects. Raises TabletRefusal."""
-    schema = layout.schema
+    schema = view.schema
     predicates: list[Predicate] = []
     if scan.column_predicates or scan.DEPRECATED_range_predicates:
         _check_counts(scan)
@@ -58,15 +56,15 @@ def selection_of(scan: pb.NewScanRequestPB, layout: RowLayout, *, ordered: bool)
     limit = None
     if scan.HasField("limit"):
         limit = scan.limit if scan.limit < 2**63 else 0         # Kudu reads it as a signed number
-    keys = _listed_keys(scan, layout, predicates) if limit is None else None
+    keys = _listed_keys(scan, view, predicates) if limit is None else None
     if keys is not None:
         keys = keys[bisect_left(keys, lower or b""):None if upper is None else bisect_left(keys, upper)]
     return Selection(predicates, lower, upper, limit, keys)
 
 
-def _listed_keys(scan: pb.NewScanRequestPB, layout: RowLayout, predicates: list[Predicate]) -> list[bytes] | None:
+def _listed_keys(scan: pb.NewScanRequestPB, view: View, predicates: list[Predicate]) -> list[bytes] | None:
     """Return the sorted encoded keys if the predicates are one IN list or equality for each key column, or None."""
-    columns = layout.schema.key_columns
+    columns = view.schema.key_columns
     if len(predicates) != len(columns) or scan.HasField("snap_start_timestamp"):
         return None
     by_name = {one.column: one.cells for one in predicates if one.kind in ("eq", "in")}
@@ -74,12 +72,8 @@ def _listed_keys(scan: pb.NewScanRequestPB, layout: RowLayout, predicates: list[
     if len(lists) != len(columns):
         return None
     if len(set(map(len, lists))) == 1 and pb.LookupExtrasPB.FromString(scan.SerializeToString()).lists_form_keys:
-        keys: Iterable[tuple[bytes, ...]] = zip(*lists, strict=True)
-    elif prod(map(len, lists)) <= _LISTED_KEYS_MAX:
-        keys = product(*lists)
-    else:
-        return None
-    return sorted(set(map(KeyEncoder(layout).encode_cells, keys)))
+        return sorted_keys(view, zip(*lists, strict=True))
+    return sorted_keys(view, product(*lists)) if prod(map(len, lists)) <= _LISTED_KEYS_MAX else None
 
 
 def key_of(scan: pb.NewScanRequestPB, schema: Schema) -> bytes | None:

@@ -14,7 +14,7 @@ import resource
 import threading
 import time
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final, Literal, NamedTuple
@@ -23,6 +23,7 @@ from kudu_storage._native.cfile.reader import set_thread_caching, thread_reads
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.kudu_columnar import ColumnarEncoder
 from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder
+from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.point_reader import BlockReader
@@ -79,6 +80,11 @@ class Selection(NamedTuple):
     upper: bytes | None
     limit: int | None
     keys: list[bytes] | None = None
+
+
+def sorted_keys(view: View, keys: Iterable[tuple[bytes, ...]]) -> list[bytes]:
+    """Return `Selection.keys` for keys that are given as raw cells."""
+    return sorted(set(map(KeyEncoder(view.layout).encode_cells, keys)))
 
 
 @dataclass(slots=True)

@@ -26,7 +26,7 @@ _bug("early_read_latest", "A restarted replica serves READ_LATEST before its pen
       "== READ_YOUR_WRITES and not"))
 _bug("stale_read_your_writes", "READ_YOUR_WRITES on a restarted replica reads 10 s before its last write.",
      ("consensus/tserver/scans/new_scan.py", "in (READ_LATEST, READ_YOUR_WRITES) and not", "== READ_LATEST and not"),
-     ("consensus/tserver/scans/new_scan.py", "self._tablet.oldest_read_time, ", ""),
+     ("consensus/tserver/scans/new_scan.py", "self.tablet.oldest_read_time, ", ""),
      ("kudu_storage/replicated/recovery.py", "recovered.clean_timestamp + 1 if recovered.clean_timestamp else 0",
       "max(recovered.applied_timestamp - (10_000_000 << 12), 0)"))
 _bug("forgotten_clock", "A restarted server forgets how far its hybrid clock was ahead, so a snapshot can change.",
