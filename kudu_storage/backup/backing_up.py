@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from kudu_storage.client.table import Table
 
 _TABLETS_AT_ONCE: Final = 4
+_BATCH_BYTES: Final = ROW_GROUP_BYTES // 2
 _TRY_FULL: Final = "--full, which begins a new chain of backups"
 _log = logging.getLogger(__name__)
 
@@ -242,7 +243,7 @@ class _Parts:
     async def _write_tablet(self, tablet: Tablet) -> None:
         snapshot, schema = self.snapshot, self.snapshot.table.client_schema
         spec = ScanSpec(schema, read_mode=AT_SNAPSHOT, snapshot=_timestamp(snapshot.to_ms), cache_blocks=False,
-                        timeout_s=snapshot.timeout_s)
+                        batch_bytes=_BATCH_BYTES, timeout_s=snapshot.timeout_s)
         if self.previous is not None and tablet.id in self.previous.definition.tablets:
             spec = replace(spec, columns=diff_schema(schema), since=_timestamp(self.previous.to_ms))
         elif await self._write_part(tablet, spec):

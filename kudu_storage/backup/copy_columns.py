@@ -65,7 +65,7 @@ def _renaming(old_name: str, new_name: str) -> Step:
 def attribute_steps(target: Schema, source: Schema) -> list[Step]:
     """Return the steps that give the target's columns the defaults, comments and storage of those with their names."""
     wanted = {column.name: column for column in source}
-    return [Step(type=_Request.ALTER_COLUMN, alter_column={"delta": {"name": column.name, **delta}})
+    return [Step(type=_Request.ALTER_COLUMN, alter_column={"delta": pb.ColumnSchemaDeltaPB(name=column.name, **delta)})
             for column in target if (delta := _delta(column, wanted[column.name]))]
 
 

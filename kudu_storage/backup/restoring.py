@@ -24,7 +24,8 @@ from kudu_storage.changes.stream import positive_seconds
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.extras import import_pyarrow
-from kudu_storage.errors import ClusterError, CorruptionError, InvalidArgument, KuduNotFound, WrongType
+from kudu_storage.common.hybrid_time import hybrid_time_of, to_micros
+from kudu_storage.errors import ClusterError, CorruptionError, InvalidArgument, KuduNotFound
 from kudu_storage.protos import pb
 
 if TYPE_CHECKING:
@@ -38,7 +39,7 @@ _CLEAN_UP_S: Final = 10.0
 
 
 def restore_table(client: Client, directory: str | os.PathLike[str], table_name: str | None = None, *,
-                  new_table_name: str | None = None, at: datetime.datetime | None = None,
+                  new_table_name: str | None = None, at: datetime.datetime | int | None = None,
                   n_replicas: int | None = None, restore_owner: bool = True, timeout: float = 60.0,
                   progress: Progress | None = None) -> Table:
     """Create a table from its backups, with its schema, partitions and rows, and return it.
@@ -48,7 +49,8 @@ def restore_table(client: Client, directory: str | os.PathLike[str], table_name:
         directory: The root of the backups, as given to backup_table() or to Kudu's backup job.
         table_name: The name that the table had in the backup. It is needed only if the directory has several tables.
         new_table_name: The name of the new table. The default is the name in the backup.
-        at: Restore the last backup at or before this time (UTC if it has no zone). The default is the newest.
+        at: Restore the last backup at or before this datetime with a time zone, or hybrid time. The default is the
+            newest.
         n_replicas: The replication factor. The default is that in the backup.
         restore_owner: Whether the table gets the owner in the backup. Otherwise the current user owns it.
         timeout: The timeout for each request to the cluster, in seconds.
@@ -60,10 +62,7 @@ def restore_table(client: Client, directory: str | os.PathLike[str], table_name:
         KuduBadStatus: The table already exists, or the cluster did not accept it or its rows.
         MissingExtra: pyarrow is not installed.
     """
-    if at is not None and not isinstance(at, datetime.datetime):
-        raise WrongType(f"at must be a datetime, not {at!r:.80}")
-    at_ms = None if at is None else (at.replace(tzinfo=at.tzinfo or datetime.UTC)
-                                     - layout.time_of(0)) // datetime.timedelta(milliseconds=1)
+    at_ms = None if at is None else to_micros(hybrid_time_of(at)) // 1000
     return restore_chain(client, chain_to_restore(Path(directory), table_name, at_ms), new_table_name=new_table_name,
                          n_replicas=n_replicas, restore_owner=restore_owner,
                          timeout_s=positive_seconds(timeout, "timeout"), count=RowCount(progress))
@@ -113,8 +112,9 @@ def restore_chain(client: Client, chain: Sequence[StoredBackup], *, new_table_na
         return client.table_from(client.run(alter(
             client.cluster, table, _completion(stored, name, restore_owner=restore_owner), timeout_s)))
     except BaseException as error:
+        own_id = None if table is None else table.id
         try:
-            client.run(_drop(client.cluster, wanted.name, table and table.id, min(timeout_s, _CLEAN_UP_S)))
+            client.run(_drop(client.cluster, wanted.name, own_id, min(timeout_s, _CLEAN_UP_S)))
         except ClusterError:
             error.add_note(f"the incomplete table {wanted.name!r} may remain; the next restore of {name!r} drops it")
         if isinstance(error, ClusterError | CorruptionError):
