@@ -1,4 +1,4 @@
-"""A source as a pyarrow.dataset.Dataset, for pyarrow itself, Ibis, DataFusion, Dask and DuckDB before 2.0.
+"""A source as a pyarrow.dataset.Dataset, for pyarrow itself, Ibis, DataFusion, Dask and other readers.
 
 D1  pyarrow applies the whole filter again to the rows that a scan returns, so push-down cannot change a result.
 D2  Arrow's C++ code cannot call a dataset that is written in Python. Functions that bypass the methods below, such as

@@ -16,12 +16,13 @@ import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import cache
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock, restored
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.common.types import BY_NAME
+from kudu_storage.errors import InvalidArgument
 from kudu_storage.query.conditions import And, Condition, Micros, Not, Or, PushedDown, Test, TestKind, push_down
 from kudu_storage.query.source import ReadPoint, Source
 
@@ -76,7 +77,10 @@ class DuckDbScan:
         source = self.source
         wanted = self._declared.columns if columns is None else [self._declared.columns[index] for index in columns]
         names = [column.name for column in wanted if column is not _PLACEHOLDER]
-        predicates = [one for node in filters for one in self._pushed_down(node).predicates]
+        pushed = [self._pushed_down(node) for node in filters]
+        if not all(one.is_exact for one in pushed):     # K1
+            raise InvalidArgument("the table was altered while the query was planned", advice="run the query again")
+        predicates = [predicate for one in pushed for predicate in one.predicates]
         schema = source.schema.project(names)
         blocks = source.scan(names, predicates, None, self._snapshots.current())
         if len(names) < len(wanted):
@@ -141,5 +145,5 @@ def _test(column: Any, kind: TestKind, literals: Sequence[Any]) -> Condition:
 
 def _with_placeholders(blocks: Iterator[ColumnBlock], schema: Schema, place: int) -> Iterator[ColumnBlock]:
     for block in blocks:
-        _, (_, row_count, columns) = block.__reduce__()
+        _, row_count, columns = cast("tuple[Any, ...]", block.__reduce__())[1]
         yield restored(schema, row_count, [*columns[:place], (None, bytes(row_count), b""), *columns[place:]])

@@ -5,10 +5,13 @@ import datetime
 import gc
 import os
 import pickle
+import subprocess
 import sys
+import threading
 import weakref
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -136,6 +139,24 @@ def test_the_fragments_of_a_dataset_keep_one_snapshot_when_they_are_pickled(clie
     assert len(list(table.to_dataset().get_fragments(field("id") == 1))) == 1
 
 
+@pytest.mark.frames
+def test_a_row_count_that_is_far_too_low_changes_no_result(client: kudu.Client, duckdb: Any,
+                                                           monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(TableSource, "estimate_rows", lambda _: 1)
+    assert client.sql("select count(*), count(distinct a.name) from items a join items b using (id)").fetchall() == [
+        (ROW_COUNT, ROW_COUNT)]
+    assert client.sql("select distinct id from items order by id desc limit 2").fetchall() == [(999,), (998,)]
+
+
+@pytest.mark.frames
+def test_the_guide_runs_and_prints_what_it_says(client: kudu.Client, duckdb: Any, tmp_path: Path) -> None:
+    runner = Path(__file__).resolve().parents[1] / "unit/docs/test_docs_samples.py"
+    done = subprocess.run([sys.executable, runner, "docs/sql.md"], cwd=tmp_path, capture_output=True, text=True,
+                          check=False, env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path)),
+                                            "KUDU_MASTER": client.master_addrs[0]})
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 # -- snapshots and the catalog -----------------------------------------------------------------------------------------
 @pytest.mark.frames
 @pytest.mark.parametrize("knows_protocol", [True, False])
@@ -144,15 +165,17 @@ def test_all_tables_of_a_query_are_read_at_one_snapshot(client: kudu.Client, duc
     if not knows_protocol:
         monkeypatch.setattr(connection, "scan_base", lambda: None)
     tables, scan = [numbers(client, name, 0) for name in ("debits", "credits")], TableSource.scan
+    one_at_a_time = threading.Lock()
 
     def scan_and_write(*arguments: Any) -> Iterator[Any]:
-        yield from scan(*arguments)
-        for table in tables:
-            numbers(client, table.name, table.count())
+        with one_at_a_time:     # so that the first scan has written before the other begins
+            blocks = list(scan(*arguments))
+            for table in tables:
+                numbers(client, table.name, table.count())
+        yield from blocks
 
     monkeypatch.setattr(TableSource, "scan", scan_and_write)
     with client.duckdb() as sql:
-        sql.execute("set threads = 1")      # so that one scan has written before the other begins
         query = "select (select count(*) from debits), (select count(*) from credits)"
         first, second = sql.execute(query).fetchone(), sql.execute(query).fetchone()
     assert first[0] == first[1] < second[0] == second[1]

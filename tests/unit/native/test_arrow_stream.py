@@ -37,6 +37,14 @@ def sample_block(row_count: int = 5) -> ColumnBlock:
 
 
 # -- values and types --------------------------------------------------------------------------------------------------
+@pytest.mark.skipif(not hasattr(pa, "decimal64"), reason="this pyarrow has no decimals of 32 and 64 bits")
+def test_narrow_decimals_keep_their_width_and_their_values() -> None:
+    block = sample_block()
+    table = table_of(ArrowStream(ALL_TYPES, [block], narrow_decimals=True))
+    assert tuples(table) == block.to_tuples()
+    assert {field.type.bit_width for field in table.schema if pa.types.is_decimal(field.type)} == {32, 64, 128}
+
+
 @given(st.lists(rows_of(ALL_TYPES, max_size=10), max_size=3))
 def test_arrow_has_the_values_of_the_tuples(batches: list[list[tuple[Any, ...]]]) -> None:
     blocks = [ColumnBlock.from_tuples(ALL_TYPES, rows) for rows in batches]
