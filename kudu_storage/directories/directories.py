@@ -60,14 +60,14 @@ class Directories:
                                         None if history_seconds is None else checked_history_seconds(history_seconds))
         self._lock = threading.RLock()
         self._tables: _Tables | None = None
-        self._database: Database | None = None      # of sql(), because starting one takes long
+        self._databases: dict[int, Database] = {}       # of sql(), by process, because starting one takes long
         self._is_closed = False
 
     def sql(self, query: str, *, params: object = None, at: int | datetime.datetime | None = None) -> Any:
         """Return a query's result as a DuckDB relation. The arguments are as for `Client.sql()`."""
-        with self._lock:
-            database = self._database = self._database or Database()
-        return self._connect(database, at).sql(query, params=params)
+        if os.getpid() not in self._databases:
+            self._databases.setdefault(os.getpid(), Database())
+        return self._connect(self._databases[os.getpid()], at).sql(query, params=params)
 
     def duckdb(self, *, at: int | datetime.datetime | None = None) -> SqlConnection:
         """Return a DuckDB connection that knows all tables by name. Raises MissingExtra.
@@ -99,7 +99,7 @@ class Directories:
         """Release the files and the replayed rows."""
         with self._lock:
             tables, self._tables, self._is_closed = self._tables, None, True
-            self._database = None
+            self._databases.pop(os.getpid(), None)
             if tables is not None:
                 tables.close()
 
@@ -125,6 +125,7 @@ class _Tables:
 
     def __init__(self, servers: Sequence[Server], settings: ReplaySettings) -> None:
         self._servers, self._settings = servers, settings
+        self._pid = os.getpid()
         self._metadata_stamp = metadata_stamp(servers)
         self._masters: list[Replica] = []
         self._replicas: dict[str, list[Replica]] = defaultdict(list)        # by table id
@@ -140,7 +141,9 @@ class _Tables:
         self._sources: dict[str, TableSource] = {}
 
     def is_outdated(self) -> bool:
-        return self._metadata_stamp != metadata_stamp(self._servers) or self._catalog_stamp != log_stamp(self._masters)
+        """Whether the tables may have changed, or this is a forked child, which cannot use its parent's tablets."""
+        return (self._pid, self._metadata_stamp, self._catalog_stamp) != (
+            os.getpid(), metadata_stamp(self._servers), log_stamp(self._masters))
 
     def _ids_by_name(self) -> dict[str, str]:
         ids = {table.name: table_id for table_id, table in self._catalog.items() if table.is_live}

@@ -38,6 +38,8 @@ from kudu_storage.errors import (
     ViewOutdated,
 )
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
+from kudu_storage.fs.blocks.file_manager import FileBlockManager
+from kudu_storage.fs.blocks.log_manager import LogBlockManager
 from kudu_storage.fs.files.layout import TabletFiles, superblocks_in
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock
@@ -103,10 +105,10 @@ class SharedBlocks:
     def __init__(self, roots: ServerRoots) -> None:
         self._roots = roots
         self._lock = threading.Lock()
-        self._blocks: BlockManager | None = None
+        self._blocks: LogBlockManager | FileBlockManager | None = None
         self._superblocks: dict[Path, _Identity | None] = {}
 
-    def knowing(self, superblock: Path, identity: _Identity | None) -> BlockManager:
+    def knowing(self, superblock: Path, identity: _Identity | None) -> LogBlockManager | FileBlockManager:
         """Return a block manager that has the blocks of this version of a superblock."""
         with self._lock:
             if self._blocks is None or self._superblocks.get(superblock) != identity:

@@ -1,6 +1,7 @@
 """Tables in servers' directories: which are found, which replicas are read, and what is refused."""
 from __future__ import annotations
 
+import os
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -117,6 +118,18 @@ def test_a_missing_tablet_fails_only_the_scans_that_need_it(killed, masters, cap
             rows_of(found, "spread")
         assert rows_of(found, "spread", lambda key: key == there[0][0]) == there[:1]
         assert sum(tablet.opened is not None for tablet in found.open("spread").tablets) == 1
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_child_reads_the_tables_again(killed):
+    with Directories(killed) as found:
+        assert rows_of(found, "renamed") == RENAMED
+        if not (child := os.fork()):
+            try:
+                os._exit(0 if rows_of(found, "renamed") == RENAMED else 1)
+            finally:
+                os._exit(2)
+        assert os.waitpid(child, 0)[1] == 0
 
 
 def replicas_of(root, name):
