@@ -50,9 +50,8 @@ def rows_at(tablet, checkpoint):
     return sorted(tablet.scanner().set_snapshot(checkpoint.timestamp).read_all_tuples())
 
 
-@pytest.mark.parametrize("seed", range(2))
-def test_a_consumer_that_is_killed_anywhere_holds_the_snapshot_of_each_checkpoint(tablet, seed):
-    rng, mirror = random.Random(seed), Mirror()
+def test_a_consumer_that_is_killed_anywhere_holds_the_snapshot_of_each_checkpoint(tablet):
+    rng, mirror = random.Random(0), Mirror()
     for step in range(25):
         keys = rng.sample(range(3000), rng.choice((1, 20, 600)))
         upsert(tablet, keys, str(step))

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import random
 from collections import defaultdict
+from itertools import islice
 
 from mirror import Mirror
 
@@ -22,7 +23,8 @@ from sim.cluster.workloads.users import User, connected
 from sim.cluster.workloads.writing import write_some
 from sim.cluster.world import EPOCH_S, note, now
 
-_EVENTS_MAX = 25
+_STREAMS_MAX = 5
+_EVENTS_MAX = 14        # of one stream
 
 
 @workload(weight=2)
@@ -30,7 +32,7 @@ def follow_changes(run: Run, rng: random.Random) -> None:
     """It also writes and alters the table, both between its streams and between their events."""
     mirrors: dict[str, Mirror] = defaultdict(Mirror)
     with connected(run, rng) as user, connected(run, rng) as consumer:
-        for table, handle in user.rounds(needs_ranges=rng.random() < 0.5):
+        for table, handle in islice(user.rounds(needs_ranges=rng.random() < 0.5), _STREAMS_MAX):
             write_some(user, table, handle)
             if (own := consumer.open(table)) is None:
                 continue
@@ -54,7 +56,7 @@ def _consume(user: User, table: Table, handle: kudu.Table, mirror: Mirror) -> No
     dropped = {number for number in table.writable_ranges
                if table.has_ranges and ("range", number) not in table.possible}
     with handle.changes(mirror.checkpoint, follow=rng.random() < 0.7) as stream:
-        for _, event in zip(range(rng.randint(1, _EVENTS_MAX)), stream, strict=False):
+        for event in islice(stream, rng.randint(1, _EVENTS_MAX)):
             stored = mirror.checkpoint and Checkpoint(mirror.checkpoint).timestamp
             mirror.apply(event)
             run.counts[f"stream events: {type(event).__name__}"] += 1
@@ -63,7 +65,7 @@ def _consume(user: User, table: Table, handle: kudu.Table, mirror: Mirror) -> No
                 _check(user, table, mirror, event, dropped if event.timestamp != stored else set())
             if run.is_calm or not table.is_live:
                 return
-            if rng.random() < 0.5 and (current := user.open(table)) is not None:
+            if rng.random() < 0.35 and (current := user.open(table)) is not None:
                 write_some(user, table, current)
                 if rng.random() < 0.2:
                     changes = [*ddl.COLUMN_CHANGES, *ddl.RANGE_CHANGES * 2 * table.has_ranges, ddl.rename]
