@@ -21,7 +21,8 @@ from weakref import WeakSet
 from kudu_storage.common.extras import import_duckdb, import_pyarrow
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument, KuduStorageError, ReadOnly
-from kudu_storage.query.duckdb_scan import DuckDbScan, Snapshots, joined_class, scan_base
+from kudu_storage.query.duckdb_protocol import joined_class, scan_base
+from kudu_storage.query.duckdb_scan import DuckDbScan, Snapshots
 from kudu_storage.query.source import Catalog, Source
 from kudu_storage.query.sql_text import Token, Write, fold, quote, tokens_of, writes_in
 

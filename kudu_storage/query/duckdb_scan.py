@@ -1,8 +1,5 @@
 """A source as DuckDB 2 scans it: with projections, filters and an estimate of the number of rows.
 
-DuckDB reads each Python object through a `duckdb._sources.ArrowScanSource`. That class is not public, so it is used
-only if it has the expected shape. Otherwise connections register a pyarrow dataset, which has no row estimate.
-
 K1  DuckDB does not apply a filter that was accepted, so only exact ones are.
 K2  DuckDB binds all tables of a query, which asks for their schemas, before it opens a stream, and it binds them again
     for every run.
@@ -11,11 +8,8 @@ K3  For count(*), DuckDB reads a table's first column. A connection therefore pu
 """
 from __future__ import annotations
 
-import inspect
-import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import cache
 from typing import Any, Final, cast
 
 from kudu_storage._native.columns.arrow import ArrowStream
@@ -29,9 +23,6 @@ from kudu_storage.query.source import ReadPoint, Source
 _COMPARISONS: Final[dict[str, TestKind]] = {"=": "eq", "!=": "ne", "<": "lt", "<=": "le", ">": "gt", ">=": "ge"}
 _NULL_TESTS: Final[dict[str, TestKind]] = {"IS NULL": "null", "IS NOT NULL": "not_null"}
 _PLACEHOLDER: Final = ColumnSchema("kudu_storage_row_placeholder", BY_NAME["INT8"])
-# The members of an ArrowScanSource that DuckDB uses, with the parameters of its methods.
-PROTOCOL_METHODS: Final = {"rows": ["self"], "accepts": ["self", "predicate"], "stream": ["self", "columns", "filters"]}
-PROTOCOL_FIELDS: Final = ("obj", "one_shot", "pull_under_gil", "schema_is_stable")
 
 
 class Snapshots:
@@ -98,26 +89,6 @@ class DuckDbScan:
 def _plain(column: ColumnSchema) -> ColumnSchema:
     """Return a column that may follow the placeholder in a schema: one that is no key and has no ID."""
     return replace(column, is_key=False, id=None) if column.is_key or column.id is not None else column
-
-
-def scan_base() -> type | None:
-    """Return DuckDB's ArrowScanSource if DuckDB is imported and the class is as expected. This imports nothing."""
-    base = getattr(sys.modules.get("duckdb._sources"), "ArrowScanSource", None)
-    return base if base is not None and _is_as_expected(base) else None
-
-
-@cache
-def _is_as_expected(base: type) -> bool:
-    members = {name for name in dir(base) if not name.startswith("_")}
-    return members <= {*PROTOCOL_METHODS, *PROTOCOL_FIELDS} and all(
-        name in members and list(inspect.signature(getattr(base, name)).parameters) == parameters
-        for name, parameters in PROTOCOL_METHODS.items())
-
-
-@cache
-def joined_class(ours: type, base: type) -> type:
-    """Return a subclass of one of our classes that DuckDB recognizes as a source."""
-    return type(ours.__name__, (ours, base), {"__module__": ours.__module__})
 
 
 def _condition(node: Any) -> Condition:

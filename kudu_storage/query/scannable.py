@@ -6,10 +6,11 @@ a proxy does. isinstance() honours it, and type() is unchanged.
 """
 from __future__ import annotations
 
-import sys
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from kudu_storage.common.extras import import_pyarrow
+from kudu_storage.query.duckdb_protocol import PROTOCOL_FIELDS, PROTOCOL_METHODS, joined_class, scan_base
 
 if TYPE_CHECKING:
     from kudu_storage.query.source import Source
@@ -47,20 +48,29 @@ class Scannable:
 
         return ArrowStream(self._scan_source().schema, ()).__arrow_c_schema__()
 
-    if not TYPE_CHECKING:       # type checkers would accept any attribute of a table
+    def __dir__(self) -> Iterable[str]:
+        return [name for name in super().__dir__() if not isinstance(vars(Scannable).get(name), _DuckDbMember)]
+
+    if not TYPE_CHECKING:       # to type checkers, `__class__` is the real class
         @property
         def __class__(self) -> type:
-            if "duckdb._sources" not in sys.modules:
-                return type(self)
-            from kudu_storage.query.duckdb_scan import joined_class, scan_base
-
             base = scan_base()
             return type(self) if base is None else joined_class(type(self), base)
 
-        def __getattr__(self, name: str) -> Any:
-            if "duckdb._sources" in sys.modules:
-                from kudu_storage.query.duckdb_scan import PROTOCOL_FIELDS, PROTOCOL_METHODS, DuckDbScan, Snapshots
 
-                if name in PROTOCOL_METHODS or name in PROTOCOL_FIELDS:
-                    return getattr(DuckDbScan(self._scan_source(), Snapshots(None), has_placeholder=False), name)
-            return object.__getattribute__(self, name)      # raises the usual AttributeError
+class _DuckDbMember:
+    """A member of DuckDB's protocol, which a table has only for DuckDB. `__getattr__` would slow all its attributes."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, table: Scannable | None, owner: type) -> Any:
+        if table is None or scan_base() is None:
+            raise AttributeError(f"{owner.__name__!r} object has no attribute {self._name!r}")
+        from kudu_storage.query.duckdb_scan import DuckDbScan, Snapshots
+
+        return getattr(DuckDbScan(table._scan_source(), Snapshots(None), has_placeholder=False), self._name)
+
+
+for _name in (*PROTOCOL_METHODS, *PROTOCOL_FIELDS):
+    setattr(Scannable, _name, _DuckDbMember(_name))

@@ -96,7 +96,7 @@ def test_sql_asks_only_for_the_tablets_columns_and_rows_that_it_needs(client: ku
     assert client.sql("select count(*) from items where id >= 10").fetchall() == [(ROW_COUNT - 10,)]
     assert traffic.take() == (3, set(), ROW_COUNT - 10)
     assert type(items) is kudu.Table
-    assert not hasattr(items, "missing")
+    assert "stream" not in dir(items)
 
 
 @pytest.mark.frames

@@ -1,0 +1,35 @@
+"""Finds the class by which DuckDB 2 recognizes a source that takes projections and filters.
+
+DuckDB reads each Python object through a `duckdb._sources.ArrowScanSource`. That class is not public, so it is used
+only if it has the expected shape. Otherwise connections register a pyarrow dataset, which has no row estimate.
+"""
+from __future__ import annotations
+
+import inspect
+import sys
+from functools import cache
+from typing import Final
+
+# The members of an ArrowScanSource that DuckDB uses, with the parameters of its methods.
+PROTOCOL_METHODS: Final = {"rows": ["self"], "accepts": ["self", "predicate"], "stream": ["self", "columns", "filters"]}
+PROTOCOL_FIELDS: Final = ("obj", "one_shot", "pull_under_gil", "schema_is_stable")
+
+
+def scan_base() -> type | None:
+    """Return DuckDB's ArrowScanSource if DuckDB is imported and the class is as expected. This imports nothing."""
+    base = getattr(sys.modules.get("duckdb._sources"), "ArrowScanSource", None)
+    return base if base is not None and _is_as_expected(base) else None
+
+
+@cache
+def _is_as_expected(base: type) -> bool:
+    members = {name for name in dir(base) if not name.startswith("_")}
+    return members <= {*PROTOCOL_METHODS, *PROTOCOL_FIELDS} and all(
+        name in members and list(inspect.signature(getattr(base, name)).parameters) == parameters
+        for name, parameters in PROTOCOL_METHODS.items())
+
+
+@cache
+def joined_class(ours: type, base: type) -> type:
+    """Return a subclass of one of our classes that DuckDB recognizes as a source."""
+    return type(ours.__name__, (ours, base), {"__module__": ours.__module__})
