@@ -1,7 +1,7 @@
 """`Directories`: the tables in servers' directories, as a Catalog of the scan interface.
 
 D1  Nothing is created, locked or changed, so the servers may be running.
-D2  Each statement reads the files as they are then. Replayed tablets are kept for as long as their files do not change.
+D2  Each query reads the files as they are then. Replayed tablets are kept for as long as their files do not change.
 """
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import logging
 import os
 import threading
 from collections import Counter, defaultdict
-from collections.abc import Sequence
-from dataclasses import replace
+from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
@@ -20,11 +20,12 @@ from kudu_storage.common.arguments import path
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.limits import BLOCK_CACHE_BYTES
 from kudu_storage.directories.catalog import read_catalog
-from kudu_storage.directories.replicas import ReplaySettings, Replica, find_replicas, log_stamp, metadata_stamp
-from kudu_storage.directories.scan_source import LazyTablet, TableSource, missing_text
+from kudu_storage.directories.replicas import ReplaySettings, Replica, find_replicas, metadata_stamp, replica_stamp
+from kudu_storage.directories.scan_source import CurrentSource, LazyTablet, TableSource, missing_text
 from kudu_storage.directories.servers import Server, find_servers
 from kudu_storage.directories.table import DirectoryTable
 from kudu_storage.directories.tables import layout_by_catalog, layout_by_replicas, newest
+from kudu_storage.embedded.view import SharedBlocks
 from kudu_storage.errors import InvalidArgument, NotFound, TabletClosed
 from kudu_storage.fs.files.layout import CATALOG_TABLET
 from kudu_storage.query.connection import Database, SqlConnection
@@ -92,6 +93,9 @@ class Directories:
 
     def open(self, name: str) -> Source:
         """Return a table as a source of the scan interface. For internal use."""
+        return CurrentSource(self._look_up(name).schema, partial(self._look_up, name))
+
+    def _look_up(self, name: str) -> TableSource:
         with self._lock:
             return self._current().open(name, self._allow_missing)
 
@@ -115,35 +119,46 @@ class Directories:
     def _current(self) -> _Tables:
         if self._is_closed:
             raise TabletClosed("the directories are closed", advice="a new Directories()")
-        if self._tables is None or self._tables.is_outdated():      # D2
-            self._tables = _Tables(self._servers, self._settings)
+        if self._tables is None or self._tables.pid != os.getpid():     # a forked child cannot use its parent's tablets
+            self._tables = _Tables({server: SharedBlocks(server.roots) for server in self._servers}, self._settings, {})
+        elif self._tables.is_outdated():
+            self._tables = self._tables.successor()
         return self._tables
 
 
 class _Tables:
     """The tables that the superblocks and the masters' catalog show at one time. `ids` has their ids by name."""
 
-    def __init__(self, servers: Sequence[Server], settings: ReplaySettings) -> None:
+    def __init__(self, servers: Mapping[Server, SharedBlocks], settings: ReplaySettings,
+                 earlier: Mapping[str | None, LazyTablet]) -> None:
         self._servers, self._settings = servers, settings
-        self._pid = os.getpid()
+        self.pid = os.getpid()
         self._metadata_stamp = metadata_stamp(servers)
-        self._masters: list[Replica] = []
         self._replicas: dict[str, list[Replica]] = defaultdict(list)        # by table id
+        ready: dict[str, list[Replica]] = defaultdict(list)                 # by tablet id
         for replica in find_replicas(servers):
             if replica.superblock.tablet_id != CATALOG_TABLET:
                 self._replicas[replica.superblock.table_id].append(replica)
-            elif replica.superblock.is_ready:
-                self._masters.append(replica)
+            if replica.superblock.is_ready:
+                ready[replica.superblock.tablet_id].append(replica)
+        self._masters = ready.pop(CATALOG_TABLET, [])
         # The catalog is read last, so that it knows every replica that was found on a running server.
-        self._catalog_stamp = log_stamp(self._masters)
+        self._catalog_stamp = replica_stamp(self._masters)
         self._catalog = read_catalog(self._masters, settings) if self._masters else {}
         self.ids = self._ids_by_name()
         self._sources: dict[str, TableSource] = {}
+        self._tablets: dict[str | None, LazyTablet] = {}
+        for tablet_id, replicas in ready.items():
+            tablet = self._tablets[tablet_id] = earlier.get(tablet_id) or LazyTablet(replicas, settings)
+            tablet.replicas = replicas
 
     def is_outdated(self) -> bool:
-        """Whether the tables may have changed, or this is a forked child, which cannot use its parent's tablets."""
-        return (self._pid, self._metadata_stamp, self._catalog_stamp) != (
-            os.getpid(), metadata_stamp(self._servers), log_stamp(self._masters))
+        return (self._metadata_stamp, self._catalog_stamp) != (metadata_stamp(self._servers),
+                                                               replica_stamp(self._masters))
+
+    def successor(self) -> _Tables:
+        """Return the current tables, with the tablets that were replayed for these (D2)."""
+        return _Tables(self._servers, self._settings, self._tablets)
 
     def _ids_by_name(self) -> dict[str, str]:
         ids = {table.name: table_id for table_id, table in self._catalog.items() if table.is_live}
@@ -161,20 +176,16 @@ class _Tables:
     def open(self, name: str, allow_missing: bool) -> TableSource:
         if name not in self.ids:
             raise NotFound(f"these directories have no table {name!r}", advice="one of names()")
-        source = self._sources.get(name) or self._new_source(name, allow_missing)
-        source = self._sources[name] = replace(source, tablets=[tablet.current() for tablet in source.tablets])
-        return source
+        if name not in self._sources:
+            self._sources[name] = self._new_source(name, allow_missing)
+        return self._sources[name]
 
     def _new_source(self, name: str, allow_missing: bool) -> TableSource:
         table_id = self.ids[name]
         superblocks = [replica.superblock for replica in self._replicas[table_id]]
         known = self._catalog.get(table_id)
         layout = layout_by_replicas(superblocks) if known is None else layout_by_catalog(known, superblocks)
-        ready: dict[str | None, list[Replica]] = defaultdict(list)
-        for replica in self._replicas[table_id]:
-            if replica.superblock.is_ready:
-                ready[replica.superblock.tablet_id].append(replica)
-        tablets = [LazyTablet(ready[part.tablet_id], self._settings) for part in layout.present]
+        tablets = [self._tablets[part.tablet_id] for part in layout.present]
         warnings = [missing_text(name, layout.missing)] if allow_missing and layout.missing else []
         if few := sum(2 * len(tablet.replicas) <= len(tablet.replicas[0].voters()) for tablet in tablets):
             warnings.append(f"table {name!r} may lack its latest writes: these directories have no majority of the "
@@ -182,7 +193,5 @@ class _Tables:
         return TableSource(name, layout, tablets, allow_missing, warnings)
 
     def close(self) -> None:
-        for source in self._sources.values():
-            for tablet in source.tablets:
-                if tablet.opened is not None:
-                    tablet.opened.close()
+        for tablet in self._tablets.values():
+            tablet.close()

@@ -11,7 +11,7 @@ import contextlib
 import logging
 import os
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -78,10 +78,9 @@ class LogEnd:
     voters: frozenset[str]
 
 
-def find_replicas(servers: Iterable[Server]) -> Iterator[Replica]:
+def find_replicas(servers: Mapping[Server, SharedBlocks]) -> Iterator[Replica]:
     """Yield the replicas on these servers. One whose superblock cannot be read is left out with a warning."""
-    for server in servers:
-        blocks = SharedBlocks(server.roots)
+    for server, blocks in servers.items():
         for path in superblocks_in(server.roots.metadata_root):
             try:
                 yield Replica(server, read_superblock(path), blocks)
@@ -98,11 +97,13 @@ def metadata_stamp(servers: Iterable[Server]) -> object:
     return [_stamp(server.roots.metadata_root / TABLET_META) for server in servers]
 
 
-def log_stamp(replicas: Iterable[Replica]) -> object:
-    """Return a value that changes when one of these replicas' logs is written to."""
+def replica_stamp(replicas: Iterable[Replica]) -> object:
+    """Return a value that changes when one of these replicas' logs or superblocks is written."""
     stamps = []
     for replica in replicas:
-        directory = replica.server.roots.wal_root / WALS / replica.superblock.tablet_id
+        roots, tablet_id = replica.server.roots, replica.superblock.tablet_id
+        directory = roots.wal_root / WALS / tablet_id
+        stamps.append(_stamp(roots.metadata_root / TABLET_META / tablet_id))
         with contextlib.suppress(KuduStorageError):
             stamps += [_stamp(file.path) for file in list_segments(directory)[-2:]]     # the last may still be blank
     return stamps

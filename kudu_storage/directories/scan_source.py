@@ -1,6 +1,7 @@
 """A table in servers' directories as a Source of the scan interface. Read-only and thread-safe.
 
-S1  A tablet's log is replayed when a scan first needs the tablet.
+S1  A tablet's log is replayed when a query needs the tablet, unless its files are unchanged since the last time. All
+    scans of one query read the same rows of it.
 S2  A scan fails before its first row if its predicates do not exclude every missing part of the table.
 S3  Stores are read by column id, so a replica with an older schema version gives the same columns as the others.
 """
@@ -11,15 +12,16 @@ import copy
 import logging
 import os
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
+from weakref import WeakKeyDictionary
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.schema import Schema
-from kudu_storage.directories.replicas import ReplaySettings, Replica, log_stamp, open_best
+from kudu_storage.directories.replicas import ReplaySettings, Replica, open_best, replica_stamp
 from kudu_storage.directories.tables import Part, TableLayout
 from kudu_storage.embedded.view import FixedRows
 from kudu_storage.errors import KuduStorageError, NotFound, ViewOutdated
@@ -42,21 +44,27 @@ class LazyTablet:
         self._settings = settings
         self._lock = threading.Lock()
         self._stamp: object = None
+        self._by_query: WeakKeyDictionary[ReadPoint, FixedRows] = WeakKeyDictionary()
         self.opened: FixedRows | None = None
 
-    def rows(self) -> FixedRows:
+    def rows(self, at: ReadPoint) -> FixedRows:
+        """Return the rows that a query reads."""
         with self._lock:
-            if self.opened is None:
-                self._stamp = log_stamp(self.replicas)
-                self.opened = open_best(self.replicas, self._settings)
-            self.opened.require_usable()
-            return self.opened
+            if self.opened is not None:
+                self.opened.require_usable()
+            if at not in self._by_query:
+                stamp = replica_stamp(self.replicas)
+                if self.opened is None or stamp != self._stamp:
+                    self.opened = None      # its memory goes first
+                    self.opened, self._stamp = open_best(self.replicas, self._settings), stamp
+                self._by_query[at] = self.opened
+            return self._by_query[at]
 
-    def current(self) -> LazyTablet:
-        """Return this object, or a new one if a server has written to a log since the rows were read."""
-        if self.opened is None or self._stamp == log_stamp(self.replicas):
-            return self
-        return LazyTablet(self.replicas, self._settings)
+    def close(self) -> None:
+        with self._lock:
+            for rows in {self.opened, *self._by_query.values()}:
+                if rows is not None:
+                    rows.close()
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +101,8 @@ class TableSource:
         if not self.tablets:
             return 0
         try:
-            opened = [rows for tablet in self.tablets if (rows := tablet.opened)] or [self.tablets[0].rows()]
+            opened = [rows for tablet in self.tablets if (rows := tablet.opened)] \
+                or [self.tablets[0].rows(ReadPoint())]
         except KuduStorageError:
             return None         # a scan that needs the tablet reports it
         in_memory = sum(store.row_count for rows in opened for store in rows.view.memrowsets)
@@ -121,7 +130,7 @@ class TableSource:
 
     def _scan_tablet(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None, at: ReadPoint,
                      threads: int, tablet: LazyTablet) -> Iterator[ColumnBlock]:
-        rows = tablet.rows()
+        rows = tablet.rows(at)
         moment = rows.now() if at.timestamp is None else min(at.timestamp, rows.now())
         snapshot, view = rows.read_point(lambda: Snapshot(moment))
         if view.schema_version > self.layout.schema_version:
@@ -140,6 +149,30 @@ class TableSource:
                 raise
             raise ViewOutdated(f"a server rewrote the files of tablet {rows.tablet_id} while they were read",
                                advice="run the query again") from error
+
+
+@dataclass(frozen=True, slots=True)
+class CurrentSource:
+    """A table whose tablets are looked up for each scan, because a relation or a lazy frame may be run much later."""
+
+    schema: Schema
+    look_up: Callable[[], TableSource]
+
+    def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
+             at: ReadPoint) -> Iterator[ColumnBlock]:
+        yield from self._current().scan(columns, predicates, limit, at)
+
+    def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
+        return self._current().split(predicates)
+
+    def estimate_rows(self) -> int | None:
+        return self._current().estimate_rows()
+
+    def _current(self) -> TableSource:
+        table = self.look_up()
+        if table.schema is not self.schema and table.schema != self.schema:
+            raise ViewOutdated(f"the columns of table {table.name!r} have changed", advice="a new query")
+        return table
 
 
 def missing_text(name: str, missing: Sequence[Part]) -> str:

@@ -142,16 +142,22 @@ def _write_with_pyarrow(blocks: Iterable[ColumnBlock], schema: Schema, format: s
     pyarrow = import_pyarrow()
     stream = ArrowStream(schema, blocks, strings_as_binary=strings_as_binary)
     reader = pyarrow.RecordBatchReader.from_stream(stream)
+    return write_batches(_batches(stream, reader), reader.schema, format, out)
+
+
+def write_batches(batches: Iterator[Any], arrow_schema: Any, format: str, out: BinaryIO) -> int:
+    """Write pyarrow's record batches as "arrow" or "parquet", and return the number of rows."""
+    pyarrow = import_pyarrow()
     sink = pyarrow.PythonFile(_Sink(out), mode="w")
     rows = 0
     if format == "arrow":
-        with pyarrow.ipc.new_file(sink, reader.schema) as writer:
-            for batch in _batches(stream, reader):
+        with pyarrow.ipc.new_file(sink, arrow_schema) as writer:
+            for batch in batches:
                 writer.write_batch(batch)
                 rows += batch.num_rows
     else:
-        with pyarrow.parquet.ParquetWriter(sink, reader.schema) as writer:
-            for group in _row_groups(_batches(stream, reader)):
+        with pyarrow.parquet.ParquetWriter(sink, arrow_schema) as writer:
+            for group in _row_groups(batches):
                 writer.write_table(pyarrow.Table.from_batches(group), row_group_size=_PARQUET_GROUP_ROWS_MAX)
                 rows += sum(batch.num_rows for batch in group)
     sink.close()

@@ -13,6 +13,7 @@ from kudu_storage._native.columns.block import ColumnBlock, restored
 from kudu_storage.common.extras import import_pyarrow
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.common.types import BY_NAME
+from kudu_storage.query.sql_text import quote
 
 BATCH_ROWS: Final = 8192
 _WIDE_INTEGER: Final = "DECIMAL(38, 0)"
@@ -33,9 +34,10 @@ def is_number(duckdb_type: Any) -> bool:
 
 
 def batches_of(relation: Any, casts: Sequence[str | None]) -> Any:
-    """Run the query with its columns cast to these types. Returns a pyarrow.RecordBatchReader."""
+    """Run the query with its columns cast to these types and named distinctly. Returns a pyarrow.RecordBatchReader."""
     columns = [f"#{place}" if cast is None else f"CAST(#{place} AS {cast})" for place, cast in enumerate(casts, 1)]
-    return relation.project(", ".join(columns)).to_arrow_reader(BATCH_ROWS)
+    named = (f"{column} AS {quote(name)}" for column, name in zip(columns, _distinct(relation.columns), strict=True))
+    return relation.project(", ".join(named)).to_arrow_reader(BATCH_ROWS)
 
 
 def blocks_of(relation: Any, *, narrow_integers: bool = False) -> tuple[Schema, Iterator[ColumnBlock]]:

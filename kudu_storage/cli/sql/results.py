@@ -5,15 +5,13 @@ import codecs
 import io
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, BinaryIO, Final, cast
+from typing import Any, BinaryIO, cast
 
 from kudu_storage._native.columns.text import jsonl
 from kudu_storage.cli.row_files import RowFile
 from kudu_storage.cli.sql.result_blocks import batches_of, blocks_of, is_number
 from kudu_storage.cli.sql.terminal_text import escaped, table_pages
-from kudu_storage.tablet.output import write_rows
-
-_PLAN_COLUMNS: Final = ["explain_key", "explain_value"]
+from kudu_storage.tablet.output import write_batches, write_rows
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +21,12 @@ class Output:
     file: RowFile
     format: str
 
-    def write(self, relation: Any, *, table_rows_max: int | None = None) -> int:
+    @property
+    def holds_one_result(self) -> bool:
+        """Whether a second result after the first would make the output invalid."""
+        return self.format in ("json", "arrow", "parquet")
+
+    def write(self, relation: Any, *, is_plan: bool = False, table_rows_max: int | None = None) -> int:
         """Run the query and write its result. Returns the number of rows.
 
         A table ends after `table_rows_max` rows. The number is then one higher if the result has more.
@@ -31,7 +34,10 @@ class Output:
         with self.file.opened() as opened:
             out = cast(BinaryIO, _Terminal(opened)) if opened.isatty() else opened
             if self.format == "table":
-                return _write_table(relation, out, table_rows_max)
+                return _write_plan(relation, out) if is_plan else _write_table(relation, out, table_rows_max)
+            if self.format in ("arrow", "parquet"):
+                reader = batches_of(relation, [None] * len(relation.columns))
+                return write_batches(iter(reader), reader.schema, self.format, out)
             if self.format == "json":
                 return _write_json(relation, out)
             schema, blocks = blocks_of(relation, narrow_integers=self.format == "jsonl")
@@ -51,11 +57,13 @@ class _Terminal(io.RawIOBase):
         return len(data)
 
 
+def _write_plan(relation: Any, out: BinaryIO) -> int:
+    plans = relation.fetchall()
+    out.write("".join(escaped(str(plan)) + "\n" for _, plan in plans).encode())
+    return len(plans)
+
+
 def _write_table(relation: Any, out: BinaryIO, rows_max: int | None) -> int:
-    if relation.columns == _PLAN_COLUMNS:
-        plans = relation.fetchall()
-        out.write("".join(escaped(str(plan)) + "\n" for _, plan in plans).encode())
-        return len(plans)
     names, count = relation.columns, 0
 
     def pages() -> Iterator[list[list[str | None]]]:

@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -38,8 +38,10 @@ def run_script(connection: SqlConnection, statements: Iterable[str], output: Out
     """Run statements until one fails, and return whether none did. A file gets the last statement's result."""
     try:
         if output.file.path is None:
+            is_full = False
             for statement in statements:
-                _run(connection, statement, output)
+                if _run(connection, statement, output, is_full=is_full) is not None:
+                    is_full = output.holds_one_result
             return True
         *earlier, last = list(statements) or [""]
         for statement in earlier:
@@ -98,19 +100,24 @@ def _run_timed(connection: SqlConnection, statement: str, output: Output) -> Non
         click.echo(f"({rows}, {time.monotonic() - started:.3f} s)", err=True)
 
 
-def _is_status(relation: Any) -> bool:
-    """Whether a statement has no result. For SET or CREATE, DuckDB 2.0 returns a status and older versions None."""
-    return relation is None or (relation.type == "MATERIALIZED_RELATION"
-                                and relation.columns in (["Success"], ["Count"]))
+def _run(connection: SqlConnection, statement: str, output: Output, table_rows_max: int | None = None, *,
+         is_full: bool = False) -> int | None:
+    """Return the number of rows, or None if the statement has no result. Raises _Failed, KeyboardInterrupt.
 
-
-def _run(connection: SqlConnection, statement: str, output: Output, table_rows_max: int | None = None) -> int | None:
-    """Return the number of rows, or None if the statement has no result. Raises _Failed, KeyboardInterrupt."""
+    `is_full` says that the output can take no further result.
+    """
     try:
         statement.encode()
         with _cancelled_by_ctrl_c(connection):
             relation = connection.sql(statement)
-            return None if _is_status(relation) else output.write(relation, table_rows_max=table_rows_max)
+            kind = connection.extract_statements(statement)[-1].type.name
+            # For SET, CREATE and the like, DuckDB returns a status.
+            if relation is None or (kind not in ("SELECT", "EXECUTE") and relation.columns in (["Success"], ["Count"])):
+                return None
+            if is_full:
+                raise InvalidArgument(f"the format {output.format} holds only one result",
+                                      advice="one query, or --format jsonl")
+            return output.write(relation, is_plan=kind == "EXPLAIN", table_rows_max=table_rows_max)
     except BrokenPipeError:
         raise
     except UnicodeEncodeError:

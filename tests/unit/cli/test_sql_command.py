@@ -1,12 +1,14 @@
 """`kudu-storage sql`: its sources, its formats, scripts and the prompt."""
 from __future__ import annotations
 
+import datetime
 import io
 import json
 import signal
 import stat
 import sys
 
+import pyarrow.parquet
 import pytest
 from commands import refusal, run_ours, succeeds
 
@@ -91,6 +93,22 @@ def test_every_type_of_result_can_be_written(source):
 
 
 @pytest.mark.frames
+def test_parquet_keeps_duckdbs_types(source, tmp_path):
+    out = tmp_path / "out.parquet"
+    succeeds("sql", source, "select [1, 2] a, timestamp '2026-01-02' a", "--out", str(out))
+    assert pyarrow.parquet.read_table(out).to_pylist() == [{"a": [1, 2], "a_1": datetime.datetime(2026, 1, 2)}]
+
+
+@pytest.mark.frames
+def test_a_result_is_told_from_a_status_by_its_statement(source):
+    script = 'set threads = 1; prepare p as select count(*) as "Count" from people; execute p'
+    assert succeeds("sql", source, script, "--format=csv") == "Count\n3\n"
+    assert succeeds("sql", source, "select 1 explain_key, 2 explain_value").split()[-2:] == ["1", "2"]
+    assert "\\n" not in succeeds("sql", source, "explain from people")
+    assert "only one result" in refusal("sql", source, "select 1; select 2", "--format=json")
+
+
+@pytest.mark.frames
 def test_a_file_is_complete_or_unchanged(source, tmp_path):
     out = tmp_path / "out.json"
     succeeds("sql", source, "create temp view v as from range(20000); from v", "--out", str(out))
@@ -131,10 +149,10 @@ def test_ctrl_c_cancels_only_the_running_statement(source, monkeypatch, tmp_path
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     rows, presses = LazyTablet.rows, [signal.SIGINT]
 
-    def press_once(tablet):
+    def press_once(tablet, at):
         if presses:
             signal.raise_signal(presses.pop())
-        return rows(tablet)
+        return rows(tablet, at)
 
     monkeypatch.setattr(LazyTablet, "rows", press_once)
     before = signal.signal(signal.SIGINT, signal.default_int_handler)

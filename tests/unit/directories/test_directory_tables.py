@@ -47,6 +47,10 @@ def rows_of(directories, name, where=lambda key: (), *, limit=None, at=None):
                   for row in block.to_tuples())
 
 
+def count(source, at):
+    return sum(map(len, source.scan((), (), None, at)))
+
+
 def by_range(*bounds, buckets=0):
     partitioning = kudu.Partitioning().set_range_partition_columns("id")
     for lower, upper in bounds:
@@ -117,7 +121,7 @@ def test_a_missing_tablet_fails_only_the_scans_that_need_it(killed, masters, cap
         with pytest.raises(NotFound, match=r"is incomplete.*HASH \(id\) PARTITION \d"):
             rows_of(found, "spread")
         assert rows_of(found, "spread", lambda key: key == there[0][0]) == there[:1]
-        assert sum(tablet.opened is not None for tablet in found.open("spread").tablets) == 1
+        assert sum(tablet.opened is not None for tablet in found.open("spread").look_up().tablets) == 1
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
@@ -147,6 +151,19 @@ def test_a_replica_that_cannot_be_read_gives_way_to_the_next(copy, caplog):
     with Directories(copy) as found:
         assert [row[0] for row in rows_of(found, "plain")][:20] == list(range(20))
     assert "may be behind one that cannot be read" in caplog.text
+
+
+def test_a_tablet_is_not_replayed_again_when_another_one_changes(copy):
+    [path] = replicas_of(copy / "tserver-1", "spread")
+    for file in copy.rglob("*"):
+        os.utime(file, (0, 0))      # a file that was written a moment ago always counts as changed
+    with Directories(copy) as found:
+        [tablet] = found.open("plain").look_up().tablets
+        before = tablet.rows(ReadPoint())
+        write_superblock(path, read_superblock(path).message)
+        [tablet] = found.open("plain").look_up().tablets
+        assert tablet.rows(ReadPoint()) is before
+    assert before.closed
 
 
 def test_a_tombstone_is_no_replica(copy):
@@ -210,17 +227,18 @@ def test_real_servers_directories_have_the_rows_that_the_servers_reported(server
     assert total == sum(server.checksums.values())
 
 
-def test_each_statement_sees_what_a_running_writer_has_added(tmp_path):
+def test_each_query_sees_what_a_running_writer_has_added(tmp_path):
     with Tablet.open(tmp_path / "wal", create=schema(), table_name="t", fs_data_dirs=[tmp_path / "a", tmp_path / "b"],
                      fs_metadata_dir=tmp_path / "meta") as tablet, Directories(tmp_path) as found:
         write(tablet, tablet, [1])
         before = tablet.now()
-        assert len(rows_of(found, "t")) == 1
+        source, query = found.open("t"), ReadPoint()
+        assert count(source, query) == 1
         write(tablet, tablet, [2])
         assert len(rows_of(found, "t")) == found.open("t").estimate_rows() == 2
         tablet.flush()
         write(tablet, tablet, [3])
-        assert sum(map(len, found.open("t").scan((), (), None, ReadPoint()))) == 3
+        assert (count(source, query), count(source, ReadPoint())) == (1, 3)
         assert len(rows_of(found, "t", at=before)) == 1
 
 
