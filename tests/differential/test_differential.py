@@ -27,7 +27,7 @@ def test_seeds_have_the_same_outcomes_as_with_kudu(comparison: Comparison) -> No
     for seed in range(tries(3)):
         if difference := comparison.run_seed(seed, step_count=100, restart_count=1):
             pytest.fail(f"seed {seed}:\n{comparison.shrink(difference, budget_s=60)}", pytrace=False)
-    for method in ("create", "write", "write_frame", "alter", "scan", "read_tokens", "diff_scan", "restart"):
+    for method in ("create", "write", "write_frame", "alter", "scan", "look_up", "read_tokens", "diff_scan", "restart"):
         assert comparison.counts[f"{method}: OK"], method
 
 

@@ -42,8 +42,9 @@ class NewScan:
 
     @property
     def values_bytes(self) -> int:
-        """The memory that the scan's predicate values use, beyond their size in the request."""
-        return VALUE_BYTES * sum([len(predicate.cells) for predicate in self._selection.predicates])
+        """The memory that the scan's predicate values and keys use, beyond their size in the request."""
+        predicates, keys = self._selection.predicates, self._selection.keys or ()
+        return VALUE_BYTES * (sum([len(predicate.cells) for predicate in predicates]) + len(keys)) + sum(map(len, keys))
 
     def pick_timestamp(self, clock: HybridClock) -> int | None:
         """Return the timestamp to read at, which the tablet may have to wait for, or None for the latest rows."""

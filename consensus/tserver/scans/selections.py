@@ -30,8 +30,11 @@ VALUE_COUNT_MAX: Final = 2_000_000
 VALUE_BYTES: Final = 80
 # Kudu's keys have 16 KiB at most, but a client makes bounds of whatever a key column is compared with.
 BOUND_BYTES_MAX: Final = MIB
-# IN lists that form more keys are evaluated by a scan, unless the client says that it looks up keys.
+# IN lists that form more keys, or keys of more bytes, are evaluated by a scan, unless the client looks up keys.
 _LISTED_KEYS_MAX: Final = 4096
+_LISTED_BYTES_MAX: Final = MIB
+# Combining lists may give so many keys. Beyond that, the work must stay proportional to the request's size.
+_COMBINED_KEYS_MAX: Final = 256
 _FAST_HASH: Final = 3
 _BLOOM_FIELDS: Final = ("log_space_bytes", "bloom_data", "hash_algorithm", "always_false")
 _BLOOM_LOG_BYTES_MIN: Final = 6
@@ -73,7 +76,11 @@ def _listed_keys(scan: pb.NewScanRequestPB, view: View, predicates: list[Predica
         return None
     if len(set(map(len, lists))) == 1 and pb.LookupExtrasPB.FromString(scan.SerializeToString()).lists_form_keys:
         return sorted_keys(view, zip(*lists, strict=True))
-    return sorted_keys(view, product(*lists)) if prod(map(len, lists)) <= _LISTED_KEYS_MAX else None
+    count = prod(map(len, lists))
+    if count > min(_LISTED_KEYS_MAX, max(_COMBINED_KEYS_MAX, *map(len, lists))) \
+            or count * sum(max(map(len, cells), default=0) for cells in lists) > _LISTED_BYTES_MAX:
+        return None
+    return sorted_keys(view, product(*lists))
 
 
 def key_of(scan: pb.NewScanRequestPB, schema: Schema) -> bytes | None:

@@ -19,7 +19,9 @@ from kudu_storage.tablet.stores.view import View
 
 # Copying so many rows of ten columns takes about as long as handing the scan to a thread.
 ROWS_MAX: Final = 256
+# These bound the time that a read spends on deleted rows.
 _SKIPS_MAX: Final = 1024
+_ROWSETS_MAX: Final = 8
 
 
 @dataclass(slots=True)
@@ -42,15 +44,21 @@ class ShortRange:
         """
         left = ROWS_MAX + 1 if self.limit is None else min(self.limit, ROWS_MAX + 1)
         is_limited = left <= ROWS_MAX       # else one row more shows that the range is too long
-        lower, upper, blocks = self.lower, self.upper, []
+        lower, upper = self.lower, self.upper
+        blocks: list[ColumnBlock] = []
         for flushed in view.flushed:
             rowset = flushed.disk
-            if left and rowset.row_count and self._overlaps(rowset):
-                first, end = rowset.row_range(lower, upper) if waits else self._row_range(rowset, view.layout)
-                if not is_limited and end - first >= left:
-                    raise BlockingIOError
-                blocks.append(reader.read(rowset.stored_rows(view.layout, waits=waits), snapshot, first, end, left))
-                left -= len(blocks[-1])
+            if not left:
+                break
+            if not rowset.row_count or not self._overlaps(rowset):
+                continue
+            if len(blocks) == _ROWSETS_MAX:
+                raise BlockingIOError
+            first, end = rowset.row_range(lower, upper) if waits else self._row_range(rowset, view.layout)
+            if not is_limited and end - first >= left:
+                raise BlockingIOError
+            blocks.append(reader.read(rowset.stored_rows(view.layout, waits=waits), snapshot, first, end, left))
+            left -= len(blocks[-1])
         for store in view.memory:
             if left and store.rows.row_count:
                 scan = RowScan([store.rows], columns, [snapshot], left, lower=lower, upper=upper, skips_max=_SKIPS_MAX)

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 from effort import tries
-from scan_calls import SERVICE, following, serving
+from scan_calls import SERVICE, EmbeddedReadable, following, serving
 from scanned_table import (
     AT_SNAPSHOT,
     DELETED,
@@ -31,8 +31,16 @@ from scanned_table import (
 )
 
 import kudu_storage.client as client
+from consensus.local.tables import schema_of
 from consensus.tserver.scans import ScanOptions
-from consensus.tserver.scans.selections import BOUND_BYTES_MAX, PREDICATE_COUNT_MAX, VALUE_COUNT_MAX
+from consensus.tserver.scans.new_scan import NewScan
+from consensus.tserver.scans.selections import (
+    BOUND_BYTES_MAX,
+    PREDICATE_COUNT_MAX,
+    VALUE_BYTES,
+    VALUE_COUNT_MAX,
+    selection_of,
+)
 from consensus.tserver.scans.workers import Workers
 from kudu_storage import Tablet
 from kudu_storage._native.cfile.reader import thread_reads
@@ -155,13 +163,13 @@ def test_lists_of_keys_are_served_by_point_reads_with_the_rows_of_a_scan(tmp_pat
         async with serving(tablet, scanner_time_budget_ms=600_000) as (_, caller):
             for luck in map(random.Random, range(tries(60))):
                 request = random_scan(luck, tablet, moments)
-                scan, rows = request.new_scan_request, luck.choices(range(999), k=luck.choice([2, 30, 600]))
+                scan, rows = request.new_scan_request, luck.choices(range(999), k=luck.choice([2, 16, 600]))
                 del scan.column_predicates[:], scan.DEPRECATED_range_predicates[:]
                 scan.ClearField("limit")
                 for column in tablet.schema.key_columns:
                     cells = [cell_of(column, key_of(row)[column.name]) for row in rows]
                     scan.column_predicates.add(column=column.name, in_list={"values": cells})
-                if len(rows) > 30:
+                if len(rows) > 16:
                     scan.MergeFromString(pb.LookupExtrasPB(lists_form_keys=True).SerializeToString())
                 needs_scan = not scan.cache_blocks or "gone" in [column.name for column in scan.projected_columns]
                 with monkeypatch.context() as patch:
@@ -178,6 +186,36 @@ def test_lists_of_keys_are_served_by_point_reads_with_the_rows_of_a_scan(tmp_pat
 
     with Tablet.create(tmp_path / "fs", every_type(), durability="os", maintenance="manual") as tablet:
         moments = fill(tablet)
+        asyncio.run(main())
+
+
+@pytest.mark.parametrize(("text_count", "text_bytes", "number_count", "key_count"), [
+    (1, 10, 4096, 4096), (1, 10, 4097, None), (16, 10, 16, 256), (64, 10, 64, None), (1, 30_000, 4096, None)])
+def test_lists_become_keys_only_within_bounds_and_the_keys_are_charged(
+        tmp_path: Path, text_count: int, text_bytes: int, number_count: int, key_count: int | None) -> None:
+    with Tablet.create(tmp_path / "fs", every_type(), durability="os", maintenance="manual") as tablet:
+        scan = new_scan(tablet.tablet_id, tablet.schema, 0).new_scan_request
+        texts = [b"%*d" % (text_bytes, i) for i in range(text_count)]
+        scan.column_predicates.add(column="k1", in_list={"values": texts})
+        scan.column_predicates.add(column="k2", in_list={"values": [struct.pack("<i", i) for i in range(number_count)]})
+        keys = selection_of(scan, tablet._rows.view, ordered=False).keys
+        assert (keys and len(keys)) == key_count
+        assert NewScan(scan, EmbeddedReadable(tablet), False).values_bytes > (key_count or 0) * VALUE_BYTES
+
+
+def test_a_short_range_in_many_rowsets_is_left_to_a_worker(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with serving(queue) as (served, caller):
+            for _ in range(4):
+                assert (await caller.scan(scan_of(queue, limit=1))).rows == [ALL[9]]
+            assert len(served.service.finished_scans()) == 4
+
+    with Tablet.create(tmp_path / "fs", schema_of({"id": "int64 key", "text": "string"}), durability="os",
+                       maintenance="manual") as queue:
+        for row in ALL[:10]:
+            write(queue, "insert", [row])
+            queue.flush()
+        write(queue, "delete", [row[:1] for row in ALL[:9]])
         asyncio.run(main())
 
 
