@@ -78,11 +78,11 @@ class ChangeService:
 
     async def _last_changes_until(self, tablets: Sequence[ReplicatedTablet | None], since: int, until: int,
                                   wait_s: float) -> list[int]:
-        if not self._clock.believes(until):
+        if not any(tablets) or not self._clock.believes(until):     # without a tablet, no token was checked
             return [_UNKNOWN] * len(tablets)
         self._clock.observe(until)
         self._clock.timestamp()         # the safe time that a leader now declares is then after `until`
-        await asyncio.gather(*(_until_clean(tablet, until, wait_s) for tablet in tablets
+        await asyncio.gather(*(_until_clean(tablet, until, wait_s) for tablet in dict.fromkeys(tablets)
                                if tablet is not None and _last_change(tablet) < since and tablet.clean_time < until))
         return [_last_change(tablet) if tablet is not None and tablet.clean_time >= until
                 and since >= tablet.rows.ancient_history_mark else _UNKNOWN for tablet in tablets]      # H1

@@ -36,11 +36,12 @@ class Position:
 
     Attributes:
         schema: The consumer's columns, with their IDs. None before the first snapshot is complete.
-        column_id_max: The highest column ID that the stream has seen, also among dropped columns.
+        column_id_max: The highest column ID that the consumer has had, also among dropped columns.
         timestamp: The hybrid time of the consumer's snapshot.
         tablets: The tablets of that snapshot, by ID.
         until: The hybrid time at which the next round ends, or 0 if that is not decided.
         new_tablets: The tablets that the next round reads in addition.
+        new_column_id_max: The highest column ID in the next round's schema.
     """
 
     table_id: str
@@ -51,6 +52,7 @@ class Position:
     tablets: Mapping[str, Bounds] = field(default_factory=dict)
     until: int = 0
     new_tablets: Mapping[str, Bounds] = field(default_factory=dict)
+    new_column_id_max: int = -1
 
 
 class Checkpoint(str):
@@ -91,7 +93,8 @@ def checkpoint_of(position: Position) -> Checkpoint:
     fields = {"table_id": position.table_id, "table_name": position.table_name,
               "schema": schema.SerializeToString().hex(), "column_id_max": position.column_id_max,
               "timestamp": position.timestamp, "tablets": _tablets_json(position.tablets),
-              "until": position.until, "new_tablets": _tablets_json(position.new_tablets)}
+              "until": position.until, "new_tablets": _tablets_json(position.new_tablets),
+              "new_column_id_max": position.new_column_id_max}
     packed = base64.urlsafe_b64encode(zlib.compress(json.dumps(fields).encode(), 1)).decode()
     return str.__new__(Checkpoint, f"{_FORMAT}.{position.timestamp}.{packed}")
 
@@ -108,7 +111,7 @@ def position_of(text: str) -> Position:
             str(fields["table_id"]), str(fields["table_name"]),
             Schema.from_pb(pb.SchemaPB.FromString(bytes.fromhex(fields["schema"]))), int(fields["column_id_max"]),
             int(fields["timestamp"]), _tablets_of(fields["tablets"]), int(fields["until"]),
-            _tablets_of(fields["new_tablets"]))
+            _tablets_of(fields["new_tablets"]), int(fields["new_column_id_max"]))
         if (format_ == _FORMAT and inflater.eof and not inflater.unused_data and timestamp == str(position.timestamp)
                 and 0 <= position.timestamp <= (position.until or position.timestamp) <= TIMESTAMP_MAX):
             return position

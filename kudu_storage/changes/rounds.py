@@ -84,7 +84,8 @@ class Rounds:
     @property
     def column_id_max(self) -> int:
         """The highest column ID that the stream has seen."""
-        return max(self.position.column_id_max, -1 if self._schema is None else newest_column_id(self._schema))
+        return max(self.position.column_id_max, self.position.new_column_id_max,
+                   -1 if self._schema is None else newest_column_id(self._schema))
 
     def is_current(self, layout: Layout) -> bool:
         """Return whether the table has the name, schema and tablets of the last checkpoint."""
@@ -99,7 +100,8 @@ class Rounds:
         position = self.position
         if not self.is_pinned:
             new = {one: bounds for one, bounds in layout.tablets.items() if one not in position.tablets}
-            self.position = position = replace(position, until=max(until, position.timestamp), new_tablets=new)
+            self.position = position = replace(position, until=max(until, position.timestamp), new_tablets=new,
+                                               new_column_id_max=newest_column_id(layout.schema))
         known = {**position.tablets, **position.new_tablets}
         is_all_dropped = self._has_revived_column(layout.schema)
         dropped = {bounds for one, bounds in known.items() if is_all_dropped or one not in layout.tablets}

@@ -4,6 +4,7 @@ from __future__ import annotations
 import math
 import threading
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import Any, Final, NoReturn, Self
 
 from kudu_storage.changes.events import Event
@@ -21,8 +22,10 @@ class ChangeStream:
     An error, Ctrl-C or a cancellation loses no event: the next call continues. `async for` waits in a thread.
     """
 
-    def __init__(self, rounds: Rounds, in_thread: Callable[[Callable[[], None]], Awaitable[None]]) -> None:
+    def __init__(self, rounds: Rounds, in_thread: Callable[[Callable[[], None], Executor], Awaitable[None]]) -> None:
         self._rounds, self._in_thread = rounds, in_thread
+        # Waiting streams would fill the event loop's own executor. This one starts its thread at the first `async for`.
+        self._executor = ThreadPoolExecutor(1, "kudu change stream")
         self._lock = threading.RLock()      # held during a step
         self._is_closed = False
 
@@ -58,7 +61,7 @@ class ChangeStream:
 
     async def __anext__(self) -> Event:
         while self._needs_step:
-            await self._in_thread(self._step_if_needed)
+            await self._in_thread(self._step_if_needed, self._executor)
         if self._is_closed or not self._rounds.events:
             raise StopAsyncIteration
         return self._rounds.events.popleft()
@@ -68,11 +71,13 @@ class ChangeStream:
         self._is_closed = True
         with self._lock:
             self._release()
+        self._executor.shutdown(wait=False)
 
     async def aclose(self) -> None:
         """Like close(), without blocking the event loop."""
-        self._is_closed = True
-        await self._in_thread(self.close)
+        if not self._is_closed:
+            self._is_closed = True
+            await self._in_thread(self.close, self._executor)
 
     def __enter__(self) -> Self:
         return self

@@ -17,6 +17,7 @@ import os
 import threading
 from collections import deque
 from collections.abc import Callable
+from concurrent.futures import Executor
 from typing import TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer
@@ -216,9 +217,9 @@ def _notify(told: asyncio.Future[None]) -> None:
         told.set_result(None)
 
 
-async def aside(function: Callable[[], _T]) -> _T:
-    """Run a blocking function in the event loop's executor, and return its result."""
-    return await asyncio.get_running_loop().run_in_executor(None, function)
+async def aside(function: Callable[[], _T], executor: Executor | None = None) -> _T:
+    """Run a blocking function in an executor, by default the event loop's, and return its result."""
+    return await asyncio.get_running_loop().run_in_executor(executor, function)
 
 
 async def yield_to_loop() -> None:

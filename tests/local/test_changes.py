@@ -16,7 +16,8 @@ import kudu_storage.client as kudu
 from consensus.local import LocalCluster
 from kudu_storage.changes import Checkpoint, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.client import aio
-from kudu_storage.client.cluster import change_feed
+from kudu_storage.client.cluster import change_feed, change_watch
+from kudu_storage.client.cluster.change_watch import ChangeWatch
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tablet_scan import TabletScan
 from kudu_storage.errors import CheckpointExpired, InvalidArgument, InvalidCheckpoint, KuduNotFound
@@ -173,6 +174,18 @@ def test_a_killed_consumer_keeps_no_row_that_was_inserted_and_deleted_since_its_
     assert {1, 201} <= {row[0] for row in mirror.rows()}
     delete(table, 1)
     alter(table, drop_range(200))
+    mirror.catch_up(table)
+    assert mirror.rows() == rows_of(table)
+
+
+def test_servers_that_do_not_respond_are_not_taken_for_kudus(table, mirror, monkeypatch):
+    async def fails_at_first(watch, server):
+        return watch._note(server, None) if next(attempts) < 2 else await negotiate(watch, server)
+
+    attempts, negotiate = itertools.count(), ChangeWatch._negotiate
+    monkeypatch.setattr(ChangeWatch, "_negotiate", fails_at_first)
+    monkeypatch.setattr(change_watch, "_FAILED_S", 0.0)
+    DDL["drop_column"](table)
     mirror.catch_up(table)
     assert mirror.rows() == rows_of(table)
 

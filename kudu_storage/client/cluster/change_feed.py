@@ -14,7 +14,6 @@ Runs on the event loop.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
@@ -28,7 +27,6 @@ from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
-from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import ClusterError, KuduInvalidArgument, KuduNotFound, RpcError
 
@@ -152,16 +150,22 @@ class ChangeFeed:
             await self._look_up()       # which reads the clocks
         elif not self._watch.was_woken:
             await self._read_clocks()
-        if not self._tablets:           # all ranges were dropped, so there is no tablet server to ask
-            return max(self.cluster.latest_timestamp + 1, from_micros(time.time_ns() // 1000))
         return self.cluster.latest_timestamp + 1
 
     async def _read_clocks(self) -> None:
         """Observe the clocks of the tablets' leaders, or of any replica if no leader responds."""
         tablets = list(self._tablets.values())
         leaders = dict.fromkeys(filter(None, (tablet.usable_leader() for tablet in tablets)))
-        if not any(await asyncio.gather(*map(self._read_clock, leaders))) and tablets:
+        if not tablets:         # all ranges were dropped
+            await self._read_masters_clock()
+        elif not any(await asyncio.gather(*map(self._read_clock, leaders))):
             await self.cluster.now(tablets, Deadline(self._timeout_s))
+
+    async def _read_masters_clock(self) -> None:
+        masters, deadline = self.cluster.masters, Deadline(self._timeout_s)
+        while not await self._read_clock(TabletServer("", (leader := await masters.leader(deadline)).address)):
+            masters.forget(leader)
+            await deadline.pause(f"{leader.address} does not respond", "reading the leader master's clock")
 
     async def _read_clock(self, server: TabletServer) -> bool:
         try:
@@ -177,7 +181,7 @@ class ChangeFeed:
         """
         position = self.rounds.position
         if self.rounds.column_id_max > newest_column_id(layout.schema) and not await self._watch.is_ours(
-                self._named(one for one in position.tablets if one in layout.tablets)):
+                self._named(one for one in position.tablets if one in layout.tablets), self._timeout_s):
             raise statuses.cluster_error(
                 statuses.NOT_SUPPORTED, f"the newest column of table {layout.table_name!r} was dropped, after which a "
                 "diff scan can crash the tablet servers of Apache Kudu", intact="the last checkpoint stays valid",

@@ -4,7 +4,7 @@ The RPC is described in protos/kudu_storage/changes.proto. Each server is first 
 and one that declines never sees the RPC.
 
  H1  A wakeup is only a hint. A tablet is left out of a round only if a replica has said that it is unchanged.
- H2  No error is raised here. A tablet whose server fails is scanned, and the scan retries or reports the error.
+ H2  A failed RPC raises no error. A tablet whose server fails is scanned, and the scan retries or reports the error.
  H3  Each server has at most one waiting RPC of a stream. It stays in flight during rounds.
 Runs on the event loop.
 """
@@ -69,10 +69,15 @@ class ChangeWatch:
         """Return whether wait() would notice a change in any of the tablets."""
         return sum(map(len, (await self._by_server(tablets)).values())) == len(tablets)
 
-    async def is_ours(self, tablets: Sequence[Tablet]) -> bool:
-        """Return whether some server of the tablets has the feature, and none is known to lack it."""
-        support = await self._supported({server for tablet in tablets for server in tablet.replicas})
-        return not tablets or (True in support.values() and False not in support.values())
+    async def is_ours(self, tablets: Sequence[Tablet], timeout_s: float = 30.0) -> bool:
+        """Return whether no server of the tablets declines the feature. Raises KuduTimedOut if none responds."""
+        deadline = Deadline(timeout_s)
+        while tablets:
+            servers = dict.fromkeys(server for tablet in tablets for server in tablet.replicas)
+            if known := set((await self._supported(servers)).values()) - {None}:
+                return False not in known
+            await deadline.pause("none of them responds", f"asking the tablet servers of {self._table.name}")
+        return True
 
     async def wait(self, tablets: Sequence[Tablet], since: int, timeout_s: float) -> bool:
         """Wait until a server responds or the time is over. Returns whether a tablet has changed from `since` on."""

@@ -9,6 +9,7 @@ import pickle
 import random
 import threading
 import zlib
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from mirror import Mirror, kinds
@@ -88,6 +89,14 @@ def test_a_column_that_a_deposed_master_left_out_is_read_again(tablet):
     assert (round_.in_full, round_.by_diff) == (("tablet",), ())
 
 
+def test_the_checkpoint_that_begins_a_round_records_the_ids_of_its_new_columns(tablet):
+    rounds = Rounds("id", "table", None, follow=True)
+    for timestamp, schema in enumerate((Schema(tablet.schema.key_columns), tablet.schema), 1):
+        rounds.events.clear()
+        rounds.finish(rounds.begin(timestamp, Layout("table", PartitionSchema(schema, (), ()), {})))
+    assert Rounds("id", "table", rounds.events[0], follow=True).column_id_max == tablet.schema.columns[-1].id
+
+
 def test_a_checkpoint_outlives_the_process_and_serves_a_read_only_tablet(tmp_path):
     mirror = Mirror()
     with new_tablet(tmp_path / "tablet") as tablet:
@@ -104,6 +113,8 @@ def test_a_checkpoint_outlives_the_process_and_serves_a_read_only_tablet(tmp_pat
 @in_loop
 async def test_async_for_waits_for_writes_and_survives_timeouts(tablet):
     mirror = Mirror()
+    asyncio.get_running_loop().set_default_executor(busy := ThreadPoolExecutor(1))
+    busy.shutdown()     # a waiting stream must leave the loop's executor to others
     async with tablet.changes() as stream:
         while not isinstance(mirror.apply(await anext(stream)), Checkpoint):
             pass
