@@ -13,6 +13,7 @@ from consensus.local import LocalCluster
 from consensus.local.tables import schema_of
 from kudu_storage.client import aio, alterer
 from kudu_storage.errors import RowExists
+from kudu_storage.query.scannable import Scannable
 
 SCHEMA = schema_of({"id": "int64 key", "text": "string"})
 ROWS = [(i, str(i)) for i in range(10)]
@@ -20,7 +21,7 @@ ROWS = [(i, str(i)) for i in range(10)]
 SESSIONS = {"new_session", *(f"new_{verb}{end}" for verb in ("insert", "upsert", "update", "delete")
                              for end in ("", "_ignore"))}
 CURSORS = {"open", "close", "keep_alive", "has_more_rows", "next_batch", "read_next_batch_tuples"}
-BLOCKING_CONSUMERS = {"scan_polars", "sql", "duckdb"}
+BLOCKING_CONSUMERS = {"scan_polars", "sql", "duckdb", *dir(Scannable)}
 INTERNAL_OR_OF_KUDU_PYTHON = {"run", "is_shut_down", "table_from", "alter_table", "parent", "rename", "drop",
                               "deserialize_into_scanner"}
 
