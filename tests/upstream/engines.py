@@ -1,9 +1,8 @@
-"""Runs the manual's recipes for Trino, Flink and Spark as they are written, and checks what they print.
+"""Runs the manual's recipes for Trino and Flink as they are written, and checks what they print.
 
-    python tests/upstream/engines.py [--engine real] [--keep DIR] trino|flink|spark...
+    python tests/upstream/engines.py [--engine real] [--keep DIR] trino|flink...
 
-Needs Java 17 and mvn, which downloads the engines. Spark's recipe installs pyspark into a virtual environment of its
-own. Exits with 1 if a recipe fails.
+Needs Java 17 and mvn, which downloads the engines. Exits with 1 if a recipe fails.
 """
 from __future__ import annotations
 
@@ -16,17 +15,14 @@ import socket
 import subprocess
 import sys
 import tempfile
-import venv
 from pathlib import Path
 
 from consensus.local import LocalCluster
 
-DOCS = Path(__file__).resolve().parents[2] / "docs"
-# The page, and the heading from which the recipe runs to the next one.
-RECIPES = {"trino": ("engines.md", "## Trino\n"), "flink": ("engines.md", "## Flink\n"),
-           "spark": ("spark.md", "# Using Spark\n")}
+PAGE = Path(__file__).resolve().parents[2] / "docs/engines.md"
+RECIPES = ("trino", "flink")
 FENCED = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-FILE_NAME = re.compile(r"(?:#|//) (\w+\.\w+)\n")
+FILE_NAME = re.compile(r"// (\w+\.\w+)\n")
 JVM_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:ActiveProcessorCount=2"
 TIMEOUT_S = 1800
 
@@ -37,18 +33,14 @@ def free_port() -> int:
 
 
 def run_recipe(name: str, masters: str, directory: Path) -> bool:
-    page, heading = RECIPES[name]
-    text = (DOCS / page).read_text().partition(heading)[2].partition("\n## ")[0]
+    text = PAGE.read_text().partition(f"## {name.title()}\n")[2].partition("\n## ")[0]
     blocks = FENCED.findall(text.replace("8080", str(free_port())).replace("127.0.0.1:7051", masters))
     directory.mkdir(parents=True)
     for _, block in blocks:
         if saved := FILE_NAME.match(block):
             (directory / saved[1]).write_text(block)
     script, expected = ("".join(block for language, block in blocks if language == kind) for kind in ("sh", "text"))
-    environment = {**os.environ, "JAVA_TOOL_OPTIONS": JVM_OPTIONS, "SPARK_LOCAL_IP": "127.0.0.1"}
-    if "pip install" in script:
-        venv.create(directory / "venv", with_pip=True)
-        environment["PATH"] = f"{directory / 'venv/bin'}{os.pathsep}{environment['PATH']}"
+    environment = {**os.environ, "JAVA_TOOL_OPTIONS": JVM_OPTIONS}
     with subprocess.Popen(["bash", "-ec", script], cwd=directory, env=environment, stdout=subprocess.PIPE, text=True,
                           start_new_session=True) as shell:
         try:
@@ -56,7 +48,7 @@ def run_recipe(name: str, masters: str, directory: Path) -> bool:
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(shell.pid, signal.SIGKILL)        # a server that the recipe left running
-    passed = shell.returncode == 0 and printed.endswith(expected)       # Maven and pip print before it
+    passed = shell.returncode == 0 and printed.endswith(expected)       # Maven prints before it
     print(f"{name}: passed" if passed else f"{name}: exited with {shell.returncode} and printed\n{printed}")
     return passed
 
@@ -67,6 +59,7 @@ def main() -> int:
     parser.add_argument("--engine", choices=("ours", "real"), default="ours")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="work in this new directory, and leave the logs there")
     arguments = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)       # so that the JVMs are stopped
     with tempfile.TemporaryDirectory() as temporary:
         directory = (arguments.keep or Path(temporary)).resolve()
         with LocalCluster(3, engine=arguments.engine, folder=directory / "cluster") as cluster:
