@@ -1,6 +1,7 @@
 """A cluster's tables as sources for query engines."""
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -21,6 +22,8 @@ from kudu_storage.table.predicates import Predicate
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
+    from kudu_storage.client.cluster.cluster import Cluster
+    from kudu_storage.client.cluster.tables import TableInfo
     from kudu_storage.client.cluster.tablets import Tablet
     from kudu_storage.client.settings import ClientSettings
     from kudu_storage.client.table import Table
@@ -59,27 +62,31 @@ class TableSource:
                 return
 
     def _open(self, spec: ScanSpec, at: ReadPoint) -> ScanPass:
-        tablets = self._tablets(spec)
         with at.lock:
-            if at.timestamp is None and tablets:
+            first, asked = None, []
+            if at.timestamp is None and (asked := self._tablets(spec, is_current=False) or self._tablets(spec)):
                 # The first server chooses the snapshot. Other tablets wait for that, so it is asked for very little.
-                is_alone = len(tablets) == 1
-                first = self._pass(spec if is_alone else ScanSpec(Schema(()), read_mode=AT_SNAPSHOT, limit=1),
-                                   tablets[:1])
+                first = self._pass(spec if len(asked) == 1 else ScanSpec(Schema(()), read_mode=AT_SNAPSHOT, limit=1),
+                                   asked[:1])
                 first.open()
                 at.timestamp = first.scan.snapshot
-                if is_alone:
-                    return first
-                first.close()
+            elif at.timestamp is None:
+                return self._pass(spec, [])
+        tablets = self._tablets(spec)       # only now, so that every range with rows in the snapshot is among them
+        if first is not None:
+            if len(asked) == 1 and [tablet.id for tablet in tablets] == [asked[0].id]:
+                return first
+            first.close()
         return self._pass(replace(spec, snapshot=at.timestamp), tablets)
 
     def _pass(self, spec: ScanSpec, tablets: list[Tablet]) -> ScanPass:
         client = self._table.client
         return ScanPass(client, TableScan(client.cluster, self._table.info, spec, tablets=tablets))
 
-    def _tablets(self, spec: ScanSpec) -> list[Tablet]:
+    def _tablets(self, spec: ScanSpec, *, is_current: bool = True) -> list[Tablet]:
         client = self._table.client
-        return [tablet for tablet in client.run(tablets_with_matches(client.cluster, self._table.info, spec))
+        find = _current_tablets if is_current else tablets_with_matches
+        return [tablet for tablet in client.run(find(client.cluster, self._table.info, spec))
                 if self._tablet_id in (None, tablet.id)]
 
     def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
@@ -94,6 +101,16 @@ class TableSource:
             if row_count != 0:      # a new table's count may not have reached the master yet
                 estimates[table_id] = now + _ESTIMATE_VALID_S, row_count
         return row_count
+
+
+async def _current_tablets(cluster: Cluster, table: TableInfo, spec: ScanSpec) -> list[Tablet]:
+    """Like tablets_with_matches(), but ask the master again if another client could have added a range."""
+    now = asyncio.get_running_loop().time()
+    tablets = await tablets_with_matches(cluster, table, spec)
+    if tablets and not (tablets[0].partition.range_start or tablets[0].partition.range_end):
+        return tablets      # an unbounded range leaves no room for another
+    await cluster.locations.map_of(table, Deadline(spec.timeout_s), newer_than=now)
+    return await tablets_with_matches(cluster, table, spec)
 
 
 async def _live_row_count(client: Client, table_id: str) -> int | None:

@@ -14,7 +14,7 @@ import difflib
 import os
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Self
 from weakref import WeakSet
 
@@ -24,14 +24,9 @@ from kudu_storage.errors import InvalidArgument, KuduStorageError, ReadOnly
 from kudu_storage.query.duckdb_protocol import joined_class, scan_base
 from kudu_storage.query.duckdb_scan import DuckDbScan, Snapshots
 from kudu_storage.query.source import Catalog, Source
-from kudu_storage.query.sql_text import Token, Write, fold, quote, tokens_of, writes_in
+from kudu_storage.query.sql_text import Write, fold, quote, tokens_of, writes_in
+from kudu_storage.query.table_names import TableNames
 
-# A statement with one of these words may list tables without naming them.
-_LISTING_WORDS: Final = frozenset({
-    "show", "pragma", "information_schema", "pg_catalog", "pg_class", "pg_views", "sqlite_master", "sqlite_schema",
-    "sqlite_temp_master", "duckdb_views", "duckdb_columns"})
-# A statement with one of these words may store a query that later statements run.
-_STORING_WORDS: Final = frozenset({"view", "macro", "function", "prepare"})
 _OWN_SCHEMAS: Final = frozenset({"temp", "main", "memory"})
 _UNKNOWN_TABLE: Final = re.compile(r'Catalog Error: Table with name "?(.+?)"? does not exist.*\n(Did you mean .*\n)?')
 _ROW_ADVICE: Final = ("the table's insert_arrow(), upsert_arrow() or delete_arrow(), which accept the result of a "
@@ -46,7 +41,7 @@ class Database:
     def __init__(self) -> None:
         # Python's variables are not tables here: DuckDB would look for them in this module's frames.
         self.root = import_duckdb().connect(config={"python_enable_replacements": False})
-        self.stored_names: set[str] = set()     # the tables that views, macros and prepared statements may read
+        self.stored_names: dict[str, str] = {}      # see TableNames
         _databases.add(self)
 
 
@@ -77,6 +72,8 @@ class SqlConnection:
         self._connection = database.root.cursor()
         self._database, self._catalog, self._at = database, catalog, at
         self._snapshots = Snapshots(at)
+        self._names = TableNames(database.stored_names)
+        self._shadowed: set[str] = set()        # the user's own tables and views, which hide later ones of the catalog
         self._views: dict[str, Any] = {}        # by table name: the object that DuckDB scans, or None if outdated
 
     def sql(self, query: Any, **options: Any) -> Any:
@@ -105,8 +102,16 @@ class SqlConnection:
 
     def register(self, view_name: str, python_object: object) -> Self:
         """Make a data frame or another Python object known as a table in this connection."""
-        self._refuse(Write("create view", [view_name]), self._catalog.names())
+        _refuse(Write("create view", [view_name]), self._tables())
         self._connection.register(view_name, python_object)
+        self._shadowed.add(fold(view_name))
+        return self
+
+    def unregister(self, view_name: str) -> Self:
+        """Forget an object that register() made known."""
+        _refuse(Write("drop view", [view_name]), self._tables())
+        self._connection.unregister(view_name)
+        self._shadowed.discard(fold(view_name))
         return self
 
     def rollback(self) -> Self:
@@ -143,73 +148,67 @@ class SqlConnection:
         """Drop the unread rows of the last statement, as the next would. No view can be made while they are pending."""
         self._connection.execute("")
 
+    def _tables(self) -> list[str]:
+        return [name for name in self._catalog.names() if fold(name) not in self._shadowed]
+
     def _run(self, query: Any, run: Callable[[], Any]) -> Any:
         text = query if isinstance(query, str) else getattr(query, "query", "")
-        tokens, tables = tokens_of(text), self._catalog.names()
-        for write in writes_in(tokens):
-            self._refuse(write, tables)
-        named, ambiguous = _tables_named(tokens, tables)
+        tokens, tables = tokens_of(text), self._tables()
+        writes = [write for write in writes_in(tokens) if _OWN_SCHEMAS.issuperset(map(fold, write.target[:-1]))]
+        for write in writes:
+            _refuse(write, tables)
+        failures = self._update_views(self._names.resolve(tokens, tables), tables)
         words = {fold(token.text) for token in tokens}
-        if words & _STORING_WORDS:
-            self._database.stored_names.update(named)
-        wanted = _distinct(tables) if words & _LISTING_WORDS else self._database.stored_names.intersection(tables)
-        spellings = {fold(name): name for name in (*wanted, *named)}
-        failures = self._update_views([name for key, name in spellings.items() if key not in ambiguous], tables,
-                                      ambiguous)
+        for key in words.intersection(failures):
+            if "." in key:      # DuckDB would take the name for that of a file
+                raise failures[key]
         self._snapshots.begin_query()
         try:
-            return run()
+            result = run()
         except import_duckdb().CatalogException as error:
             if (missing := _UNKNOWN_TABLE.match(f"{error}\n")) is None:
                 raise
             if (key := fold(missing[1])) in failures:
                 raise failures[key] from None
-            if key in ambiguous:
-                names = " and ".join(quote(name) for name in sorted(tables) if fold(name) == key)
-                raise InvalidArgument(f"the tables {names} differ only in case, which SQL ignores",
-                                      advice="the exact spelling of one of them in a statement") from None
             lines = missing[0].splitlines()[0], _suggestion(key, tables), str(error)[missing.end():]
             error.args = ("\n".join(lines).rstrip(),)
             raise
         finally:
             if words & {"rollback", "abort"}:       # it may have undone changes of views
                 self._views = dict.fromkeys(self._views)
-
-    def _refuse(self, write: Write, tables: Sequence[str]) -> None:
-        """Raise ReadOnly if the write is meant for Kudu. It would otherwise fail obscurely, or succeed in memory."""
-        *qualifiers, name = write.target
-        if not _OWN_SCHEMAS.issuperset(map(fold, qualifiers)):
-            return
-        words = write.verb.split()
-        creates_table = words[0] == "create" and "table" in words and not {"temp", "temporary"} & set(words)
-        if creates_table or fold(name) in map(fold, tables):
-            raise ReadOnly(f"{words[0].upper()} is refused for {name!r}: SQL only reads Kudu's tables",
-                           advice=_TABLE_ADVICE if words[0] in ("create", "alter", "drop") else _ROW_ADVICE)
+        for write in writes:
+            if write.verb.startswith("create"):
+                self._shadowed.add(fold(write.target[-1]))
+            elif write.verb.startswith("drop"):
+                self._shadowed.discard(fold(write.target[-1]))
+        return result
 
     # -- views ---------------------------------------------------------------------------------------------------------
-    def _update_views(self, wanted: Sequence[str], tables: Sequence[str],
-                      ambiguous: set[str]) -> dict[str, KuduStorageError]:
+    def _update_views(self, wanted: Mapping[str, str | InvalidArgument],
+                      tables: Sequence[str]) -> dict[str, KuduStorageError]:
         """Bring the views of the wanted tables up to date, and drop those that could be mistaken for a table (V1).
 
-        Returns the errors of the tables that cannot be opened, by folded name. They matter only if DuckDB misses one.
+        Returns the errors of the names that have no view, by folded name. They matter only if DuckDB misses one.
         """
-        failures = {}
-        twins = {fold(name) for name in wanted} | ambiguous
         for name in list(self._views):
-            if name not in tables or (name not in wanted and fold(name) in twins):
+            if name not in tables or wanted.get(fold(name), name) != name:
                 self._drop_view(name)
-        for name in wanted:
-            try:
-                source = self._catalog.open(name)
-            except KuduStorageError as error:
-                failures[fold(name)] = error
-                self._drop_view(name)
+        failures: dict[str, KuduStorageError] = {}
+        for key, meant in wanted.items():
+            if not isinstance(meant, str):
+                failures[key] = meant
                 continue
-            view = self._views.get(name)
+            try:
+                source = self._catalog.open(meant)
+            except KuduStorageError as error:
+                failures[key] = error
+                self._drop_view(meant)
+                continue
+            view = self._views.get(meant)
             if view is not None and view.source.schema == source.schema:
                 view.source = source
             else:
-                self._views[name] = self._create_view(name, source)
+                self._views[meant] = self._create_view(meant, source)
         return failures
 
     def _drop_view(self, name: str) -> None:
@@ -231,27 +230,13 @@ class SqlConnection:
         return scanned
 
 
-def _tables_named(tokens: Sequence[Token], tables: Sequence[str]) -> tuple[list[str], set[str]]:
-    """Return the tables that the tokens may name, and the folded names that stand for several tables (V3)."""
-    written = {token.text for token in tokens}
-    folded = set(map(fold, written))
-    candidates: dict[str, list[str]] = {}
-    for name in tables:
-        if (key := fold(name)) in folded:
-            candidates.setdefault(key, []).append(name)
-    named, ambiguous = [], set()
-    for key, names in candidates.items():
-        chosen = names if len(names) == 1 else [text for text in written if fold(text) == key]
-        if len(chosen) == 1 and chosen[0] in names:
-            named += chosen
-        else:
-            ambiguous.add(key)
-    return named, ambiguous
-
-
-def _distinct(tables: Sequence[str]) -> set[str]:
-    """Return one table for each name that DuckDB can tell apart."""
-    return set({fold(name): name for name in sorted(tables)}.values())
+def _refuse(write: Write, tables: Sequence[str]) -> None:
+    """Raise ReadOnly if the write is meant for Kudu. It would otherwise fail obscurely, or succeed in memory."""
+    name, words = write.target[-1], write.verb.split()
+    creates_table = words[0] == "create" and "table" in words and not {"temp", "temporary"} & set(words)
+    if creates_table or fold(name) in map(fold, tables):
+        raise ReadOnly(f"{words[0].upper()} is refused for {name!r}: SQL only reads Kudu's tables",
+                       advice=_TABLE_ADVICE if words[0] in ("create", "alter", "drop") else _ROW_ADVICE)
 
 
 def _column_names(schema: Schema) -> list[str]:

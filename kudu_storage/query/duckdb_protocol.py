@@ -6,6 +6,7 @@ only if it has the expected shape. Otherwise connections register a pyarrow data
 from __future__ import annotations
 
 import inspect
+import logging
 import sys
 from functools import cache
 from typing import Final
@@ -24,9 +25,14 @@ def scan_base() -> type | None:
 @cache
 def _is_as_expected(base: type) -> bool:
     members = {name for name in dir(base) if not name.startswith("_")}
-    return members <= {*PROTOCOL_METHODS, *PROTOCOL_FIELDS} and all(
-        name in members and list(inspect.signature(getattr(base, name)).parameters) == parameters
-        for name, parameters in PROTOCOL_METHODS.items())
+    if members <= {*PROTOCOL_METHODS, *PROTOCOL_FIELDS} and all(
+            name in members and list(inspect.signature(getattr(base, name)).parameters) == parameters
+            for name, parameters in PROTOCOL_METHODS.items()):
+        return True
+    logging.getLogger(__name__).warning(
+        "this version of DuckDB reads Python objects in a way that kudu-storage does not know, so it reads a table in "
+        "a variable whole; use client.sql() or the table's to_dataset(), or upgrade kudu-storage")
+    return False
 
 
 @cache

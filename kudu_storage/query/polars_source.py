@@ -168,6 +168,6 @@ def _values(literal: Any) -> list[Any]:
     if series.dtype == polars.List:
         series = series.item()
     series = series.head(IN_LIST_VALUES_MAX + 1)        # enough to be refused
-    if series.dtype == polars.Datetime and series.dtype.time_zone and series.dtype.time_unit == "us":
+    if isinstance(series.dtype, polars.Datetime) and series.dtype.time_zone and series.dtype.time_unit == "us":
         return [value if value is None else Micros(value) for value in series.to_physical()]
     return list(series.to_list())

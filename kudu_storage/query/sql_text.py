@@ -10,10 +10,11 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 _TOKEN: Final = re.compile(r"""
-    --[^\n]* | /\*.*?\*/
+    --[^\n]* | (?P<comment>/\*)
   | \$(?P<tag>[^\W\d]\w*|)\$.*?\$(?P=tag)\$ | [eE]'(?:[^'\\]|\\.|'')*'
   | "(?P<double>(?:[^"]|"")*)" | '(?P<single>(?:[^']|'')*)'
   | (?P<word>[A-Za-z_\x80-\U0010ffff][\w$\x80-\U0010ffff]*) | (?P<sign>\S)""", re.VERBOSE | re.DOTALL)
+_COMMENT_MARK: Final = re.compile(r"/\*|\*/")
 _ASCII_LOWER: Final = str.maketrans(string.ascii_uppercase, string.ascii_lowercase)
 # Matches a statement's shape, in which each token is followed by one space and each quoted name is a `"`.
 _WRITE: Final = re.compile(r"""
@@ -50,14 +51,27 @@ def quote(name: str) -> str:
 
 def tokens_of(text: str) -> list[Token]:
     """Return the tokens of SQL text, without comments."""
-    tokens = []
-    for match in _TOKEN.finditer(text):
-        if match.lastgroup in ("double", "single"):
+    tokens, position = [], 0
+    while match := _TOKEN.search(text, position):
+        position = match.end()
+        if match.lastgroup == "comment":
+            position = _comment_end(text, match.start())
+        elif match.lastgroup in ("double", "single"):
             mark = match[0][0]
             tokens.append(Token(match[match.lastgroup].replace(2 * mark, mark), True))
         elif match.lastgroup in ("word", "sign"):
             tokens.append(Token(match[0], False))
     return tokens
+
+
+def _comment_end(text: str, start: int) -> int:
+    """Return the position after the block comment that begins at `start`. Such comments nest."""
+    depth = 0
+    for mark in _COMMENT_MARK.finditer(text, start):
+        depth += 1 if mark[0] == "/*" else -1
+        if not depth:
+            return mark.end()
+    return len(text)
 
 
 def writes_in(tokens: Sequence[Token]) -> Iterator[Write]:

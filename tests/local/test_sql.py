@@ -22,7 +22,7 @@ from consensus.local import LocalCluster
 from consensus.local.tables import create_table
 from kudu_storage.client.cluster.tablet_scan import TabletScan
 from kudu_storage.client.scan_source import TableSource
-from kudu_storage.errors import InvalidArgument, MissingExtra, ReadOnly
+from kudu_storage.errors import InvalidArgument, MissingExtra, ReadOnly, Unsupported
 from kudu_storage.query import connection
 
 pyarrow = pytest.importorskip("pyarrow")
@@ -227,6 +227,35 @@ def test_pandas_reads_through_a_connection_and_its_frames_can_be_joined(client: 
         assert joined.fetchall() == [("n0",), ("n1",)]
 
 
+@pytest.mark.frames
+def test_a_table_that_is_named_by_a_value_is_found(client: kudu.Client, duckdb: Any) -> None:
+    assert client.sql("select count(*) from query_table(?)", params=["items"]).fetchall() == [(ROW_COUNT,)]
+    assert client.sql("from query('select count(*) from items')").fetchall() == [(ROW_COUNT,)]
+
+
+@pytest.mark.frames
+def test_a_temporary_table_hides_a_later_table_until_it_is_dropped(client: kudu.Client, duckdb: Any) -> None:
+    with client.duckdb() as sql:
+        sql.execute("create temp table hidden as select 7")
+        numbers(client, "hidden", 1)
+        assert sql.execute("from hidden").fetchall() == [(7,)]
+        assert sql.execute("drop table temp.hidden").execute("from hidden").fetchall() == [(1,)]
+
+
+def test_a_scan_sees_a_range_that_another_client_has_just_added(client: kudu.Client) -> None:
+    partitioning = kudu.Partitioning().set_range_partition_columns("id")
+    partitioning.add_range_partition([0], [10])
+    dataset = create_table(client, "ranged", {"id": "int64 key"}, partitioning=partitioning).to_dataset()
+    with kudu.connect(client.master_addrs) as other:
+        numbers(other, "ranged", 1)
+        assert dataset.count_rows() == 1
+        alterer = other.new_table_alterer(other.table("ranged"))
+        alterer.add_range_partition([10], [20])
+        alterer.alter()
+        numbers(other, "ranged", 11)
+    assert dataset.count_rows() == 2
+
+
 # -- bad input ---------------------------------------------------------------------------------------------------------
 @pytest.mark.frames
 def test_names_stay_text_and_case_is_never_guessed(client: kudu.Client, duckdb: Any) -> None:
@@ -237,11 +266,17 @@ def test_names_stay_text_and_case_is_never_guessed(client: kudu.Client, duckdb: 
         pyarrow.table({"v": [1], "V": [2], 'a "b': [3]}))
     with client.duckdb() as sql:
         assert sql.table(odd).fetchall() == sql.sql('from "db.a ""b""; drop table items --"').fetchall() == [(0,)]
-        spellings = ("Twin", '"twin"', "Twin", "aLONE")
-        assert [sql.execute(f"from {name}").fetchone()[0] for name in spellings] == [1, 2, 1, 3]
-        for query in ("from TWIN", 'from "Twin" a, "twin" b'):
+        sql.execute("show tables").fetchall()
+        for query in ("from TWIN", 'from "Twin" a, "twin" b', "from query_table('tw' || 'in')"):
             with pytest.raises(InvalidArgument, match="differ only in case"):
                 sql.execute(query)
+        assert sql.execute("from aLONE").fetchall() == [(3,)]
+        earlier = sql.sql('from "twin"')
+        assert earlier.fetchall() == [(2,)]
+        assert sql.cursor().execute("from Twin").fetchall() == [(1,)]
+        with pytest.raises(InvalidArgument, match="a new connection"):
+            sql.sql("from Twin")        # `earlier` would then read it
+        assert sql.execute("/* /* nested */ it's */ select id from twin where 'a' < 'b'").fetchall() == [(2,)]
         assert sql.sql('select "v:1", "a ""b" from cased where "V:2" = 2').fetchall() == [(1, 3)]
         with pytest.raises(duckdb.BinderException):
             sql.sql('select "V" from cased')
@@ -249,6 +284,25 @@ def test_names_stay_text_and_case_is_never_guessed(client: kudu.Client, duckdb: 
             sql.sql("from itmes")
         with pytest.raises(duckdb.ParserException):
             sql.sql("selec 1")
+
+
+@pytest.mark.frames
+def test_a_table_that_cannot_be_opened_fails_only_its_queries_and_is_not_taken_for_a_file(
+        duckdb: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    class Unreadable:
+        def names(self) -> list[str]:
+            return ["q.csv", "plain"]
+
+        def open(self, name: str) -> Any:
+            raise Unsupported(f"{name} has arrays")
+
+    monkeypatch.chdir(tmp_path)
+    Path("q.csv").write_text("a\n1\n")
+    with connection.connect(Unreadable()) as sql:
+        assert sql.execute("select 1 as plain").fetchall() == [(1,)]
+        for query in ('from "q.csv"', "from plain"):
+            with pytest.raises(Unsupported, match="has arrays"):
+                sql.execute(query)
 
 
 @pytest.mark.frames
