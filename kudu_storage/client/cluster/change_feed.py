@@ -26,9 +26,9 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
-from kudu_storage.client.cluster.tablets import Tablet, TabletServer
+from kudu_storage.client.cluster.tablets import Tablet
 from kudu_storage.common.schema import Schema
-from kudu_storage.errors import ClusterError, KuduInvalidArgument, KuduNotFound, RpcError
+from kudu_storage.errors import ClusterError, KuduInvalidArgument, KuduNotFound
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
@@ -153,26 +153,7 @@ class ChangeFeed:
         return self.cluster.latest_timestamp + 1
 
     async def _read_clocks(self) -> None:
-        """Observe the clocks of the tablets' leaders, or of any replica if no leader responds."""
-        tablets = list(self._tablets.values())
-        leaders = dict.fromkeys(filter(None, (tablet.usable_leader() for tablet in tablets)))
-        if not tablets:         # all ranges were dropped
-            await self._read_masters_clock()
-        elif not any(await asyncio.gather(*map(self._read_clock, leaders))):
-            await self.cluster.now(tablets, Deadline(self._timeout_s))
-
-    async def _read_masters_clock(self) -> None:
-        masters, deadline = self.cluster.masters, Deadline(self._timeout_s)
-        while not await self._read_clock(TabletServer("", (leader := await masters.leader(deadline)).address)):
-            masters.forget(leader)
-            await deadline.pause(f"{leader.address} does not respond", "reading the leader master's clock")
-
-    async def _read_clock(self, server: TabletServer) -> bool:
-        try:
-            self.cluster.observe(await self.cluster.clock_of(server))
-        except RpcError:
-            return False
-        return True
+        await self.cluster.leaders_now(list(self._tablets.values()), Deadline(self._timeout_s))
 
     async def _require_safe_diff_scans(self, layout: Layout) -> None:
         """Refuse to send a diff scan that may crash a server of Apache Kudu.

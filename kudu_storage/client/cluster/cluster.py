@@ -1,6 +1,7 @@
 """One client's state for a cluster: its masters, servers and tables, and the latest timestamp that it has observed."""
 from __future__ import annotations
 
+import asyncio
 import socket
 from collections.abc import Sequence
 from typing import Any, Final
@@ -88,6 +89,28 @@ class Cluster:
             await deadline.pause(deadline.last_trouble, what)
             await self.locations.find_again(tablets[0], deadline)
             timeout_s *= 2      # the servers may only be slow
+
+    async def leaders_now(self, tablets: Sequence[Tablet], deadline: Deadline) -> int:
+        """Return the latest hybrid time of the tablets' leaders, or as now() if none responds. Raises ClusterError.
+
+        Without tablets, it is the time of the leader master.
+        """
+        async def read(server: TabletServer) -> bool:
+            try:
+                self.observe(await self.clock_of(server))
+            except RpcError:
+                return False
+            return True
+
+        if not tablets:
+            while not await read(TabletServer("", (master := await self.masters.leader(deadline)).address)):
+                self.masters.forget(master)
+                await deadline.pause(f"{master.address} does not respond", "reading the leader master's clock")
+            return self.latest_timestamp
+        leaders = dict.fromkeys(filter(None, (tablet.usable_leader() for tablet in tablets)))
+        if any(await asyncio.gather(*map(read, leaders))):
+            return self.latest_timestamp
+        return await self.now(tablets, deadline)
 
     async def clock_of(self, server: TabletServer, timeout_s: float = _CLOCK_TIMEOUT_S) -> int:
         """Return a server's hybrid time. Raises RpcError, or ClusterError if an expired token cannot be replaced."""
