@@ -23,6 +23,7 @@ from kudu_storage.errors import BadFormat, DiskError, KuduStorageError
 UPSERT, DELETE = 0, 1       # the values of the last column
 ROW_GROUP_BYTES: Final = 8 * MIB
 _PAGE_BYTES: Final = 64 << 10
+_VALUES_AT_ONCE: Final = 8192
 _BATCH_BYTES: Final = MIB
 _BATCH_ROWS_MAX: Final = 16_384
 _SPARK_VERSION, _JULIAN_DATES = b"org.apache.spark.version", b"org.apache.spark.legacyDateTime"
@@ -84,11 +85,14 @@ class PartWriter:
         pyarrow = import_pyarrow()
         sink = self._files.enter_context(pyarrow.OSFile(bytes(self._path), "wb"))
         self._written = self._files.enter_context(self._path.open("rb", buffering=0))
-        # For speed, only strings and narrow numbers get dictionaries, and pages fit into the CPU's cache.
+        # Integers are stored as differences, which is faster than a dictionary and leaves little to compress and sync.
+        # Pages fit into the CPU's cache.
         return self._files.enter_context(pyarrow.parquet.ParquetWriter(
             sink, self._stored, compression="snappy", write_statistics=False, data_page_size=_PAGE_BYTES,
-            use_dictionary=[column.name for column in self._schema if column.type.width_bytes <= 4],
-            dictionary_pagesize_limit=_PAGE_BYTES))
+            write_batch_size=_VALUES_AT_ONCE, dictionary_pagesize_limit=_PAGE_BYTES,
+            use_dictionary=[column.name for column in self._schema if column.type.is_binary],
+            column_encoding={field.name: "DELTA_BINARY_PACKED" for field in self._stored
+                             if pyarrow.types.is_integer(field.type) or pyarrow.types.is_temporal(field.type)}))
 
     def _sum_new_bytes(self) -> None:
         """Add them to the checksum while they are cached, and start their writeback, so that little is left to sync."""
