@@ -3,6 +3,7 @@
  B1  The table has the same columns and tablets before and after the backup's time is chosen. Kudu gives DDL no
      timestamp, so only then are they known to be those of the snapshot.
  B2  Servers match a scan's columns by name. A backup is discarded if a name may have meant another column meanwhile.
+     The schemas before and after show that for one alteration, but a second one may have undone the first.
  B3  Memory holds a few row groups, however large the table is.
 """
 from __future__ import annotations
@@ -21,7 +22,7 @@ from typing import TYPE_CHECKING, Final
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.backup import layout
 from kudu_storage.backup.chains import Backups, backups_in, newest_chain, open_backup
-from kudu_storage.backup.definition import Definition, definition_of
+from kudu_storage.backup.definition import Definition, definition_of, schema_version_of
 from kudu_storage.backup.manifest import FileSum
 from kudu_storage.backup.metadata import Metadata
 from kudu_storage.backup.parts import ROW_GROUP_BYTES, PartWriter
@@ -85,7 +86,8 @@ def backup_table(table: Table, directory: str | os.PathLike[str], *, full: bool 
         CorruptionError: An earlier backup that this one would depend on is missing or corrupt.
         DirectoryLocked: Another backup of the table is being written to the directory.
         DiskError: The backup could not be written. Nothing of it is left.
-        KuduBadStatus: The table could not be read, or a column or range was dropped or renamed meanwhile.
+        KuduBadStatus: The table could not be read. Or meanwhile a column or range was dropped or renamed, or the table
+            was altered more than once.
         MissingExtra: pyarrow is not installed.
     """
     import_pyarrow()
@@ -148,6 +150,7 @@ class _Snapshot:
 
     cluster: Cluster
     definition: Definition
+    schema_version: int         # read before the definition
     tablets: Sequence[Tablet]
     to_ms: int
     timeout_s: float
@@ -161,37 +164,40 @@ class _Snapshot:
         """Choose a time after all acknowledged writes, and describe the table as it is then (B1)."""
         deadline = Deadline(timeout_s)
         while True:
+            version = await schema_version_of(cluster, table, deadline)
             await cluster.catalog.until_altered(table.id, deadline)
             before = await cluster.locations.map_of(table, deadline, newer_than=asyncio.get_running_loop().time())
             to_ms = await _next_millisecond(cluster, before.tablets, deadline)
             found = await definition_of(cluster, table, timeout_s)
             if found.table.schema == before.table.schema and found.tablets.keys() == {one.id for one in before.tablets}:
-                return cls(cluster, found, before.tablets, to_ms, timeout_s)
+                return cls(cluster, found, version, before.tablets, to_ms, timeout_s)
             await deadline.pause("the table keeps being altered", f"backing up table {table.name}")
 
     async def allows_diff_scans(self, highest_column_id: int) -> bool:
         """Whether no server would take a dropped column for IS_DELETED, as those of Apache Kudu do."""
         return (highest_column_id <= newest_column_id(self.table.schema)
-                or await ChangeWatch(self.cluster, self.table).is_ours(self.tablets))
+                or await ChangeWatch(self.cluster, self.table).is_ours(self.tablets, self.timeout_s))
 
     async def require_unaltered(self) -> None:
-        """Raise KuduAborted if a column or a tablet of the snapshot has been renamed or dropped (B2)."""
+        """Raise KuduAborted if a column or a tablet of the snapshot may have been renamed or dropped (B2)."""
         await self.cluster.catalog.until_altered(self.table.id, Deadline(self.timeout_s))
         now = await definition_of(self.cluster, self.table, self.timeout_s)
         if not ({(column.id, column.name) for column in self.table.schema}
                 <= {(column.id, column.name) for column in now.table.schema}
                 and self.definition.tablets.keys() <= now.tablets.keys()):
-            raise statuses.cluster_error(
-                statuses.ABORTED, f"a column or range of table {self.table.name!r} was dropped or renamed during the "
-                "backup", intact="earlier backups are unchanged", advice="the backup again")
+            change = f"a column or range of table {self.table.name!r} was dropped or renamed"
+        elif await schema_version_of(self.cluster, self.table, Deadline(self.timeout_s)) > self.schema_version + 1:
+            change = f"table {self.table.name!r} was altered more than once"
+        else:
+            return
+        raise statuses.cluster_error(statuses.ABORTED, f"{change} during the backup",
+                                     intact="earlier backups are unchanged", advice="the backup again")
 
 
 async def _next_millisecond(cluster: Cluster, tablets: Sequence[Tablet], deadline: Deadline) -> int:
-    """Return the next whole millisecond, as the format needs it, once a server's clock has reached it."""
-    if not tablets:
-        return int(datetime.datetime.now(datetime.UTC).timestamp() * 1000)
-    to_ms = to_micros(await cluster.now(tablets, deadline)) // 1000 + 1
-    while await cluster.now(tablets, deadline) < _timestamp(to_ms):
+    """Return the whole millisecond after all leaders' clocks, as the format needs it, once a server has reached it."""
+    to_ms = to_micros(await cluster.leaders_now(tablets, deadline)) // 1000 + 1
+    while await cluster.leaders_now(tablets, deadline) < _timestamp(to_ms):
         await deadline.pause("the server's clock is behind that of another", "choosing the time of the backup")
     return to_ms
 

@@ -14,7 +14,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, TypeVar
-from urllib.parse import unquote_plus
 
 from kudu_storage.backup import layout
 from kudu_storage.backup.manifest import FileSum, Manifest
@@ -82,7 +81,8 @@ def backups_in(root: Path, table_id: str | None = None) -> dict[str, Backups]:
 def backups_of(root: Path, table_name: str | None, at_ms: int | None) -> Backups:
     """Return the backups up to a time of the table that then had this name, or of the only table.
 
-    Of several tables that had the name, the one with the newest backup is meant. Raises NotFound or InvalidArgument.
+    Of several tables that had the name, the one with the newest backup is meant.
+    Raises NotFound, InvalidArgument, CorruptionError or DiskError.
     """
     tables = list(backups_in(root).values())
     if not tables:
@@ -94,17 +94,28 @@ def backups_of(root: Path, table_name: str | None, at_ms: int | None) -> Backups
             raise NotFound(f"there is no backup at or before that time; the first is of {layout.time_text(first_ms)}",
                            path=str(root))
         tables = [{to_ms: path for to_ms, path in backups.items() if to_ms <= at_ms} for backups in tables]
-    by_name = {backups[max(backups)].parent.name.partition("-")[2]: backups
+    by_name = {_table_name(backups[max(backups)], table_name): backups
                for backups in sorted(filter(None, tables), key=max)}
-    advice = f"--table with one of {', '.join(repr(unquote_plus(name)) for name in sorted(by_name))}"
+    advice = f"--table with one of {', '.join(map(repr, sorted(by_name)))}"
     if table_name is None:
         if len(by_name) > 1:
             raise InvalidArgument("the directory has backups of several tables", path=str(root), advice=advice)
         return next(iter(by_name.values()))
-    if layout.encoded_name(table_name) not in by_name:
+    if table_name not in by_name:
         raise NotFound(f"there is no backup of table {table_name!r}{'' if at_ms is None else ' at that time'}",
                        path=str(root), advice=advice)
-    return by_name[layout.encoded_name(table_name)]
+    return by_name[table_name]
+
+
+def _table_name(path: Path, wanted: str | None) -> str:
+    """Return the name of a backup's table. If that is unreadable, raise only if it may be the wanted one (C1, C2)."""
+    encoded = path.parent.name.partition("-")[2]
+    try:
+        return layout.decoded_name(encoded) or open_backup(path).metadata.definition.table.name
+    except (CorruptionError, DiskError):
+        if wanted is None or layout.encoded_name(wanted) == encoded:
+            raise
+        return encoded
 
 
 def open_backup(path: Path) -> StoredBackup:

@@ -20,7 +20,14 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.partitioning import Partitions
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.common.types import BY_NAME
-from kudu_storage.errors import BadFormat, ClusterError, KuduNotFound, LimitExceeded
+from kudu_storage.errors import (
+    BadFormat,
+    ClusterError,
+    KuduInvalidArgument,
+    KuduNotAuthorized,
+    KuduNotFound,
+    LimitExceeded,
+)
 from kudu_storage.table.result import ScanResult
 
 if TYPE_CHECKING:
@@ -42,12 +49,14 @@ class CopyState:
     """What a run needs to resume.
 
     Attributes:
+        source_name: The name that the last run was given. The source may have been renamed since.
         columns: The target's columns.
         altered_columns: Its columns after an alteration that may or may not have been applied.
         checkpoint: The source's last checkpoint, or None until the first snapshot is copied.
     """
 
     source_id: str
+    source_name: str
     columns: Sequence[CopiedColumn]
     altered_columns: Sequence[CopiedColumn] = ()
     checkpoint: Checkpoint | None = None
@@ -56,10 +65,10 @@ class CopyState:
 class StateRow:
     """The state of one target table. Its methods raise ClusterError."""
 
-    def __init__(self, target: Table, timeout_s: float) -> None:
+    def __init__(self, target: Table, timeout_s: float, generation: int = 0) -> None:
         self._target, self._timeout_s = target, timeout_s
         self._table = _state_table(target.client, target.num_replicas, timeout_s)
-        self._generation = 0
+        self.generation = generation       # that of this run, or 0 until it has taken over
         self._older: list[tuple[Any, ...]] = []     # the keys of earlier runs' rows
 
     def stored(self) -> CopyState | None:
@@ -71,7 +80,7 @@ class StateRow:
             fields = json.loads(text)
             columns, altered = ([CopiedColumn(**column) for column in fields[name]]
                                 for name in ("columns", "altered_columns"))
-            return CopyState(fields["source_id"], columns, altered,
+            return CopyState(fields["source_id"], fields["source_name"], columns, altered,
                              fields["checkpoint"] and Checkpoint(fields["checkpoint"]))
         except (ValueError, LookupError, TypeError) as error:
             raise BadFormat(f"the state of table {self._target.name!r} in {STATE_TABLE} is corrupt: {error}",
@@ -79,15 +88,17 @@ class StateRow:
 
     def take_over(self) -> None:
         """Make this run the one that writes to the target. Call stored() afterwards."""
+        self._forget_dropped_namesakes()
         self._older = self._rows(_SCHEMA.primary_keys())
-        self._generation = self._older[-1][1] + 1 if self._older else 1
+        self.generation = self._older[-1][1] + 1 if self._older else 1
         if not self._write("insert", [self._row(None, "")]):
             raise statuses.cluster_error(statuses.ABORTED, "another `table copy --follow` is starting on table "
                                                            f"{self._target.name!r}")
 
     def store(self, state: CopyState) -> None:
         """Store the state. Raises if another run has taken over."""
-        text = json.dumps({"source_id": state.source_id, "columns": list(map(asdict, state.columns)),
+        text = json.dumps({"source_id": state.source_id, "source_name": state.source_name,
+                           "columns": list(map(asdict, state.columns)),
                            "altered_columns": list(map(asdict, state.altered_columns)), "checkpoint": state.checkpoint})
         if len(text) > _CELLS * _CELL_BYTES:
             raise LimitExceeded(f"the source has too many tablets: its checkpoint takes {len(text)} bytes")
@@ -101,9 +112,21 @@ class StateRow:
 
     def require_own(self) -> None:
         """Raise if another run has taken over."""
-        if self._rows(_SCHEMA.primary_keys())[-1:] != [(self._target.id, self._generation)]:
+        if self._rows(_SCHEMA.primary_keys())[-1:] != [(self._target.id, self.generation)]:
             raise statuses.cluster_error(statuses.ALREADY_PRESENT, "another `table copy --follow` has taken over table "
                                                                    f"{self._target.name!r}")
+
+    def _forget_dropped_namesakes(self) -> None:
+        """Delete the rows of dropped targets that had this one's name, whose times would look like a growing lag."""
+        target = self._target
+        scan = self._table.scan(self._table["table_name"] == target.name, _SCHEMA.primary_keys())
+        for key in scan.set_timeout_ms(int(self._timeout_s * 1000)).read_all_tuples():
+            try:
+                open_table(target.client, target.name, self._timeout_s, key[0])
+            except KuduNotFound:
+                self._write("delete_ignore", [key])
+            except KuduNotAuthorized:       # it may be another user's table that was renamed
+                continue
 
     def _rows(self, columns: Sequence[str]) -> list[tuple[Any, ...]]:
         """Read the target's rows in key order. A snapshot has all acknowledged writes, even just after an election."""
@@ -111,7 +134,7 @@ class StateRow:
         return scan.set_timeout_ms(int(self._timeout_s * 1000)).read_all_tuples()
 
     def _row(self, checkpoint: Checkpoint | None, text: str) -> tuple[Any, ...]:
-        return (self._target.id, self._generation, self._target.name, None if checkpoint is None else checkpoint.time,
+        return (self._target.id, self.generation, self._target.name, None if checkpoint is None else checkpoint.time,
                 *(text[number * _CELL_BYTES:(number + 1) * _CELL_BYTES] for number in range(_CELLS)))
 
     def _write(self, kind: str, rows: Sequence[tuple[Any, ...]]) -> bool:
@@ -121,8 +144,9 @@ class StateRow:
         return not self._table.apply_arrow(data, kind, timeout=self._timeout_s).refused
 
 
-def _state_table(client: Client, num_replicas: int, timeout_s: float) -> Table:
-    async def create() -> None:
+def _state_table(client: Client, target_replicas: int, timeout_s: float) -> Table:
+    """Open or create the table. All copies share it, so it gets the cluster's default replication factor if it can."""
+    async def create(num_replicas: int | None) -> None:
         await client.cluster.catalog.create(
             STATE_TABLE, _SCHEMA, Partitions(range_columns=()), Deadline(timeout_s), num_replicas=num_replicas,
             comment="The checkpoints of `kudu-storage table copy --follow`.",
@@ -132,7 +156,10 @@ def _state_table(client: Client, num_replicas: int, timeout_s: float) -> Table:
         table = open_table(client, STATE_TABLE, timeout_s)
     except KuduNotFound:
         try:
-            client.run(create())
+            try:
+                client.run(create(None))
+            except KuduInvalidArgument:     # the cluster has too few tablet servers
+                client.run(create(target_replicas))
         except ClusterError as error:
             if error.code != statuses.ALREADY_PRESENT:
                 raise

@@ -57,6 +57,12 @@ async def definition_of(cluster: Cluster, table: TableInfo, timeout_s: float) ->
                       {tablet.id: tablet.partition for tablet in tablets})
 
 
+async def schema_version_of(cluster: Cluster, table: TableInfo, deadline: Deadline) -> int:
+    """Return a number that rises by one as each alteration of the table's columns begins. Raises ClusterError."""
+    request = pb.IsAlterTableDoneRequestPB(table={"table_id": table.id.encode()})
+    return int((await cluster.masters.call("IsAlterTableDone", request, deadline)).schema_version)
+
+
 async def create_like(cluster: Cluster, table: TableInfo, partitions: Partitions, timeout_s: float) -> TableInfo:
     """Create a table with the name, columns and properties of `table`, owned by the current user.
 

@@ -5,6 +5,7 @@
  F2  The columns that an alteration leads to are stored before it is sent, so the next run can tell if it was applied.
  F3  A table is taken as a target only if it is empty, or an earlier run has copied the same source into it.
  F4  Once it has begun, a run outlasts any failure that may pass, by resuming from the stored checkpoint.
+ F5  A run takes over only when it begins, so one that was superseded during an outage does not come back.
 """
 from __future__ import annotations
 
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
 # The errors that another attempt would only repeat.
 _FINAL: Final = frozenset({statuses.NOT_FOUND, statuses.NOT_SUPPORTED, statuses.INVALID_ARGUMENT, statuses.CORRUPTION,
                            statuses.ALREADY_PRESENT, statuses.NOT_AUTHORIZED, statuses.CONFIGURATION_ERROR})
+_EVERYTHING: Final = (b"", b"")     # as the bounds of a range
 _RETRY_S: Final = 1.0
 # The pause after each round of changes, which bounds the rate of checkpoints that the target's cluster must store.
 _ROUND_PAUSE_S: Final = 0.1
@@ -64,6 +66,7 @@ class Follower:
         self._settings, self.timeout_s = settings, timeout_s
         self._stopping = threading.Event()
         self._target_id: str | None = None      # once the run has begun
+        self._generation = 0                    # likewise
         self.copied_until: datetime.datetime | None = None
         self.count = RowCount()
         self.trouble: ClusterError | None = None
@@ -90,15 +93,18 @@ class Follower:
     def follow_once(self) -> None:
         """Resume from the stored checkpoint, and copy changes until stop() or the first error."""
         table = self._open_target()
-        row = StateRow(table, self.timeout_s)
+        row = StateRow(table, self.timeout_s, self._generation)
         state = row.stored()
         source = self._open_source(state)
         state = state or self._first_state(source, table)
-        row.take_over()     # only after the checks, so that a mistyped command does not end a good run
-        state = row.stored() or state
+        if not self._generation:
+            row.take_over()     # only after the checks, so that a mistyped command does not end a good run
+        else:
+            row.require_own()   # F5
+        state = replace(row.stored() or state, source_name=self._table_name)
         table = open_table(self._target, table.name, self.timeout_s, table.id)
         target = _Target(table, source, row, state, self.timeout_s, self.count)
-        self._target_id = table.id
+        self._target_id, self._generation = table.id, row.generation
         since = target.state.checkpoint
         self.copied_until = None if since is None else since.time
         with source.changes(since, timeout=self.timeout_s) as events:
@@ -132,11 +138,18 @@ class Follower:
         source, name = self._source, self._table_name
         if state is None:
             return source.table(name)
-        if self._target_id is None and source.table_exists(name) and source.table(name).id != state.source_id:
+        try:
+            found = open_table(source, name, self.timeout_s, state.source_id)
+        except KuduNotFound:
             raise statuses.cluster_error(
-                statuses.ALREADY_PRESENT, f"table {self._target_name!r} is a copy of another table than {name!r}, with "
-                f"ID {state.source_id}", advice="that table, another --dst_table, or drop the copy")
-        return open_table(source, name, self.timeout_s, state.source_id)
+                statuses.NOT_FOUND, f"table {self._target_name!r} is a copy of table {state.source_name!r} "
+                f"with ID {state.source_id}, which was dropped or is in another cluster",
+                advice="another --dst_table, or drop the copy") from None
+        if self._target_id is None and name != found.name and (name != state.source_name or source.table_exists(name)):
+            raise statuses.cluster_error(
+                statuses.ALREADY_PRESENT, f"table {self._target_name!r} is a copy of another table than {name!r}, "
+                f"which is now named {found.name!r}", advice="that name, another --dst_table, or drop the copy")
+        return found
 
     def _first_state(self, source: Table, target: Table) -> CopyState:
         """Check a table that has not been a target before (F3)."""
@@ -151,7 +164,7 @@ class Follower:
             raise statuses.cluster_error(
                 statuses.ALREADY_PRESENT, f"table {target.name!r} has rows, and --follow did not copy them",
                 advice="an empty table, or a --dst_table that does not exist yet")
-        return CopyState(source.id, paired(source.schema, target.schema))
+        return CopyState(source.id, self._table_name, paired(source.schema, target.schema))
 
 
 def _has_rows(table: Table) -> bool:
@@ -164,7 +177,7 @@ class _Target:
     def __init__(self, table: Table, source: Table, row: StateRow, state: CopyState, timeout_s: float,
                  count: RowCount) -> None:
         self._client, self._table, self._row, self._timeout_s, self._count = table.client, table, row, timeout_s, count
-        self._source_hashing = source.info.partition_schema.hash_dimensions
+        self._source = source
         self.state = state
         self._is_own = False        # whether the last step has shown that no other run has taken over
         self._store(self._with_current_columns(state))
@@ -182,8 +195,8 @@ class _Target:
             case Deleted(keys):
                 self._write(keys.schema, keys.blocks, "delete_ignore")
             case SchemaChanged(schema, previous):
-                if previous is None and _has_rows(self._table):
-                    self._drop_ranges((b"", b""))
+                if previous is None:
+                    self._prepare_for_snapshot()
                 self._alter_columns(schema)
             case RangeDropped():
                 self._drop_ranges(event.encoded)
@@ -223,9 +236,19 @@ class _Target:
         self._alter(attribute_steps(self._table.schema, source))
 
     # -- ranges --------------------------------------------------------------------------------------------------------
-    def _ranges_within(self, bounds: Bounds) -> list[Bounds]:
-        """Return the target's ranges that overlap these bounds."""
-        tablets = self._client.run(definition_of(self._client.cluster, self._table.info, self._timeout_s)).tablets
+    def _prepare_for_snapshot(self) -> None:
+        """Remove the rows of an unfinished snapshot, and the ranges that the source lacks."""
+        if _has_rows(self._table):
+            self._drop_ranges(_EVERYTHING)
+            return
+        wanted = self._ranges_within(self._source, _EVERYTHING)
+        for bounds in self._ranges_within(self._table, _EVERYTHING):
+            if bounds not in wanted:
+                self._drop_ranges(bounds)
+
+    def _ranges_within(self, table: Table, bounds: Bounds) -> list[Bounds]:
+        """Return a table's ranges that overlap these bounds."""
+        tablets = table.client.run(definition_of(table.client.cluster, table.info, self._timeout_s)).tablets
         return sorted({(one.range_start, one.range_end) for one in tablets.values()
                        if (not bounds[1] or one.range_start < bounds[1])
                        and (not one.range_end or bounds[0] < one.range_end)})
@@ -237,17 +260,18 @@ class _Target:
             self._write(keys.schema, keys.blocks(), "delete_ignore")
             return
         steps = []
-        for start, end in self._ranges_within(bounds):
+        for start, end in self._ranges_within(table, bounds):
             steps.append(Step(type=pb.AlterTableRequestPB.DROP_RANGE_PARTITION))
             key_range(table.info, start, end).put(table.info.client_schema, steps[-1].drop_range_partition.range_bounds)
         self._alter(steps)
 
     def _add_range(self, added: RangeAdded) -> None:
-        if (present := self._ranges_within(added.encoded)) == [added.encoded]:
+        if (present := self._ranges_within(self._table, added.encoded)) == [added.encoded]:
             return
         if present:     # the target was created with other ranges, which are empty
             self._drop_ranges(added.encoded)
         table, hashing = self._table.info, added.hash_dimensions
+        is_usual = hashing == self._source.info.partition_schema.hash_dimensions
         self._alter([add_range_step(table, replace(
             key_range(table, *added.encoded),
-            hashed=None if hashing == self._source_hashing else hash_levels(table, hashing)))])
+            hashed=None if is_usual else hash_levels(table, hashing)))])

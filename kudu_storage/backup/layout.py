@@ -11,7 +11,7 @@ from __future__ import annotations
 import datetime
 import re
 from typing import Final
-from urllib.parse import quote_plus
+from urllib.parse import quote_plus, unquote_plus
 
 METADATA: Final = ".kudu-metadata.json"
 MANIFEST: Final = ".kudu-storage.json"
@@ -24,6 +24,11 @@ _NAME_BYTES_MAX: Final = 255 - 33       # what a file name has left beside the t
 def encoded_name(table_name: str) -> str:
     """Encode a table's name as Java's URLEncoder does, and cut it to fit into a directory's name."""
     return quote_plus(table_name, safe="*").replace("~", "%7E")[:_NAME_BYTES_MAX]
+
+
+def decoded_name(encoded: str) -> str | None:
+    """Return the name of a table from that of its directory, or None if it may have been cut."""
+    return unquote_plus(encoded) if len(encoded) < _NAME_BYTES_MAX else None
 
 
 def part_name(number: int, tablet_id: str) -> str:

@@ -1,7 +1,7 @@
 """Restores a table from a chain of backups.
 
  E1  The rows are written to a table under a temporary name, which gets its own name only when it is complete.
- E2  A restore that fails drops that table. If it was killed, the next restore to the same name does.
+ E2  A restore that fails drops that table, unless it has all rows. The next restore to that name drops what is left.
 """
 from __future__ import annotations
 
@@ -109,9 +109,10 @@ def restore_chain(client: Client, chain: Sequence[StoredBackup], *, new_table_na
         for backup in chain:
             write_all(client, table, replay.deletes(backup), "delete_ignore", timeout_s, count)
             write_all(client, table, replay.upserts(backup), "upsert", timeout_s, count)
-        return client.table_from(client.run(alter(
-            client.cluster, table, _completion(stored, name, restore_owner=restore_owner), timeout_s)))
     except BaseException as error:
+        if table is None and isinstance(error, ClusterError) and error.code == statuses.ALREADY_PRESENT:
+            error.advice = f"wait for the other restore of {name!r}, or --new_table_name"
+            raise
         own_id = None if table is None else table.id
         try:
             client.run(_drop(client.cluster, wanted.name, own_id, min(timeout_s, _CLEAN_UP_S)))
@@ -119,6 +120,14 @@ def restore_chain(client: Client, chain: Sequence[StoredBackup], *, new_table_na
             error.add_note(f"the incomplete table {wanted.name!r} may remain; the next restore of {name!r} drops it")
         if isinstance(error, ClusterError | CorruptionError):
             error.intact = None     # it counted rows that are gone now
+        raise
+    try:
+        return client.table_from(client.run(alter(
+            client.cluster, table, _completion(stored, name, restore_owner=restore_owner), timeout_s)))
+    except ClusterError as error:
+        if error.code != statuses.NOT_FOUND:        # which means that a later restore has dropped it
+            error.intact = f"all rows are restored, in table {wanted.name!r} unless it was renamed"
+            error.advice = "`table rename_table`, before another restore to this name drops that table"
         raise
 
 
@@ -132,8 +141,10 @@ def _verify(chain: Sequence[StoredBackup]) -> None:
 
 
 def _temporary_name(name: str) -> str:
+    """Return a name that is no shorter, so that the masters refuse one that is too long before any row is written."""
     encoded = name.encode()
-    return f"{encoded[:_NAME_BYTES_KEPT].decode(errors='ignore')}_incomplete_restore_{crc32c(encoded):08x}"
+    kept, suffix = encoded[:_NAME_BYTES_KEPT].decode(errors="ignore"), f"_incomplete_restore_{crc32c(encoded):08x}"
+    return kept + suffix.rjust(len(encoded) - len(kept.encode()), "_")
 
 
 def _completion(stored: TableInfo, name: str, *, restore_owner: bool) -> pb.AlterTableRequestPB:

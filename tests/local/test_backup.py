@@ -1,12 +1,15 @@
 """`table backup` and `table restore`: a restored table equals the original, and nothing incomplete passes."""
 from __future__ import annotations
 
+import asyncio
 import datetime
 import errno
 import itertools
 import os
 import shutil
+import tarfile
 from pathlib import Path
+from types import SimpleNamespace
 
 import pyarrow.parquet
 import pytest
@@ -17,13 +20,23 @@ from table_histories import all_types, altered, contents, counted, hashed_ranges
 
 import kudu_storage.client as kudu
 from consensus.local.tables import create_table
-from kudu_storage.backup import backing_up, backup_table, restore_table
+from kudu_storage.backup import backing_up, backup_table, restore_table, restoring
 from kudu_storage.backup.parts import PartWriter
 from kudu_storage.client.cluster import statuses
+from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.tablet_scan import TabletScan
-from kudu_storage.errors import CheckpointExpired, CorruptionError, DiskError, KuduAborted, NotFound
+from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.errors import (
+    CheckpointExpired,
+    ClusterError,
+    CorruptionError,
+    DiskError,
+    InvalidArgument,
+    KuduAborted,
+    NotFound,
+)
 
-GOLDEN = Path(__file__).resolve().parents[1] / "golden/backup"
+GOLDEN = Path(__file__).resolve().parents[1] / "golden/backup/backups.tar.gz"
 NUMBERS = itertools.count()
 on_ours = pytest.mark.parametrize("cluster", ["ours"], indirect=True)
 
@@ -50,6 +63,14 @@ def client(cluster):
         yield client
 
 
+@pytest.fixture(scope="module")
+def golden(tmp_path_factory):
+    """The backups that Kudu's job wrote."""
+    with tarfile.open(GOLDEN) as archive:
+        archive.extractall(directory := tmp_path_factory.mktemp("golden"), filter="data")
+    return directory
+
+
 def small_table(client, **columns):
     table = create_table(client, f"small{next(NUMBERS)}", {"id": "int64 key", "v": "string", **columns})
     write(table, "insert", *({"id": key, "v": f"row {key}"} for key in range(3)))
@@ -68,14 +89,14 @@ def files_in(directory):
     ("ours", all_types), ("ours", ranges), ("ours", counted),
     pytest.param("real", all_types, marks=pytest.mark.interop),
     pytest.param("real", hashed_ranges, marks=pytest.mark.interop)], indirect=["cluster"])
-def test_a_table_is_restored_from_our_backups_and_from_those_of_kudus_job(client, history, tmp_path):
+def test_a_table_is_restored_from_our_backups_and_from_those_of_kudus_job(client, history, golden, tmp_path):
     states = [(backup_table(client.table(name), tmp_path), contents(client.table(name)))
               for name in history(client, history.__name__)]
     (first, at_first), (second, _), (last, at_last) = states
     assert (first.since, second.since, last.since) == (None, first.time, second.time)
     assert contents(restored(client, tmp_path)) == at_last
     assert contents(restored(client, tmp_path, at=second.time - datetime.timedelta(microseconds=1))) == at_first
-    theirs = restored(client, GOLDEN, history.__name__)
+    theirs = restored(client, golden, history.__name__)
     assert contents(theirs, with_owner=False) == contents(client.table(history.__name__), with_owner=False)
 
 
@@ -198,6 +219,85 @@ def test_a_backup_is_discarded_if_columns_exchange_their_names_meanwhile(client,
     assert files_in(tmp_path) == []
 
 
+def test_a_backup_is_discarded_if_a_migration_is_rolled_back_meanwhile(client, tmp_path, cluster):
+    table = small_table(client)
+
+    def backup_during(*alterations):
+        def alter(rows):
+            with cluster.connect() as other:
+                for alteration in alterations:
+                    altered(other.table(table.name), alteration)
+        return backup_table(table, tmp_path, full=True, progress=alter)
+
+    with pytest.raises(KuduAborted, match="altered more than once during the backup"):
+        backup_during(lambda it: (it.alter_column("v", "old"), it.add_column("v", kudu.string)),
+                      lambda it: (it.drop_column("v"), it.alter_column("old", "v")))
+    assert files_in(tmp_path) == []
+    assert backup_during(lambda it: it.add_column("harmless", kudu.int8)).rows == 3
+
+
+def test_the_time_of_a_backup_is_after_the_clock_of_the_fastest_leader():
+    clocks = {"slow": itertools.count(1000), "fast": itertools.count(5000)}     # in milliseconds
+
+    class SkewedCluster(Cluster):
+        def __init__(self):
+            self.latest_timestamp = 0
+
+        async def clock_of(self, server, timeout_s=None):
+            return from_micros(next(clocks[server]) * 1000)
+
+    tablets = [SimpleNamespace(replicas=[server], usable_leader=lambda server=server: server) for server in clocks]
+    assert asyncio.run(backing_up._next_millisecond(SkewedCluster(), tablets, SimpleNamespace(left_s=60))) == 5001
+
+
+@on_ours
+def test_tables_whose_directories_have_the_same_cut_name_are_told_apart(client, tmp_path):
+    tables = [altered(small_table(client), lambda it, end=end: it.rename("表" * 25 + end)) for end in "ab"]
+    write(tables[1], "delete", {"id": 0})
+    backups = [backup_table(table, tmp_path) for table in tables]
+    backup_table(short := small_table(client), tmp_path)
+    assert [restored(client, tmp_path, table.name).count() for table in tables] == [3, 2]
+    with pytest.raises(InvalidArgument, match=r"several tables.*表a', '表+b'"):
+        restored(client, tmp_path, at=backups[1].time)
+    flip(backups[0].path / ".kudu-metadata.json")
+    with pytest.raises(CorruptionError):
+        restored(client, tmp_path, tables[0].name)
+    assert restored(client, tmp_path, short.name).count() == 3
+
+
+@on_ours
+def test_a_restore_that_cannot_get_its_name_fails_early_or_keeps_its_rows(cluster, client, tmp_path):
+    backup_table(small_table(client), tmp_path)
+    with pytest.raises(ClusterError, match="longer than"):
+        restore_table(client, tmp_path, new_table_name="é" * 128 + "x", progress=lambda rows: pytest.fail("too late"))
+    assert restore_table(client, tmp_path, new_table_name="é" * 128).count() == 3
+
+    def take_the_name(rows):
+        with cluster.connect() as other:
+            if not other.table_exists("taken"):
+                create_table(other, "taken", {"id": "int8 key"})
+
+    with pytest.raises(ClusterError, match="all rows are restored") as raised:
+        restore_table(client, tmp_path, new_table_name="taken", progress=take_the_name)
+    [kept] = client.list_tables("taken_incomplete")
+    assert kept in str(raised.value) and client.table(kept).count() == 3
+
+
+@on_ours
+def test_a_restore_that_loses_the_race_to_create_its_table_spares_the_winners(client, tmp_path, monkeypatch):
+    backup_table(small_table(client), tmp_path)
+    create_like = restoring.create_like
+
+    async def after_another(*arguments):
+        await create_like(*arguments)
+        return await create_like(*arguments)
+
+    monkeypatch.setattr(restoring, "create_like", after_another)
+    with pytest.raises(ClusterError, match="wait for the other restore"):
+        restore_table(client, tmp_path, new_table_name="raced")
+    assert len(client.list_tables("raced_incomplete")) == 1
+
+
 @on_ours
 def test_a_tablet_whose_scan_fails_midway_is_written_again(client, tmp_path, monkeypatch):
     table, next_batch = small_table(client), TabletScan.next_batch
@@ -267,8 +367,8 @@ def test_no_chain_is_restored_of_which_a_file_is_missing_or_changed(client, tmp_
 
 
 @on_ours
-def test_faults_in_the_backups_of_kudus_job_are_found_without_a_manifest(client, tmp_path):
-    directory = Path(shutil.copytree(source := next(GOLDEN.glob("*-counted")), tmp_path / source.name))
+def test_faults_in_the_backups_of_kudus_job_are_found_without_a_manifest(client, golden, tmp_path):
+    directory = Path(shutil.copytree(source := next(golden.glob("*-counted")), tmp_path / source.name))
     first, _, last = sorted(directory.iterdir())
     part, tables = next(first.glob("part-*")), client.list_tables()
     data = part.read_bytes()

@@ -18,11 +18,12 @@ from table_histories import all_types, altered, contents, counted, hashed_ranges
 
 import kudu_storage.client as kudu
 from consensus.local.tables import create_table
-from kudu_storage.backup import following
+from kudu_storage.backup import copy_state, following
 from kudu_storage.backup.copy_state import StateRow
 from kudu_storage.backup.following import Follower
 from kudu_storage.client.administration.table_copy import CopySettings
-from kudu_storage.errors import KuduNotSupported
+from kudu_storage.client.cluster.catalog import Catalog
+from kudu_storage.errors import ClusterError, KuduNotSupported
 
 
 @pytest.fixture(scope="module")
@@ -88,6 +89,23 @@ def test_a_copy_follows_its_source_however_often_it_is_killed(clients, history):
         assert_equal(source.table(current), target.table(name))
 
 
+@pytest.mark.interop
+def test_a_copy_follows_a_source_on_kudus_servers(clients):
+    target = clients[1]
+    with new_cluster("real", 1) as cluster, cluster.connect() as source:
+        for name in hashed_ranges(source, "from Kudu"):
+            catch_up((source, target), "from Kudu", "from Kudu")
+            assert_equal(source.table(name), target.table("from Kudu"))
+        table = altered(source.table(name), lambda it: it.add_column("newest", kudu.int8))
+        catch_up((source, target), name, "from Kudu")
+        table = altered(table, lambda it: it.drop_column("newest"))
+        with pytest.raises(KuduNotSupported, match="add any nullable column"):
+            catch_up((source, target), name, "from Kudu")
+        table = altered(table, lambda it: it.add_column("newer", kudu.int8))
+        catch_up((source, target), name, "from Kudu")
+        assert_equal(table, target.table("from Kudu"))
+
+
 def test_a_row_that_a_killed_run_copied_is_gone_once_the_source_has_deleted_it(clients):
     source, target = clients
     table = create_table(source, "short lived", {"id": "int64 key"},
@@ -118,6 +136,68 @@ def test_a_run_that_takes_over_resumes_from_what_the_other_has_done_until_then(c
     catch_up(clients, table.name, table.name)
     copy, states = target.table(table.name), target.table("kudu_storage_copies")
     assert rows_of(copy) == [] and states.scan(states["table_id"] == copy.id).count() == 1
+
+
+def test_a_superseded_run_does_not_take_the_copy_back_when_it_retries(clients):
+    source, target = clients
+    name = create_table(source, "superseded", {"id": "int64 key"}).name
+    first, second = (Follower(source, name, target, name, CopySettings(), 60) for _ in range(2))
+    for follower in (first, first, second):
+        catch_up(clients, name, name, follower=follower)
+    with pytest.raises(ClusterError, match="has taken over"):
+        catch_up(clients, name, name, follower=first)
+    assert catch_up(clients, name, name, follower=second)
+
+
+def test_a_run_that_names_another_source_is_refused_and_ends_no_other(clients):
+    source, target = clients
+    table = create_table(source, "named", {"id": "int64 key"})
+    running = Follower(source, "named", target, "named", CopySettings(), 60)
+    catch_up(clients, "named", "named", follower=running)
+    altered(table, lambda it: it.rename("renamed"))
+    create_table(source, "named", {"id": "int64 key"})
+    for name in ("mistyped", "named"):
+        with pytest.raises(ClusterError, match="now named 'renamed'"):
+            catch_up(clients, name, "named")
+    assert catch_up(clients, "named", "named", follower=running) and catch_up(clients, "renamed", "named")
+    source.delete_table("renamed")
+    with pytest.raises(ClusterError, match=r"copy of table 'renamed'.*which was dropped"):
+        catch_up(clients, "named", "named")
+
+
+def test_a_prepared_target_loses_the_ranges_that_the_source_lacks(clients):
+    for client, starts in zip(clients, ([0], [0, 50]), strict=True):
+        partitioning = kudu.Partitioning().set_range_partition_columns("id")
+        for start in starts:
+            partitioning.add_range_partition({"id": start}, {"id": start + 10})
+        create_table(client, "extra range", {"id": "int64 key"}, partitioning=partitioning)
+    catch_up(clients, "extra range", "extra range")
+    assert_equal(*(client.table("extra range") for client in clients))
+
+
+def test_the_row_of_a_dropped_target_goes_with_the_next_copy_to_its_name(clients):
+    source, target = clients
+    name = create_table(source, "again", {"id": "int64 key"}).name
+    catch_up(clients, name, name)
+    renamed = altered(target.table(name), lambda it: it.rename("set aside"))
+    catch_up(clients, name, name)
+    target.delete_table(name)
+    catch_up(clients, name, name)
+    states = target.table("kudu_storage_copies")
+    assert set(states.scan(states["table_name"] == name, ["table_id"]).read_all_tuples()) == {
+        (renamed.id,), (target.table(name).id,)}
+
+
+def test_checkpoints_get_the_default_replication_factor_unless_servers_are_too_few(clients, monkeypatch):
+    table, create, asked = create_table(clients[1], "one replica", {"id": "int64 key"}), Catalog.create, []
+
+    def with_a_default_of_three(*arguments, num_replicas, **options):
+        asked.append(num_replicas)
+        return create(*arguments, num_replicas=num_replicas or 3, **options)
+
+    monkeypatch.setattr(copy_state, "STATE_TABLE", "other checkpoints")
+    monkeypatch.setattr(Catalog, "create", with_a_default_of_three)
+    assert StateRow(table, 60).stored() is None and asked == [None, 1]
 
 
 def test_columns_are_followed_by_their_ids(clients):

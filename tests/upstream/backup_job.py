@@ -1,16 +1,16 @@
 """Checks that Kudu's backup job and `table backup` restore each other's backups.
 
-    python tests/upstream/backup_job.py --spark SPARK_HOME --class-path JARS [--engine ours|real] [--keep DIR]
+    python tests/upstream/backup_job.py --spark SPARK_HOME --class-path JARS [--engine ours|real] [--keep FILE]
 
 JARS has the job's classes and what they need; tests/golden/backup/README.md says how to build them. One JVM runs all
-jobs. With --keep, the backups that the job wrote are copied to DIR.
+jobs. With --keep, the backups that the job wrote are packed into FILE, a .tar.gz.
 """
 from __future__ import annotations
 
 import argparse
-import shutil
 import subprocess
 import sys
+import tarfile
 import tempfile
 from pathlib import Path
 
@@ -45,7 +45,8 @@ def main() -> None:
         for history in HISTORIES:
             check(client, history, job, Path(directory))
         if arguments.keep:
-            shutil.copytree(Path(directory, "theirs"), arguments.keep, dirs_exist_ok=True)
+            with tarfile.open(arguments.keep, "w:gz") as archive:
+                archive.add(Path(directory, "theirs"), ".")
 
 
 def check(client, history, job, directory):
