@@ -48,7 +48,7 @@ def can_run(block: Block) -> bool:
     code = re.sub(r"#.*", "", block.text)
     if "kudu.connect(" in code and "KUDU_MASTER" not in os.environ:
         return False
-    return all(importlib.util.find_spec(name) for name in ("pandas", "polars", "pyarrow") if name in code)
+    return all(importlib.util.find_spec(name) for name in ("duckdb", "pandas", "polars", "pyarrow") if name in code)
 
 
 def with_free_addresses(text: str) -> str:
@@ -77,7 +77,8 @@ def environment(folder: Path) -> dict[str, str]:
     return {**os.environ, "PATH": f"{commands}{os.pathsep}{os.environ.get('PATH', os.defpath)}"}
 
 
-@pytest.mark.parametrize("page", ["README.md", *(f"docs/{name}.md" for name in GUIDES)])
+@pytest.mark.parametrize("page", [pytest.param("README.md", marks=pytest.mark.frames),
+                                  *(f"docs/{name}.md" for name in GUIDES)])
 def test_samples_run_in_order_and_print_what_the_page_says(page: str, tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, __file__, page], cwd=tmp_path, capture_output=True, text=True, timeout=300,
                           env={**environment(tmp_path), "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
