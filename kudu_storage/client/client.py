@@ -11,6 +11,7 @@ import os
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from concurrent.futures import Future
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
@@ -77,16 +78,20 @@ class Client(BaseClient):
         encryption_policy: Which connections must be encrypted, as one of the `ENCRYPTION_` constants.
         jwt: A JSON Web Token to authenticate with.
         trusted_certificates: The CA certificates (PEM) of the servers to which the JWT may be sent.
+        negotiation_timeout_ms: The timeout for opening and negotiating a connection. The default is 10 seconds.
     """
 
     def __init__(self, addr_or_addrs: str | Iterable[str], admin_timeout_ms: float | None = None,
                  rpc_timeout_ms: float | None = None, sasl_protocol_name: str | None = None,
                  require_authentication: bool = False, encryption_policy: int = ENCRYPTION_OPTIONAL,
-                 jwt: str | None = None, trusted_certificates: Iterable[str | bytes] | None = None) -> None:
+                 jwt: str | None = None, trusted_certificates: Iterable[str | bytes] | None = None, *,
+                 negotiation_timeout_ms: float | None = None) -> None:
         super().__init__(
             Client, addr_or_addrs, (admin_timeout_ms or 30_000) / 1000, (rpc_timeout_ms or 10_000) / 1000,
             sasl_protocol_name=sasl_protocol_name, require_authentication=require_authentication,
             encryption_policy=encryption_policy, jwt=jwt, trusted_certificates=trusted_certificates)
+        if negotiation_timeout_ms is not None:
+            self._options = replace(self._options, connect_s=negotiation_timeout_ms / 1000)
         self._sessions: WeakMembers[Session] = WeakMembers()
         self._databases: dict[int, Database] = {}       # of sql(), by process: DuckDB's threads do not survive a fork
         self._row_estimates: dict[str, tuple[float, int | None]] = {}       # see scan_source.py

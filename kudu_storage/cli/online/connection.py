@@ -92,7 +92,8 @@ class Connection:
 
         timeout_ms = round(self.timeout_s * 1000)
         return Client([str(master) for master in masters], timeout_ms, timeout_ms, self.sasl_protocol_name,
-                      self.require_authentication, self.encryption_policy, self.jwt, self.trusted_certificates)
+                      self.require_authentication, self.encryption_policy, self.jwt, self.trusted_certificates,
+                      negotiation_timeout_ms=self.negotiation_s * 1000)
 
     def deadline(self) -> Deadline:
         """Return the deadline for one operation on an open cluster."""
