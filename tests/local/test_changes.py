@@ -165,6 +165,18 @@ def test_ddl_within_a_round_leaves_an_exact_copy(table, mirror, ddl, is_killed):
     assert len(mirror.ranges) == (1 if ddl == "drop_range" else 2)
 
 
+def test_columns_that_exchange_their_names_and_back_within_a_round_keep_their_values(table):
+    mirror = Mirror()
+    with table.changes(follow=False) as stream:
+        mirror.apply_until(stream, SchemaChanged)
+        swap_names(table)
+        for _ in range(4):
+            mirror.apply_until(stream, Upserted)
+        swap_names(table)
+        mirror.apply_until(stream, Checkpoint)
+    assert mirror.rows() == rows_of(table)
+
+
 def test_a_killed_consumer_keeps_no_row_that_was_inserted_and_deleted_since_its_checkpoint(table, mirror):
     alter(table, add_range(200))
     upsert(table, [1, 201])

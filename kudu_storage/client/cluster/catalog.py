@@ -3,7 +3,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -151,9 +151,9 @@ class Catalog:
         await self.until_altered(table.id, deadline)
         self._cluster.locations.forget(table.id)
 
-    async def until_altered(self, table_id: str, deadline: Deadline) -> None:
-        """Wait until no alteration of the table is in progress."""
-        await self._until_done("IsAlterTableDone", table_id, deadline)
+    async def until_altered(self, table_id: str, deadline: Deadline) -> int:
+        """Wait until no alteration of the table is in progress. Returns its schema version, which each one raises."""
+        return int((await self._until_done("IsAlterTableDone", table_id, deadline)).schema_version)
 
     async def statistics(self, table_id: str, deadline: Deadline) -> pb.GetTableStatisticsResponsePB:
         """Return the table's size on disk and its live row count."""
@@ -163,11 +163,12 @@ class Catalog:
         return told
 
     # -- how -----------------------------------------------------------------------------------------------------------
-    async def _until_done(self, method: str, table_id: str, deadline: Deadline) -> None:
+    async def _until_done(self, method: str, table_id: str, deadline: Deadline) -> Any:
         request = self._masters.request(method)
         request.table.table_id = table_id.encode()
-        while not (await self._masters.call(method, request, deadline)).done:
+        while not (told := await self._masters.call(method, request, deadline)).done:
             await deadline.pause("the tablets are not ready", method, at_most_s=_POLL_S_MAX)
+        return told
 
 
 def _with_context(error: ClusterError, context: str) -> ClusterError:

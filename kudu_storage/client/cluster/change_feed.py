@@ -2,8 +2,8 @@
 
  F1  A round's end is picked before the master lists the tablets, so no tablet with earlier rows is missed.
  F2  A server matches a scan's columns by name, and its schema may be newer than the one that the master reports during
-     an alteration. So a round that had events ends only when no alteration is in progress and the schema is still the
-     round's. Otherwise the round is repeated, which replaces any values that came from the wrong column.
+     an alteration. So a round that had events ends only when no alteration is in progress and the schema version is
+     unchanged. Otherwise the round is repeated, which replaces any values that came from the wrong column.
      Replicas with an older schema are not read (cluster/tablet_scan.S10).
  F3  A scan that fails because a tablet or a column is gone repeats the round too. Other errors reach the consumer, and
      its next call repeats the round.
@@ -26,7 +26,7 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
-from kudu_storage.client.cluster.tablets import Tablet
+from kudu_storage.client.cluster.tablets import Tablet, TabletMap
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import ClusterError, KuduInvalidArgument, KuduNotFound
 
@@ -64,6 +64,7 @@ class ChangeFeed:
         self._watch = ChangeWatch(cluster, table)
         self._tablets: dict[str, Tablet] = {}
         self._schema: Schema | None = None  # as the master last told it
+        self._schema_version = 0
         self._schema_time = 0               # a hybrid time after the alterations that led to it
         self._reading: _Reading | None = None
         self._is_due = True                 # the next round begins without a wait
@@ -85,7 +86,7 @@ class ChangeFeed:
             await self._abandon()
             if is_ancient(error):
                 raise self.rounds.expired(str(error)) from None
-            if not isinstance(error, KuduInvalidArgument | KuduNotFound) or not await self._was_altered(reading.round):
+            if not isinstance(error, KuduInvalidArgument | KuduNotFound) or not await self._is_outdated(reading.round):
                 raise
 
     async def close(self) -> None:
@@ -115,6 +116,16 @@ class ChangeFeed:
 
     async def _look_up(self) -> Layout:
         """Ask the master for the table as it is now."""
+        if self._schema is None or (found := await self._fetch()).table.schema != self._schema:
+            version = await self._settled_version()     # first, so that any later alteration has another (F2)
+            found = await self._fetch()
+            await self._read_clocks()
+            self._schema, self._schema_version = found.table.schema, version
+            self._schema_time = self.cluster.latest_timestamp + 1
+        return Layout(found.table.name, found.partition_schema, {
+            tablet.id: (tablet.partition.range_start, tablet.partition.range_end) for tablet in found.tablets})
+
+    async def _fetch(self) -> TabletMap:
         now = asyncio.get_running_loop().time()
         try:
             found = await self.cluster.locations.map_of(self._table, Deadline(self._timeout_s), newer_than=now)
@@ -122,11 +133,7 @@ class ChangeFeed:
             raise self._dropped() from error
         self._table, self._looked_up_at = found.table, now
         self._tablets = {tablet.id: tablet for tablet in found.tablets}
-        if found.table.schema != self._schema:
-            await self._read_clocks()
-            self._schema, self._schema_time = found.table.schema, self.cluster.latest_timestamp + 1
-        return Layout(found.table.name, found.partition_schema, {
-            tablet.id: (tablet.partition.range_start, tablet.partition.range_end) for tablet in found.tablets})
+        return found
 
     def _dropped(self) -> ClusterError:
         return statuses.cluster_error(statuses.NOT_FOUND, f"table {self._table.name!r} with ID {self._table.id} was "
@@ -190,23 +197,25 @@ class ChangeFeed:
         elif reading.unchecked:
             changed = await self._watch.maybe_changed(reading.unchecked, round_.since, round_.until)
             reading.scans, reading.unchecked = [self._scan(round_, changed, is_diff=True)], []
-        elif self.rounds.is_pinned and (await self._settled_table()).schema != round_.layout.schema:      # F2
+        elif self.rounds.is_pinned and await self._was_altered():      # F2
             self._reading = None
         else:
             self.rounds.finish(round_)
             self._reading, self._is_due = None, not self.rounds.follows
 
-    async def _settled_table(self) -> TableInfo:
-        """Return the table once all its tablets have the same schema."""
-        deadline = Deadline(self._timeout_s)
+    async def _settled_version(self) -> int:
+        """Return the table's schema version, once all its tablets have it."""
         try:
-            await self.cluster.catalog.until_altered(self._table.id, deadline)
-            return await self.cluster.open_table(self._table.name, deadline, table_id=self._table.id)
+            return await self.cluster.catalog.until_altered(self._table.id, Deadline(self._timeout_s))
         except KuduNotFound as error:
             raise self._dropped() from error
 
-    async def _was_altered(self, round_: Round) -> bool:
-        """Return whether the table has another schema than the round, or has lost one of its tablets."""
-        await self._settled_table()
-        layout = await self._look_up()
-        return layout.schema != round_.layout.schema or not round_.layout.tablets.keys() <= layout.tablets.keys()
+    async def _was_altered(self) -> bool:
+        """Return whether the table was altered since its schema was looked up. If so, that schema is forgotten."""
+        if await self._settled_version() != self._schema_version:
+            self._schema = None
+        return self._schema is None
+
+    async def _is_outdated(self, round_: Round) -> bool:
+        """Return whether the table was altered, or has lost one of the round's tablets."""
+        return await self._was_altered() or not round_.layout.tablets.keys() <= (await self._look_up()).tablets.keys()
