@@ -160,8 +160,9 @@ def _few_rows(point: ReadPoint, projection: Projection, selection: Selection, re
               waits: bool) -> list[ColumnBlock] | None:
     try:
         if (keys := selection.keys) is None:
-            short = _short_range(point, projection, selection)
-            return short and short.read(point.view, point.snapshot, reader, _layout(reader), waits=waits)
+            if (short := _short_range(point, projection, selection)) is None:
+                return None
+            return short.read(point.view, point.snapshot, reader, _layout(reader), waits=waits)
         if len(keys) > ROWS_MAX:
             return None
         block, end = reader.find(point.view.keyed, point.snapshot, keys)
