@@ -6,7 +6,7 @@
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int8_t, int16_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc, qsort
-from libc.string cimport memcmp, memcpy
+from libc.string cimport memcmp, memcpy, memset
 
 from kudu_storage._native.columns.block cimport KIND_FIXED
 from kudu_storage._native.columns.block_bloom cimport BLOOM_BUCKET_BYTES, BLOOM_SEED_BYTES, bloom_may_hold
@@ -129,23 +129,27 @@ cdef bint _holds(const Test* test, const uint8_t* cell, size_t size) noexcept no
 
 # -- whole columns -----------------------------------------------------------------------------------------------------
 cdef void _in_range(const Test* test, const uint8_t* values, int64_t count, uint8_t* picked) noexcept nogil:
-    cdef int64_t row, low = test.low, high = test.high
+    """The bounds are narrowed to the cells' type, or the compiler would widen each cell and not vectorize."""
+    cdef int64_t row, greatest = INT64_MAX >> (64 - 8 * test.width)
+    cdef int64_t low = max(test.low, -greatest - 1), high = min(test.high, greatest)
     cdef const int64_t* longs = <const int64_t*> values
     cdef const int32_t* ints = <const int32_t*> values
     cdef const int16_t* shorts = <const int16_t*> values
     cdef const int8_t* bytes = <const int8_t*> values
-    if test.width == 8:
+    if low > high:
+        memset(picked, 0, <size_t> count)
+    elif test.width == 8:
         for row in range(count):
-            picked[row] &= (longs[row] >= low) & (longs[row] <= high)
+            picked[row] &= <uint64_t> longs[row] - <uint64_t> low <= <uint64_t> high - <uint64_t> low
     elif test.width == 4:
         for row in range(count):
-            picked[row] &= (ints[row] >= low) & (ints[row] <= high)
+            picked[row] &= (ints[row] >= <int32_t> low) & (ints[row] <= <int32_t> high)
     elif test.width == 2:
         for row in range(count):
-            picked[row] &= (shorts[row] >= low) & (shorts[row] <= high)
+            picked[row] &= (shorts[row] >= <int16_t> low) & (shorts[row] <= <int16_t> high)
     else:
         for row in range(count):
-            picked[row] &= (bytes[row] >= low) & (bytes[row] <= high)
+            picked[row] &= (bytes[row] >= <int8_t> low) & (bytes[row] <= <int8_t> high)
 
 
 cdef void _compare_reals(const Test* test, const uint8_t* values, int64_t count, uint8_t* picked) noexcept nogil:

@@ -20,6 +20,7 @@ from kudu_storage.errors import InvalidArgument
 
 cdef enum:
     ROWS_A_RUN = 24             # what starting a run costs, in rows read
+    BYTE_SUM_ROWS = 240         # a multiple of 16 whose sum fits in a byte
 
 
 # -- runs of picked rows -----------------------------------------------------------------------------------------------
@@ -36,9 +37,20 @@ cdef bint next_run(const uint8_t* picked, int64_t count, int64_t at, int64_t* fi
 
 
 cdef bint runs_are_few(const uint8_t* picked, int64_t count) noexcept nogil:
-    cdef int64_t at = 0, first = 0, cost = 0
-    while cost < count and next_run(picked, count, at, &first, &at):
-        cost += at - first + ROWS_A_RUN
+    """Counts without branches, since the ends of runs cannot be predicted, and in bytes, which vectorize best."""
+    cdef int64_t at = 1, end, i, cost
+    cdef uint8_t rows, runs
+    if count == 0:
+        return False
+    cost = picked[0] * (1 + ROWS_A_RUN)
+    while at < count and cost < count:
+        rows = runs = 0
+        end = min(at + BYTE_SUM_ROWS, count)
+        for i in range(at, end):
+            rows += picked[i]
+            runs += picked[i] & (picked[i - 1] ^ 1)
+        cost += rows + runs * ROWS_A_RUN
+        at = end
     return cost < count
 
 
