@@ -269,7 +269,7 @@ class CatalogManager:
 
 def _catalog_options(flags: Flags) -> TabletOptions:
     options = tablet_options(flags)
-    return replace(options, timing=replace(options.timing, rest_us=0))
+    return replace(options, timing=replace(options.timing, rest_us=0, copies_to_lagging_peers=True))
 
 
 def _check_id(tablet_id: str) -> None:

@@ -113,11 +113,11 @@ def resume_heartbeats(s: State) -> None:
 
 
 def beyond_log(s: State, p: Progress) -> None:
-    """Handle a peer that needs operations removed by log GC. A tablet's master evicts it; otherwise it gets a snapshot.
+    """Handle a peer that needs operations removed by log GC. A tablet's master evicts it; otherwise it gets a copy.
     """
     if s.timing.kudu_rules:
         p.is_lost = True
-    elif p.sending is not Sending.COPY:
+    if p.sending is not Sending.COPY and (s.timing.copies_to_lagging_peers or not s.timing.kudu_rules):
         s.effects.append(NeedsCopy(p.peer_id))
     p.needs_copy()
 

@@ -48,6 +48,8 @@ class Timing:
     rest_us: int = 0
     # False: the core takes every step itself, also in a steady group (docs/internals/fast_path.md).
     express_lane: bool = True
+    # With Kudu's rules, for a group that no master repairs: a peer that has fallen behind the log gets a tablet copy.
+    copies_to_lagging_peers: bool = False
 
 
 # A small window makes the writes of a busy tablet share requests, and leaves the connection to other tablets.

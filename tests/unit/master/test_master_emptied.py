@@ -121,3 +121,22 @@ async def test_a_master_that_was_added_during_a_downtime_is_accepted(tmp_path: P
         assert why_refused(masters[3].uuid) is not None
         await until(lambda: why_refused(masters[3].uuid) is None)
         assert why_refused("f" * 32) is not None
+
+
+@in_loop
+async def test_a_master_that_has_fallen_behind_the_leaders_log_gets_a_copy(tmp_path: Path) -> None:
+    forgetful = {**NO_SERVERS, "log_max_segments_to_retain": 1, "log_segment_size_mb": 1, "flush_threshold_mb": 0,
+                 "log_target_replay_size_mb": 1, "maintenance_manager_polling_interval_ms": 20}
+    async with Stage(tmp_path) as stage:
+        await stopped_cluster(stage)
+        for name in ("second", "third"):        # each start begins a new log segment
+            masters = [await stage.master(one, "abc", **forgetful) for one in "ab"]
+            await stage.ask_leader(masters, "CreateTable", name=name, schema={"columns": COLUMNS})
+            last_index = (await stage.leading(masters)).catalog_manager.tablet.rows.applied_index
+            if name == "second":
+                missed_index = last_index
+                await asyncio.gather(*(master.stop() for master in masters))
+        await until(lambda: all(one.catalog_manager.tablet.store.log.first_index > missed_index for one in masters))
+        late = (await stage.master("c", "abc")).catalog_manager
+        await until(lambda: late.tablet is not None and late.tablet.rows.applied_index >= last_index)
+        assert late.tablet.store.log.first_index > missed_index
