@@ -177,6 +177,7 @@ class Cluster:
 
     async def disconnect(self, grace_s: float) -> None:
         """Close all connections, and stay usable. RPCs in flight get `grace_s` to finish."""
+        await self.masters.abandon_search()
         if (leader := self.masters.known_leader) is not None:
             self.masters.forget(leader)
         await self.servers.reconnect(grace_s)

@@ -65,6 +65,7 @@ class Masters:
         self.rpc_timeout_s = rpc_timeout_s
         self._leader: Leader | None = None
         self._search: asyncio.Task[Leader] | None = None
+        self._waiter_count = 0                              # of that search
         self._all_there_are: tuple[Address, ...] = ()       # as a follower listed them
         self._first_members: tuple[Address, ...] = ()       # as the first leader that was found listed them
         self._added: list[Address] = []                     # masters that have joined since then
@@ -100,7 +101,18 @@ class Masters:
             self._search = asyncio.get_running_loop().create_task(self._ask_all(), name="find the leading master")
             # All callers may have timed out before the search fails; asyncio would then print its error.
             self._search.add_done_callback(lambda search: search.cancelled() or search.exception())
-        return await asyncio.shield(self._search)
+        self._waiter_count += 1
+        try:
+            return await asyncio.shield(self._search)
+        finally:
+            self._waiter_count -= 1
+
+    async def abandon_search(self) -> None:
+        """End a search that has outlived its callers, so that it opens no more connections."""
+        if (search := self._search) is not None and not self._waiter_count:
+            self._search = None
+            search.cancel()
+            await asyncio.wait([search])
 
     async def _ask_all(self) -> Leader:
         asked = {asyncio.ensure_future(self._ask(address)): address for address in self._candidates()}

@@ -12,10 +12,12 @@ from types import SimpleNamespace
 from typing import NoReturn
 
 import pytest
+from waiting import in_loop
 
 import kudu_storage.client
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address, parse_addresses
+from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import Masters
 from kudu_storage.client.cluster.request_ids import RequestIds
@@ -34,6 +36,7 @@ from kudu_storage.errors import (
     ConnectionLost,
     InvalidArgument,
     KuduNotAuthorized,
+    KuduTimedOut,
     NegotiationFailed,
     RemoteError,
     RequestRefused,
@@ -228,3 +231,16 @@ def test_a_masters_word_on_a_wrong_jwt_is_told_whichever_master_answers_first(or
 
     with pytest.raises(KuduNotAuthorized, match="FATAL_INVALID_JWT: expired"):
         asyncio.run(look_for_the_leader())
+
+
+@in_loop
+async def test_disconnecting_ends_a_search_for_the_leader_master_that_nobody_waits_for(monkeypatch) -> None:
+    async def ask_in_vain(*_: object) -> None:
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(Masters, "_ask", ask_in_vain)
+    cluster, before = Cluster([Address("master", 7051)]), asyncio.all_tasks()
+    with pytest.raises(KuduTimedOut):
+        await cluster.masters.leader(Deadline(0.001))
+    await cluster.disconnect(0)
+    assert asyncio.all_tasks() == before
