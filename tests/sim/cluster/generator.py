@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Collection
+from dataclasses import replace
 
 from sim.cluster import registry
 from sim.cluster.plan import Plan, Step
@@ -14,7 +15,10 @@ def draw_plan(seed: int, only: Collection[str] = ()) -> Plan:
     rng = random.Random(seed)
     settings = draw_settings(rng)
     duration_s = settings.heartbeat_s * rng.choice((30, 60, 120))
-    return Plan(seed, duration_s, settings, draw_steps(rng, duration_s, only))
+    steps = draw_steps(rng, duration_s, only)
+    for step in steps:
+        settings = replace(settings, **registry.ACTIONS[step.action].needs)
+    return Plan(seed, duration_s, settings, steps)
 
 
 def draw_steps(rng: random.Random, duration_s: float, only: Collection[str] = ()) -> tuple[Step, ...]:
@@ -36,5 +40,6 @@ def _actions(are_faults: bool, only: Collection[str]) -> list[str]:
 
 def _draw_names(rng: random.Random, actions: list[str], count: int) -> list[str]:
     """Small subsets are as likely as large ones, because some bugs need one action several times."""
-    subset = rng.sample(actions, round(len(actions) ** rng.uniform(0.2, 1)))
-    return rng.choices(subset, [registry.ACTIONS[name].weight for name in subset], k=count)
+    by_weight = sorted(actions, key=lambda name: rng.expovariate(registry.ACTIONS[name].weight))
+    subset = by_weight[:round(len(actions) ** rng.uniform(0.2, 1))]
+    return rng.choices(subset, [registry.ACTIONS[name].weight ** 0.5 for name in subset], k=count)

@@ -4,7 +4,7 @@ from __future__ import annotations
 import importlib
 import pkgutil
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -18,11 +18,12 @@ _PACKAGES = ("workloads", "faults", "checks")
 
 @dataclass(frozen=True)
 class Action:
-    """weight: how often it is drawn, relative to the others of its kind."""
+    """weight: how often it is drawn, relative to the others of its kind. needs: values for the seed's Settings."""
 
     function: ActionFunction
     is_fault: bool
     weight: float
+    needs: Mapping[str, object]
 
 
 ACTIONS: dict[str, Action] = {}
@@ -31,12 +32,12 @@ CHECKS: list[tuple[int, CheckFunction]] = []
 
 def workload(weight: float = 1) -> Callable[[ActionFunction], ActionFunction]:
     """What a user's program does. It runs in a thread of its own, and returns soon after `run.is_calm`."""
-    return lambda function: _register(Action(function, False, weight))
+    return lambda function: _register(Action(function, False, weight, {}))
 
 
-def fault(weight: float = 1) -> Callable[[ActionFunction], ActionFunction]:
+def fault(weight: float = 1, **needs: object) -> Callable[[ActionFunction], ActionFunction]:
     """What goes wrong, or what an operator does. It runs in a thread of its own, and returns when it has passed."""
-    return lambda function: _register(Action(function, True, weight))
+    return lambda function: _register(Action(function, True, weight, needs))
 
 
 def check(order: int) -> Callable[[CheckFunction], CheckFunction]:

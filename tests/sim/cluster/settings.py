@@ -25,7 +25,7 @@ def draw_settings(rng: random.Random) -> Settings:
     is_encrypted = rng.random() < 0.35
     return Settings(
         master_count=rng.choice((1, 3, 3)), tserver_count=rng.choice((3, 4, 4, 5)),
-        data_disk_count=rng.choice((0, 1, 2, 2)), loses_data=rng.random() < 0.4,
+        data_disk_count=rng.choice((0, 1, 2, 2)), loses_data=rng.random() < 0.1,
         preempt_one_in=rng.choice((0, 0, 0, 50, 500)), stall_s=rng.choice((0.0002, 0.005, 0.05)),
         flags={**FIXED_FLAGS, **_storage_flags(rng, heartbeat_ms), **_network_flags(rng, heartbeat_ms, is_encrypted)},
         master_flags={**_catalog_flags(rng, heartbeat_ms), **_lifetime_flags(rng, heartbeat_ms),

@@ -19,13 +19,13 @@ SIGN_BIT_AT_S = 2**51 / 1e6 - EPOCH_S   # in May 2041 a hybrid timestamp reaches
 SIMULATED_S_MAX = 25 * YEAR_S           # see WALL_CLOCK_S_MIN in kernel/clock.c
 
 
-def _set_clock(host: Host, error_s: float) -> None:
+def set_clock(host: Host, error_s: float) -> None:
     note(f"the clock of {host} is " + (f"off by {error_s:+.1f} s" if error_s else "corrected"))
     host.set_clock_error(error_s)
 
 
 @contextlib.contextmanager
-def _far_off(run: Run, rng: random.Random, host: Host) -> Iterator[None]:
+def far_off(run: Run, rng: random.Random, host: Host) -> Iterator[None]:
     """Only one server's clock at a time: two that agree cannot be told from right ones.
 
     A server with a one-replica tablet that finds no master at startup keeps the timestamps of its wrong clock until
@@ -36,9 +36,9 @@ def _far_off(run: Run, rng: random.Random, host: Host) -> Iterator[None]:
         yield
         return
     began_s = now()
-    _set_clock(host, error_s)
+    set_clock(host, error_s)
     yield
-    _set_clock(host, 0)
+    set_clock(host, 0)
     if error_s > 0 and any(event.host == host.name and event.time_s > began_s and "trusts its own clock" in event.text
                            for event in events(run.timeline())):
         _skip(run, error_s)
@@ -56,18 +56,18 @@ def skew_clocks(run: Run, rng: random.Random) -> None:
     hosts = [server.host for server in run.cluster.servers] + run.client_hosts
     for _ in range(rng.randint(1, 3)):
         for host in rng.sample(hosts, rng.randint(1, len(hosts))):
-            _set_clock(host, rng.uniform(-SKEW_S_MAX, SKEW_S_MAX))
+            set_clock(host, rng.uniform(-SKEW_S_MAX, SKEW_S_MAX))
         if not run.wait(2 * outage_s(run, rng)):
             break
     for host in hosts:
         if host.clock_error_s:
-            _set_clock(host, 0)
+            set_clock(host, 0)
 
 
 @fault()
 def step_clock(run: Run, rng: random.Random) -> None:
     """Of one running server or client, far beyond the bound."""
-    with _far_off(run, rng, one_server(run, rng).host if rng.random() < 0.8 else rng.choice(run.client_hosts)):
+    with far_off(run, rng, one_server(run, rng).host if rng.random() < 0.8 else rng.choice(run.client_hosts)):
         run.wait(outage_s(run, rng))
 
 
@@ -77,7 +77,7 @@ def start_with_wrong_clock(run: Run, rng: random.Random) -> None:
     with claim_some(run, rng) as servers:
         crash(run, rng, servers, cuts_power=rng.random() < 0.3)
         for server in servers[:1]:
-            with _far_off(run, rng, server.host):
+            with far_off(run, rng, server.host):
                 start(server)
                 start_later(run, rng, servers[1:])
                 run.wait(outage_s(run, rng))

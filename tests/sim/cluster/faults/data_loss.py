@@ -59,7 +59,7 @@ def _start_empty(run: Run, rng: random.Random, server: Server) -> None:
     start_later(run, rng, [server])
 
 
-@fault(weight=1.5)
+@fault(weight=1.5, loses_data=True)
 def replace_data_disk(run: Run, rng: random.Random) -> None:
     """A server that has no other data directory, or uses the file block manager, must be emptied instead."""
     server = rng.choice(run.cluster.tservers)
@@ -73,7 +73,7 @@ def replace_data_disk(run: Run, rng: random.Random) -> None:
             _start_empty(run, rng, server)
 
 
-@fault(weight=1.5)
+@fault(weight=1.5, loses_data=True)
 def empty_tserver(run: Run, rng: random.Random) -> None:
     """It comes back at its address with a new UUID."""
     server = rng.choice(run.cluster.tservers)
@@ -83,7 +83,7 @@ def empty_tserver(run: Run, rng: random.Random) -> None:
             _start_empty(run, rng, server)
 
 
-@fault()
+@fault(loses_data=True)
 def discard_replica(run: Run, rng: random.Random) -> None:
     """An operator who distrusts a replica deletes it, or overwrites it with a copy of the leader's."""
     server = rng.choice(run.cluster.tservers)
@@ -97,7 +97,7 @@ def discard_replica(run: Run, rng: random.Random) -> None:
                 command(run, "remote_replica", "copy", tablet_id, leader.address, server.address, "--force_copy")
 
 
-@fault(weight=1.5)
+@fault(weight=1.5, loses_data=True, master_count=3)
 def empty_master(run: Run, rng: random.Random) -> None:
     """The operator formats it with its old UUID, or removes that UUID so that it can join with a new one."""
     masters = list(run.cluster.masters)
@@ -131,7 +131,7 @@ def _format(run: Run, master: Server, uuid: str) -> None:
     insist(run, "format empty directories", status)
 
 
-@fault()
+@fault(loses_data=True, master_count=3)
 def empty_most_masters(run: Run, rng: random.Random) -> None:
     """They start before the survivor, which is slow. The operator then copies the survivor's catalog to them."""
     masters = list(run.cluster.masters)
@@ -158,7 +158,7 @@ def empty_most_masters(run: Run, rng: random.Random) -> None:
             start(master)
 
 
-@fault(weight=1.5)
+@fault(weight=1.5, loses_data=True)
 def lose_unsynced_log(run: Run, rng: random.Random) -> None:
     """A power cut without --log_force_fsync_all. The server stays down until it is needed for no acknowledged write."""
     cluster = run.cluster

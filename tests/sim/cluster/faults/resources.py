@@ -15,6 +15,7 @@ from sim.cluster.registry import fault
 from sim.cluster.replication import Census
 from sim.cluster.run import Run, Violation
 from sim.cluster.settings import MIB
+from sim.cluster.workloads.users import connected
 from sim.cluster.world import SYNC_S, Disk, note
 
 _NOTICE_SHORTAGE_S = 6      # a server measures its free space at least every 5 s
@@ -71,6 +72,8 @@ def reach_reserve(run: Run, rng: random.Random) -> None:
             disk.free_bytes = reserved_bytes // 2
             time.sleep(_NOTICE_SHORTAGE_S)
             before = Census(run.cluster).states.get(server)
+            with connected(run, rng) as user:
+                user.create_table()
             run.wait(run.plan.settings.heartbeat_s * rng.uniform(10, 60))
             after = Census(run.cluster).states.get(server)
             if before and after and disk.free_bytes < reserved_bytes and not run.counts["fill_disks"]:

@@ -177,6 +177,8 @@ def _read_and_write_wrongly(user: User, table: Table, handle: kudu.Table) -> Non
         with contextlib.suppress(raw_rpcs.Unserved):
             raw_rpcs.call(handle, tablet.leader or tablet.replicas[0], "Write", request)
             raise Violation(f"a write with {what} succeeds")
+    if table.has_ranges and row["key"] == _UNUSED_KEY:      # no range covers it
+        return
     session = user.client.new_session(timeout_ms=30_000)
     session.apply(handle.new_upsert({**row, "blob": bytes(BLOB_BYTES_MAX + 1)}))
     with contextlib.suppress(kudu.KuduBadStatus):

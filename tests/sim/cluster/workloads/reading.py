@@ -65,13 +65,13 @@ def _draw_key_predicate(user: User, table: Table, settings: ScanSettings) -> Cal
 
 def read_slowly(user: User, scanner: kudu.Scanner) -> list[tuple]:
     """Pauses after the first batches, while the scanner stays open on its server."""
-    rows, run = [], user.run
+    rows, run, keep_alive_share = [], user.run, user.rng.choice((0, 0.1, 1))
     for number, batch in enumerate(scanner.xbatches()):
         rows += batch
         if number < 2:
             run.wait(user.rng.uniform(0, 30) * run.plan.settings.heartbeat_s)
             run.counts["pauses with an open scanner"] += scanner._scan.holds_scanners
-        if user.rng.random() < 0.1:
+        if user.rng.random() < keep_alive_share:
             try:
                 scanner.keep_alive()
             except kudu.KuduBadStatus:

@@ -5,7 +5,7 @@ import contextlib
 import random
 
 import kudu_storage.client as kudu
-from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST
+from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST, YOUR_WRITES
 from kudu_storage.client.cluster.tablets import TabletServer
 from sim.cluster.model.rows import Read
 from sim.cluster.model.tables import Table
@@ -79,24 +79,32 @@ def poll_replicas(run: Run, rng: random.Random) -> None:
 
 
 def _write_and_poll(user: User, table: Table, handle: kudu.Table, placement: Placement) -> None:
+    leader = write_to_leader(user, table, handle, placement)
+    for server in sorted(placement.tablet.replicas, key=lambda server: server.uuid != leader):
+        poll_replica(user, table, handle, placement, server, _POLLS_MAX)
+
+
+def write_to_leader(user: User, table: Table, handle: kudu.Table, placement: Placement) -> str | None:
+    """Returns the UUID of the server that has acknowledged the write, and must show it from now on."""
     tablet, holds = placement
     acknowledged = write_some(user, table, handle, "frame")     # which takes one RPC for each tablet
     leader = user.client.cluster.writes.server_of(tablet.id)
     if leader is not None:
         table.served[leader].lift({key: rank for key, rank in acknowledged.items() if holds(key)})
-    for server in sorted(tablet.replicas, key=lambda server: server.uuid != leader):
-        _poll(user, table, handle, placement, server)
+    return leader
 
 
-def _poll(user: User, table: Table, handle: kudu.Table, placement: Placement, server: TabletServer) -> None:
+def poll_replica(user: User, table: Table, handle: kudu.Table, placement: Placement, server: TabletServer,
+                 polls_max: int) -> None:
     """It keeps asking a server that is down, and so is among the first that the server serves again."""
     run, served = user.run, table.served[server.uuid]
-    for _ in range(_POLLS_MAX):
-        read = Read("scan of one replica", dict(served), placement.holds)
+    for _ in range(polls_max):
         with contextlib.suppress(Unserved):
-            rows = scan_replica(handle, placement.tablet, server, _COLUMNS, read_mode=LATEST)
-            served.lift(check_rows(user, table, read, _COLUMNS, rows))
-            run.counts["calls: a scan of one replica"] += 1
+            for mode in user.rng.sample((LATEST, YOUR_WRITES), 2) if clocks_were_right(run) else (LATEST,):
+                read = Read("scan of one replica", dict(served), placement.holds)
+                rows = scan_replica(handle, placement.tablet, server, _COLUMNS, read_mode=mode)
+                served.lift(check_rows(user, table, read, _COLUMNS, rows))
+                run.counts["calls: a scan of one replica"] += 1
             return
         if not table.is_live or not run.wait(run.plan.settings.heartbeat_s):
             return

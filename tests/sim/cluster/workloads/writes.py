@@ -99,14 +99,16 @@ def _outcome(call: Call, error: BaseException | None) -> Outcome:
 def write_with_commit_wait(run: Run, rng: random.Random) -> None:
     with connected(run, rng) as user:
         for table, handle in user.rounds():
-            with user.call("finding tablets", table).judged():
-                _write_with_commit_wait(user, table, handle)
+            write_one_with_commit_wait(user, table, handle)
             write_some(user, table, handle)
             scan_some(user, table, handle)
 
 
-def _write_with_commit_wait(user: User, table: Table, handle: kudu.Table) -> None:
-    if not (led := [placement for placement in user.tablets(handle) if placement.tablet.leader]):
+def write_one_with_commit_wait(user: User, table: Table, handle: kudu.Table) -> None:
+    led = []
+    with user.call("finding tablets", table).judged():
+        led = [placement for placement in user.tablets(handle) if placement.tablet.leader]
+    if not led:
         return
     tablet, holds = user.rng.choice(led)
     with some_keys(user, table, holds) as keys:
