@@ -68,7 +68,9 @@ async def _take(leader: Leader, server: TServer, replicas: dict[Tablet, pb.Repor
     await leader.commit(changes)
     for tablet, told, report in believed:
         table = tablet.table.entry
-        if report.HasField("schema_version") and report.schema_version <= table.version:
+        # A follower may apply an alteration first. Clients that are told that it is done then scan the leader.
+        counts = table.state != TableState.ALTERING or told.leader == server.uuid
+        if counts and report.HasField("schema_version") and report.schema_version <= table.version:
             tablet.version = max(tablet.version, report.schema_version)
         if table.state == TableState.ALTERING:
             leader.due.set()

@@ -135,6 +135,25 @@ async def test_a_tablet_that_gets_no_leader_is_replaced(tmp_path: Path) -> None:
 
 
 @in_loop
+async def test_an_alteration_is_done_only_when_the_leader_has_applied_it(tmp_path: Path, monkeypatch) -> None:
+    async with Stage(tmp_path) as stage:
+        master = await stage.master()
+        servers, caller = await stage.simulated(3), stage.caller(master)
+        table = await caller.create("t")
+        leader, follower, _ = [servers[uuid] for uuid in only_tablet(master).known.members]
+        report = await until(lambda: leader.replicas.get(only_tablet(master).id))
+        await leader.beat()
+        await finished(caller, table)
+        monkeypatch.setattr(master.leader.tasks, "alter", lambda tablet: None)      # its response is late
+        await caller.done("AlterTable", table=table, alter_schema_steps=[step("drop_column", name="v")])
+        report.schema_version = 1
+        await follower.beat([report])
+        assert only_tablet(master).version == 0
+        await leader.beat([report])
+        await finished(caller, table, "Alter")
+
+
+@in_loop
 async def test_lies_about_health_cost_no_replica(tmp_path: Path) -> None:
     async with Stage(tmp_path) as stage:
         master = await stage.master()
