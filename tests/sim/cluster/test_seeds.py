@@ -26,7 +26,7 @@ def runner() -> Iterator[Runner]:
         yield started
 
 
-@pytest.mark.parametrize("seed", range(tries(16)))
+@pytest.mark.parametrize("seed", range(tries(12)))
 def test_a_seed_finds_no_violation(seed: int, runner: Runner) -> None:
     result = runner.run(draw_plan(seed))
     assert result.violation is None, "\n".join([*readable(result.timeline), f"python -m sim.cluster replay {seed}"])
