@@ -1,7 +1,10 @@
+from typing import final
+
 from kudu_storage._native.deltas.change_list import DeltaRun
 from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.rows.mvcc import Snapshot
 
+@final
 class ChangedRows:
     def __init__(self, first: int, end: int, since: Snapshot, snapshot: Snapshot) -> None: ...
     def add_run(self, run: DeltaRun) -> None: ...
