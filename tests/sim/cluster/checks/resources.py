@@ -17,7 +17,7 @@ from consensus.master.server import Master
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.replicated.log_retention import SCHEMA_OWNER
 from kudu_storage.tablet.maintenance.delta_policy import GARBAGE_SHARE_MIN
-from sim.cluster.admin import healing_time_s
+from sim.cluster.admin import flag_of, healing_time_s
 from sim.cluster.checks.healing import cluster_heals, healed_census
 from sim.cluster.cluster import Server
 from sim.cluster.probes import probe
@@ -57,7 +57,9 @@ def cluster_heals_after_idling(run: Run) -> None:
     delete = random.Random(f"delete {run.plan.seed}").choice((None, None, delete_all_rows, drop_all_tables))
     if delete is not None:
         delete(run)
-        time.sleep(2 * run.plan.settings.heartbeat_s)       # until the followers have applied it
+    # Until the followers have applied the last writes, and the maintenance manager has begun to count their age.
+    polling_s = flag_of(run, "tserver", "maintenance_manager_polling_interval_ms") / 1000
+    time.sleep(2 * run.plan.settings.heartbeat_s + polling_s)
     ages_s = [age for server in run.cluster.servers for age in probe(server, _history_ages_s) or ()]
     seconds = _IDLE_S + max(ages_s, default=0)
     note(f"{seconds} s pass")
