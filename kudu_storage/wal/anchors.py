@@ -193,7 +193,11 @@ class AnchorRegistry:
 
     def holders(self) -> list[AnchorInfo]:
         """All held anchors, lowest index first."""
-        return [anchor.info() for anchor in self._in_order()]
+        held, now = self._in_order(), self._clock()
+        with self._lock:
+            for anchor in held:     # after the clock was set back, an anchor would not age until it has caught up
+                anchor._since = min(anchor._since, now)
+        return [anchor.info() for anchor in held]
 
     @property
     def floor(self) -> int:

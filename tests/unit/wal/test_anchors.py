@@ -66,6 +66,14 @@ def test_a_moved_anchor_holds_its_new_index_since_it_moved(registry: AnchorRegis
     registry.check()
 
 
+def test_an_anchor_ages_from_the_moment_when_the_clock_was_set_back(registry: AnchorRegistry, clock: Clock) -> None:
+    registry.register(5, "memrowset 1")
+    corrected = clock.now = clock.now - 86_400
+    registry.holders()
+    clock.now += 10
+    assert [holder.since for holder in registry.holders()] == [corrected]
+
+
 def test_leaving_the_block_lets_go_even_by_an_error(registry: AnchorRegistry) -> None:
     with pytest.raises(KeyError), registry.register(5, "reader") as anchor:
         assert anchor.held and len(registry) == 1
