@@ -32,7 +32,7 @@ async def _in_thread(function: Callable[[], None], executor: Executor) -> None:
     await asyncio.get_running_loop().run_in_executor(executor, function)
 
 
-class TableChanges(ChangeStream):
+class TableChangeStream(ChangeStream):
     """The change stream of the synchronous client."""
 
     def __init__(self, table: Table, since: str | None, follow: bool, timeout: float, poll_interval: float) -> None:

@@ -176,9 +176,9 @@ class Table(OpenTable, Scannable):
             CheckpointExpired: While iterating, if `since` is older than the table's history.
             KuduBadStatus: While iterating. It is KuduNotFound if the table was dropped.
         """
-        from kudu_storage.client.change_stream import TableChanges
+        from kudu_storage.client.change_stream import TableChangeStream
 
-        return TableChanges(self, since, follow, timeout, poll_interval)
+        return TableChangeStream(self, since, follow, timeout, poll_interval)
 
     def scan_token_builder(self) -> ScanTokenBuilder:
         """Create a builder of scan tokens, which split a scan among processes."""

@@ -24,7 +24,7 @@ from kudu_storage.wal.asyncio_support import aside
 _POLL_S: Final = 0.01
 
 
-class TabletChanges(ChangeStream):
+class TabletChangeStream(ChangeStream):
     """`source` returns the tablet's current rows and clock, which refresh() replaces in a read-only tablet."""
 
     def __init__(self, source: Callable[[], tuple[TabletRows, ReadClock]], table_name: str, since: str | None,

@@ -139,10 +139,10 @@ class TabletReading(Scannable):
             InvalidCheckpoint: `since` is corrupt or belongs to another tablet.
             CheckpointExpired: While iterating, if `since` is older than the tablet's history.
         """
-        from kudu_storage.embedded.change_stream import TabletChanges
+        from kudu_storage.embedded.change_stream import TabletChangeStream
 
         self._rows.require_usable()
-        return TabletChanges(lambda: self._source, self.table_name, since, follow, timeout)
+        return TabletChangeStream(lambda: self._source, self.table_name, since, follow, timeout)
 
     def now(self) -> int:
         """Return a hybrid time after all operations so far and before all later ones, for `set_snapshot()`."""
