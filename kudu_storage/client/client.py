@@ -81,8 +81,8 @@ class Client(BaseClient):
         negotiation_timeout_ms: The timeout for opening and negotiating a connection. The default is 10 seconds.
     """
 
-    def __init__(self, addr_or_addrs: str | Iterable[str], admin_timeout_ms: float | None = None,
-                 rpc_timeout_ms: float | None = None, sasl_protocol_name: str | None = None,
+    def __init__(self, addr_or_addrs: str | Iterable[str], admin_timeout_ms: int | float | None = None,
+                 rpc_timeout_ms: int | float | None = None, sasl_protocol_name: str | None = None,
                  require_authentication: bool = False, encryption_policy: int = ENCRYPTION_OPTIONAL,
                  jwt: str | None = None, trusted_certificates: Iterable[str | bytes] | None = None, *,
                  negotiation_timeout_ms: float | None = None) -> None:
