@@ -3,7 +3,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kudu_storage.client.administration.health import ServerHealth
+from kudu_storage.client.administration.health import ServerHealth, TabletHealth, TabletReport
 from kudu_storage.client.administration.rebalancer import _changing
 from kudu_storage.protos import pb
 
@@ -15,8 +15,9 @@ def report(listed, leader, members, down=""):
     running = set(members.lower()) - set(down)
     servers = {uuid: SimpleNamespace(health=ServerHealth.HEALTHY, consensus={"t": state} if uuid in running else {})
                for uuid in "abcd"}
-    tablet = SimpleNamespace(id="t", table_id="T", master_members=SimpleNamespace(leader=leader), replicas=[
-        SimpleNamespace(uuid=uuid, is_voter=True, is_running=uuid in running) for uuid in listed])
+    replicas = tuple(SimpleNamespace(uuid=uuid, is_voter=True, is_running=uuid in running) for uuid in listed)
+    tablet = TabletReport("t", "T", "table", TabletHealth.HEALTHY, "", SimpleNamespace(leader=leader, voters=listed),
+                          replicas, b"")
     return SimpleNamespace(survey=SimpleNamespace(tablet_servers=servers, states={}), tablets=[tablet],
                            tables=[SimpleNamespace(id="T", num_replicas=3)], system_tables=[])
 
