@@ -12,7 +12,7 @@ from kudu_storage.errors import RemoteError
 from kudu_storage.rpc import ConnectionOptions, Method, connect
 
 OF_BOTH = {"GetStatus", "ServerClock", "Ping"}
-OF_TABLET_SERVERS = {"Write", "Scan", "ScannerKeepAlive", "Checksum", "SplitKeyRange", "ListTablets"}
+OF_TABLET_SERVERS = {"Write", "Scan", "ScannerKeepAlive", "Checksum", "SplitKeyRange", "ListTablets", "WatchTablets"}
 OF_MASTERS = {"ConnectToMaster", "GetMasterRegistration", "ListMasters", "ListTabletServers", "CreateTable",
               "IsCreateTableDone", "AlterTable", "IsAlterTableDone", "DeleteTable", "RecallDeletedTable", "ListTables",
               "ListInFlightTables", "GetTableSchema", "GetTableStatistics", "GetTableLocations", "GetTabletLocations"}
