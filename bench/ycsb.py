@@ -1,6 +1,7 @@
 """YCSB's workloads A to F through its Kudu binding, with a leader killed half-way: our servers beside real ones.
 
     KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench/ycsb.py YCSB [--records 100000] [--seconds 30] [--rounds 3]
+    python bench/ycsb.py YCSB --kills 100 --records 1000 --engines ours
 
 YCSB is a checkout of github.com/brianfrankcooper/YCSB at the tag 0.17.0: Maven Central does not have the binding.
 Three tablet servers with default flags hold four tablets of three replicas. The gap is the longest operation that ended
@@ -8,17 +9,25 @@ after the kill. The binding reports failed writes as done, so they are counted f
 
 Both clusters run throughout and take turns. The rate of a whole run depends on how much of it is the gap. "Steady" is
 the second quarter of the run: before the kill, and after the same time for the JVM to warm up on both sides.
+
+With --kills, workload A runs at a fixed rate while one leader after another is killed, and the distribution of the gaps
+is printed. After each kill this package's client writes to all tablets, which gives its own gap. Then the server is
+restarted, and the next kill follows as soon as all its replicas have a leader.
 """
 from __future__ import annotations
 
 import argparse
+import asyncio
+import bisect
 import contextlib
 import re
+import statistics
 import subprocess
 import sys
 import time
 from pathlib import Path
 
+import pyarrow as pa
 from real_kudu import processor_seconds
 from rounds import Figures, print_rounds
 
@@ -28,7 +37,8 @@ sys.path[:0] = [str(ROOT / "tests/support")]
 from maven import class_path  # noqa: E402
 from oracle import VERSION, wait_for  # noqa: E402
 
-from consensus.local import LocalCluster  # noqa: E402
+from consensus.local import LocalCluster, LocalServer  # noqa: E402
+from consensus.local.probes import Probe  # noqa: E402
 
 JARS = (f"org.apache.kudu:kudu-client:{VERSION}", "site.ycsb:core:0.17.0", "org.slf4j:slf4j-simple:1.7.36")
 BINDING = "kudu/src/main/java/site/ycsb/db/KuduYCSBClient.java"
@@ -46,6 +56,9 @@ COMMON = {"db": "site.ycsb.db.KuduYCSBClient", "workload": "site.ycsb.workloads.
           "operationcount": 0, "kudu_pre_split_num_tablets": 4, "kudu_table_num_replicas": 3}
 TABLE = "usertable"
 OPERATIONS_PER_S_MAX = 100_000      # YCSB wants a count of operations, and sizes its space of keys by it
+KILLS_OPERATIONS_PER_S = 200
+WARM_UP_S = 3
+GAP_BOUNDS_S = (0.05, 0.1, 0.2, 0.5, 1, 2, float("inf"))
 
 
 def command(cluster: LocalCluster, phase: str, **properties: object) -> list[str]:
@@ -70,6 +83,16 @@ def load_rows(cluster: LocalCluster, count: int) -> None:
         sys.exit(f"the rows were not loaded:\n{loaded.stdout[-3000:]}")
 
 
+def operations(said: str) -> list[tuple[str, int, int]]:
+    """The kind of each operation in YCSB's output, when it ended in ms, and its latency in us."""
+    return [(kind, int(ms), int(us))
+            for kind, ms, us in re.findall(r"^(?!CLEANUP)([A-Z-]+),(\d+),(\d+)$", said, re.MULTILINE)]
+
+
+def failed_count(said: str) -> int:
+    return said.count("Write operation failed") + sum(map(int, re.findall(r"Return=(?!OK)\w+, (\d+)", said)))
+
+
 def run_workload(cluster: LocalCluster, name: str, seconds: int, threads: int) -> Figures:
     path = cluster.folder / f"ycsb-{name}.txt"
     running = command(cluster, "-t", **WORKLOADS[name], recordcount=row_count(cluster), threadcount=threads,
@@ -88,18 +111,77 @@ def run_workload(cluster: LocalCluster, name: str, seconds: int, threads: int) -
             ycsb.kill()
     cluster.restore()
     said = path.read_text()
-    ended = [(kind, int(ms), int(us))
-             for kind, ms, us in re.findall(r"^(?!CLEANUP)([A-Z-]+),(\d+),(\d+)$", said, re.MULTILINE)]
+    ended = operations(said)
     # A read-modify-write is listed three times: as itself, as its read and as its update.
     steady = sum(-1 if kind == "READ-MODIFY-WRITE" else 1 for kind, ms, _ in ended if first_ms <= ms < end_ms)
     later_us = [us for _, ms, us in ended if ms >= killed_ms]
     if not later_us:
         sys.exit(f"no operation ended after the kill:\n{said[-3000:]}")
     rate = float(re.search(r"Throughput\(ops/sec\), ([\d.]+)", said)[1])
-    failed = said.count("Write operation failed") + sum(map(int, re.findall(r"Return=(?!OK)\w+, (\d+)", said)))
     return {"operations a second": rate, "steady: operations a second": steady * 1000 / (end_ms - first_ms),
             "steady: servers' CPU an operation, us": cpu * 1e6 / max(steady, 1), "gap, s": max(later_us) / 1e6,
-            "failed": failed}
+            "failed": failed_count(said)}
+
+
+async def has_rejoined(server: LocalServer) -> bool:
+    probe = Probe([], {}, 10)
+    try:
+        told = await probe.server(server).consensus(server.uuid, [])
+    finally:
+        await probe.cluster.close()
+    return all(tablet.cstate.leader_uuid for tablet in told.tablets)
+
+
+def run_kills(cluster: LocalCluster, count: int, seconds: int, threads: int) -> tuple[list[float], list[float], int]:
+    """Kill up to `count` leaders in one run. Returns YCSB's gaps, our client's, and the count of failed operations."""
+    path, killed_ms, own_gaps_s = cluster.folder / "ycsb-kills.txt", [], []
+    running = command(cluster, "-t", **WORKLOADS["a"], recordcount=row_count(cluster), threadcount=threads,
+                      operationcount=seconds * OPERATIONS_PER_S_MAX, target=KILLS_OPERATIONS_PER_S,
+                      maxexecutiontime=seconds, measurementtype="raw")
+    with cluster.connect() as client, path.open("wb") as out, \
+            subprocess.Popen(running, stdout=out, stderr=out) as ycsb:
+        try:
+            table = client.table(TABLE)
+            rows = pa.table(table.scanner().to_arrow())
+            rows = rows.take(list(range(0, len(rows), len(rows) // 20)))        # some of each tablet
+            table.upsert_arrow(rows)
+            wait_for("YCSB to begin", lambda: "Maximum execution time specified" in path.read_text())
+            last_s = time.monotonic() + seconds - 1
+            time.sleep(WARM_UP_S)
+            while len(killed_ms) < count and time.monotonic() < last_s:
+                leader = cluster.leader(TABLE, len(killed_ms) % COMMON["kudu_pre_split_num_tablets"])
+                killed_ms.append(time.time() * 1000)
+                cluster.kill(leader)
+                table.upsert_arrow(rows)
+                own_gaps_s.append(time.time() - killed_ms[-1] / 1000)
+                cluster.restart(leader)
+                wait_for("the server to rejoin", lambda server=leader: asyncio.run(has_rejoined(server)))
+            ycsb.wait(seconds + 120)
+        finally:
+            ycsb.kill()
+    said, gaps_s = path.read_text(), [0.0] * len(killed_ms)
+    for _, ms, us in operations(said):
+        if kills := bisect.bisect(killed_ms, ms):
+            gaps_s[kills - 1] = max(gaps_s[kills - 1], us / 1e6)
+    if not gaps_s or not gaps_s[-1]:
+        sys.exit(f"no operation ended after the last kill:\n{said[-3000:]}")
+    return gaps_s, own_gaps_s, failed_count(said)
+
+
+def print_kills(engine: str, cluster: LocalCluster, count: int, seconds: int, threads: int) -> None:
+    gaps_s: dict[str, list[float]] = {"YCSB": [], "our client": []}
+    failed = 0
+    while left := count - len(gaps_s["YCSB"]):
+        of_ycsb, of_client, newly_failed = run_kills(cluster, left, min(seconds, WARM_UP_S + 2 + left), threads)
+        gaps_s["YCSB"] += of_ycsb
+        gaps_s["our client"] += of_client
+        failed += newly_failed
+    print(f"{engine}: gaps after {count} kills, {failed} operations failed".ljust(50),
+          *(f"{head:>8}" for head in ("median", "longest", *(f"<= {bound:g}" for bound in GAP_BOUNDS_S))))
+    for name, gaps in gaps_s.items():
+        places = [bisect.bisect_left(GAP_BOUNDS_S, gap) for gap in gaps]
+        print(f"  {name + ', s':48} {statistics.median(gaps):8.3f} {max(gaps):8.3f}",
+              *(f"{places.count(place):8}" for place in range(len(GAP_BOUNDS_S))), flush=True)
 
 
 def main() -> None:
@@ -111,12 +193,17 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS)
     parser.add_argument("--engines", nargs="+", choices=("ours", "real"), default=("ours", "real"))
+    parser.add_argument("--kills", type=int, default=0, help="measure only the gaps after this many kills")
     options = parser.parse_args()
     subprocess.run(["javac", "-nowarn", "-cp", class_path(JARS), "-d", CLASSES, options.ycsb / BINDING], check=True)
     with contextlib.ExitStack() as running:
         clusters = {engine: running.enter_context(LocalCluster(3, engine=engine)) for engine in options.engines}
         for cluster in clusters.values():
             load_rows(cluster, options.records)
+        if options.kills:
+            for engine, cluster in clusters.items():
+                print_kills(engine, cluster, options.kills, options.seconds, options.threads)
+            return
         for name in options.workloads:
             rounds: dict[str, list[Figures]] = {engine: [] for engine in clusters}
             for number in range(options.rounds):

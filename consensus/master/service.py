@@ -1,7 +1,8 @@
 """Kudu's MasterService: parses requests and passes them to the catalog manager.
 
-If there is no leader yet, or a table is not done, the RPC is held for a moment and responds as soon as that changes,
-which is sooner than the client would retry. May not touch: files. Runs on the event loop.
+If there is no leader yet, a table is not done, or a tablet is replacing a killed leader, the RPC is held for a moment
+and responds as soon as that changes, which is sooner than the client would retry.
+May not touch: files. Runs on the event loop.
 """
 from __future__ import annotations
 
@@ -32,10 +33,10 @@ from kudu_storage.rpc.services import CallRefused, Handler, Request, Service, pa
 
 _HOLD_S: Final = 0.5
 _LOOKUPS: Final[dict[str, _Lookup]] = {
-    "GetTableSchema": lookups.table_schema, "GetTableLocations": lookups.table_locations,
-    "GetTabletLocations": lookups.tablet_locations, "GetTableStatistics": lookups.table_statistics,
+    "GetTableSchema": lookups.table_schema, "GetTableStatistics": lookups.table_statistics,
     "ListTables": lookups.list_tables, "ListInFlightTables": lookups.list_in_flight}
-_LOCATION_LOOKUPS: Final = (lookups.table_locations, lookups.tablet_locations)
+_LOCATION_LOOKUPS: Final[dict[str, _Lookup]] = {
+    "GetTableLocations": lookups.table_locations, "GetTabletLocations": lookups.tablet_locations}
 _POLLS: Final[dict[str, _Lookup]] = {
     "IsCreateTableDone": lookups.is_create_done, "IsAlterTableDone": lookups.is_alter_done}
 _CHANGES: Final[dict[str, Callable[..., Awaitable[None]]]] = {
@@ -65,6 +66,7 @@ class MasterService:
         """Register the service with the server, with the features that the flags enable now."""
         fills: dict[str, _Fill] = {
             **{name: partial(self._lookup, lookup) for name, lookup in _LOOKUPS.items()},
+            **{name: partial(self._locate, lookup) for name, lookup in _LOCATION_LOOKUPS.items()},
             **{name: partial(self._poll, lookup) for name, lookup in _POLLS.items()},
             **{name: partial(self._change, change) for name, change in _CHANGES.items()},
             "TSHeartbeat": self._heartbeat, "ListTabletServers": self._list_tservers,
@@ -99,10 +101,22 @@ class MasterService:
 
     # -- tables --------------------------------------------------------------------------------------------------------
     async def _lookup(self, lookup: _Lookup, message: Message, response: Message, request: Request) -> None:
-        if lookup in _LOCATION_LOOKUPS and (ms := self._base.flags["master_inject_latency_on_tablet_lookups_ms"]):
+        lookup((await self._settled(request)).leading(), message, response)
+
+    async def _locate(self, lookup: _Lookup, message: Message,
+                      response: pb.GetTableLocationsResponsePB | pb.GetTabletLocationsResponsePB,
+                      request: Request) -> None:
+        if ms := self._base.flags["master_inject_latency_on_tablet_lookups_ms"]:
             (await self._settled(request)).leading()        # only the leader is slow
             await asyncio.sleep(ms / 1000)
-        lookup((await self._settled(request)).leading(), message, response)
+        leader = (await self._settled(request)).leading()
+        lookup(leader, message, response)
+        is_electing = partial(lookups.is_electing, leader)
+        if electing := list(filter(is_electing, response.tablet_locations)):
+            # Kudu's Java client doubles its backoff each time that it is sent to a dead leader.
+            await leader.changed.until(lambda: not any(map(is_electing, electing)), _hold_s(request))
+            response.Clear()
+            await self._lookup(lookup, message, response, request)
 
     async def _poll(self, lookup: _Lookup, message: Message,
                     response: pb.IsCreateTableDoneResponsePB | pb.IsAlterTableDoneResponsePB, request: Request) -> None:

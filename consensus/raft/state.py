@@ -97,6 +97,7 @@ class State:
         "leader_commit",
         "leader_id",
         "leader_is_ours",
+        "leader_lost_until_us",
         "leadership",
         "matched_index",
         "me",
@@ -149,6 +150,7 @@ class State:
         self.failures = 0                         # elections that failed since a leader was last heard
         self.election_at_us: int | None = None    # when to start an election; None for never
         self.withhold_until_us = 0
+        self.leader_lost_until_us = 0             # one election timeout after the leader's connection was reset
         self.excused = 0                          # late ticks excused since a leader was last heard
         self.scheduled_us: int | None = None      # the tick that the driver has scheduled
         self.matched_index = 0                    # the log agrees with the current leader's up to here, durable or not
@@ -180,6 +182,16 @@ class State:
     def is_sure(self) -> bool:
         """Return whether the clock has passed every timestamp bound that this replica may have forgotten (R15)."""
         return self.clock >= self.unsure_until
+
+    @property
+    def has_just_lost_leader(self) -> bool:
+        """Whether clients are waiting for a leader that is known to be gone, so that an election is retried soon."""
+        return self.now_us < self.leader_lost_until_us
+
+    @property
+    def election_retry_us(self) -> int:
+        """The longest wait before an election is tried again, if no rival candidate calls for a backoff."""
+        return self.timing.leader_lost_spread_us if self.has_just_lost_leader else self.timing.heartbeat_us
 
     def standing_role(self) -> Role:
         """Return the role that the active config gives to a replica that is neither leader nor candidate."""

@@ -67,7 +67,7 @@ def on_tick(s: State, _: Tick) -> None:
             # This process stalled, or its disk is still writing the leader's operations. Neither means that the leader
             # is silent. After a late tick, the messages that arrived meanwhile are still queued.
             s.excused += 1
-            s.election_at_us = s.now_us + s.timing.heartbeat_us
+            s.election_at_us = s.now_us + s.election_retry_us
             return
         s.wake(0)
         if s.quiescing:
@@ -88,6 +88,7 @@ def on_leader_lost(s: State, event: LeaderLost) -> None:
         s.was_told_to_rest = False
         if s.timing.kudu_rules:
             s.excused = _TABLET_EXCUSES     # none of its messages is queued
+        s.leader_lost_until_us = s.now_us + s.timing.election_timeout_us
         s.withhold_until_us = 0
         if s.election_at_us is not None and s.election is None:
             s.election_at_us = min(s.election_at_us, s.now_us + int(s.draw * s.timing.leader_lost_spread_us))
@@ -139,7 +140,7 @@ def on_vote_response(s: State, response: VoteResponse) -> None:
         s.failures += election is not None
         s.advance_term(response.responder_term)
         if hurry and s.election_at_us is not None:
-            s.election_at_us = s.now_us + int(s.draw * s.timing.heartbeat_us)
+            s.election_at_us = s.now_us + int(s.draw * s.election_retry_us)
         return
     if election is None or response.term != election.term:
         return
@@ -152,6 +153,9 @@ def on_vote_response(s: State, response: VoteResponse) -> None:
         s.election_at_us = min(s.election_at_us, s.now_us + election_wait_us(s.timing, s.failures, s.draw))
     election.withheld |= response.denial in _WITHHELD
     _count(s, election)
+    if response.denial is VoteDenial.ALREADY_VOTED and s.has_just_lost_leader and s.election_at_us is not None:
+        # Unless a winner is heard from by then, the votes were split.
+        s.election_at_us = min(s.election_at_us, s.now_us + int((1 + s.draw) * s.election_retry_us))
 
 
 def _count(s: State, election: Election) -> None:
@@ -209,7 +213,7 @@ def on_vote_request(s: State, request: VoteRequest) -> None:
     if behind and s.election_at_us is not None and (s.election is None or s.election.mode is Mode.PRE):
         # There is no leader and this log is newer, so the candidate cannot win before this replica does. A running
         # pre-election is repeated, since its request to this candidate may have been lost.
-        s.election_at_us = min(s.election_at_us, s.now_us + int(s.draw * s.timing.heartbeat_us))
+        s.election_at_us = min(s.election_at_us, s.now_us + int(s.draw * s.election_retry_us))
     if not behind and request.is_pre_election:
         _yield_to(s, request)
     _respond(s, request, VoteDenial.LAST_OPID_TOO_OLD if behind else None)

@@ -99,6 +99,15 @@ def tablet_locations(leader: Leader, message: pb.GetTabletLocationsRequestPB,
             refusal.fill_status(response.errors.add(tablet_id=tablet_id).status)
 
 
+def is_electing(leader: Leader, located: pb.TabletLocationsPB) -> bool:
+    """Return whether the tablet's known leader was just lost, and the other replicas are enough to replace it."""
+    tablet = leader.catalog.tablets.get(located.tablet_id)
+    if tablet is None or len(tablet.known.members) < 3:
+        return False
+    server = leader.tservers.by_uuid.get(tablet.known.leader)
+    return server is not None and server.was_just_lost
+
+
 def _locate(leader: Leader, tablet: Tablet, message: pb.GetTableLocationsRequestPB | pb.GetTabletLocationsRequestPB,
             response: pb.GetTableLocationsResponsePB | pb.GetTabletLocationsResponsePB,
             places: dict[bytes, int]) -> None:

@@ -35,6 +35,7 @@ from kudu_storage.rpc.services import CallRefused, Peer
 SERVERS_MAX: Final = 10_000
 REGISTRATION_BYTES_MAX: Final = 16 << 10
 _DOUBTFUL_AFTER_S: Final = 5.0
+_JUST_LOST_S: Final = 1.0       # elections that take longer lack a majority, or wait for a timeout
 _INTERVAL_HALF_LIFE_S: Final = 600.0
 UNRESPONSIVE_AFTER_S: Final = 10.0
 _MAPPING_TIMEOUT_S: Final = 10.0
@@ -69,6 +70,7 @@ class TServer:
         self._heard_at = time.monotonic()
         self._last_gap_s = self._interval_s = 0.0
         self._connection: Peer | None = None
+        self._lost_at = float("-inf")
 
     def __str__(self) -> str:
         return f"tablet server {self.uuid.decode()} ({join_address(*self.addresses[0])})"
@@ -80,6 +82,11 @@ class TServer:
     @property
     def is_connected(self) -> bool:
         return self._connection is not None
+
+    @property
+    def was_just_lost(self) -> bool:
+        """Whether its connection has just ended. If it was killed, its followers are electing new leaders now."""
+        return self._connection is None and time.monotonic() - self._lost_at < _JUST_LOST_S
 
     @property
     def is_doubtful(self) -> bool:
@@ -104,7 +111,7 @@ class TServer:
 
     def _lost(self, connection: Peer) -> None:
         if connection is self._connection:
-            self._connection = None
+            self._connection, self._lost_at = None, time.monotonic()
 
 
 class TServers:
