@@ -10,8 +10,8 @@ S4  unregister() returns once no action of the tablet runs, and stop() once none
     a lock that facts() or run() takes.
 S5  Tablets are held weakly, so one that was not closed can still be garbage collected.
 S6  A tablet's memory is counted whenever it reports it (weighed()) or its statistics are collected. At the budget,
-    writers wait until flushes free memory or a flush of their tablet fails. (This is Kudu's memory_limit_hard_bytes. A
-    server instead rejects the write for lack of memory, and its clients wait.)
+    writers wait until flushes free memory or a flush of their tablet fails. A server instead holds or rejects their
+    RPCs, and derives the budget from the memory of its process at each count (follow()).
 S7  A forked child has neither threads nor tablets: whatever was opened before the fork belongs to the parent.
 S8  A signal handler's exception never interrupts a critical section, such as claiming or finishing an action. Each wait
     is `interruptible` and can be repeated. Finalizers may call any method, and never wait for an action or a choice of
@@ -19,6 +19,7 @@ S8  A signal handler's exception never interrupts a critical section, such as cl
 S9  Each poll examines at most LOOK_COUNT tablets, plus the few that use the most memory. If there are more, an idle
     tablet is skipped until it reports its size, one of its stores is old enough to flush, or the rotation reaches it.
     So idle tablets cost the same however many there are.
+S10 Under memory pressure a flush does not wait for other actions. If they occupy all threads, one more thread flushes.
 
 Lock order: `_choosing`, then that of `_condition`. Neither is held while an action runs. May not touch: files, or
 tablets except through Maintained.
@@ -40,7 +41,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, get_args
 
 from kudu_storage._native.base.step_lock import StepCondition, StepLock
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
@@ -52,6 +53,7 @@ from kudu_storage.tablet.maintenance.facts import MemoryFacts, TabletFacts
 from kudu_storage.tablet.maintenance.op_scores import Kind
 from kudu_storage.tablet.maintenance.plans import Plan
 from kudu_storage.tablet.maintenance.policies import (
+    NOTHING_WITHHELD,
     Action,
     Policy,
     Withheld,
@@ -70,6 +72,11 @@ RETRY_AFTER_S: Final = 1.0
 RETRY_AFTER_MAX_S: Final = 300.0
 RETRY_AFTER_SHORTAGE_MAX_S: Final = 10.0    # writers may be waiting for the flush once the shortage has passed
 _FORGET_AFTER_S: Final = 2 * RETRY_AFTER_MAX_S
+_WARN_EVERY_S: Final = 60.0
+_PRESSURE_SHARE_MIN: Final = 0.6    # Kudu's --memory_pressure_percentage
+_PRESSURE_SHARE_MAX: Final = 0.9
+_FLUSHES: Final[frozenset[Kind]] = frozenset({"flush_memrowset", "flush_deltas"})
+_ALL_BUT_FLUSHES: Final = Withheld(frozenset(get_args(Kind)) - _FLUSHES)
 _DEFAULT_MEMORY_SHARE: Final = 0.5  # of the machine's
 _LEAST_BUDGET_BYTES: Final = 64 << 20
 _OWN_GROUPS: Final = Path("/proc/self/cgroup")
@@ -173,7 +180,7 @@ class _Member:
     def flush_failure(self, now: float) -> _Failure | None:
         """Return the failed flush, not yet retried, that keeps memory from being freed, if there is one."""
         return next((failure for (kind, _), failure in self.failures.items()
-                     if kind in ("flush_memrowset", "flush_deltas") and failure.failed and failure.until > now), None)
+                     if kind in _FLUSHES and failure.failed and failure.until > now), None)
 
     def withheld(self, now: float) -> Withheld:
         """Return what failed recently. withheld_while_running covers what is running."""
@@ -209,6 +216,7 @@ class Scheduler:
         self._budget_bytes = default_budget_bytes() if memory_budget_bytes is None else memory_budget_bytes
         MemoryFacts(0, self._budget_bytes)              # refuses a budget that is none
         self._used_bytes = used_bytes
+        self._budget_for: Callable[[int], int] | None = None
         self._thread_count = thread_count
         self._interval_s = interval_s
         self._clock = clock or SystemClock()
@@ -223,9 +231,11 @@ class Scheduler:
         # All below are read and written under the condition's lock.
         self._members: dict[int, _Member] = {}      # by id() of the tablet
         self._member_bytes = 0                  # their memory_bytes together
+        self._largest_bytes = 0                 # of one of them, since the last poll
         self._peak_bytes = 0
         self._running: list[_Running] = []
         self._threads: set[threading.Thread] = set()
+        self._flusher: threading.Thread | None = None       # S10
         self._ended: deque[_Ended] = deque(maxlen=HISTORY_COUNT)
         self._totals: dict[Kind, _Total] = {}
         self._memory: MemoryFacts | None = None
@@ -235,6 +245,7 @@ class Scheduler:
         self.is_full = False                    # S6
         self._counted_bytes = 0                 # by used_bytes(), last
         self._waiting_count = 0                 # writers
+        self._warn_at = -math.inf
 
     # -- tablets -------------------------------------------------------------------------------------------------------
     def register(self, tablet: Maintained) -> None:
@@ -304,9 +315,23 @@ class Scheduler:
     def memory_budget_bytes(self, size: int) -> None:
         MemoryFacts(0, size)
         with uninterrupted, self._condition:
-            self._budget_bytes = size
+            self._budget_bytes, self._budget_for = size, None
             self._count_memory()
             self._wake()
+
+    def follow(self, budget_for: Callable[[int], int]) -> None:
+        """Ask `budget_for` for the budget at each count, until `memory_budget_bytes` is set. It gets the memory that
+        tablets use, is called from any thread, and must not block.
+        """
+        with uninterrupted, self._condition:
+            self._budget_for = budget_for
+            self.recount()
+
+    def recount(self) -> None:
+        """Count the memory again because the budget may have changed, and start a flush if that calls for one."""
+        with uninterrupted, self._condition:
+            if self._count_memory().is_short:
+                self._wake()
 
     @property
     def used_bytes(self) -> int:
@@ -377,20 +402,28 @@ class Scheduler:
         if self._has(member):
             self._member_bytes += memory_bytes - member.memory_bytes
             member.memory_bytes, member.log_bytes = memory_bytes, log_bytes
+            self._largest_bytes = max(self._largest_bytes, memory_bytes)
 
     def _count_memory(self, counted: int | None = None) -> MemoryFacts:
         """Update and return the memory use. The caller holds the condition's lock. `counted` is from used_bytes()."""
         if counted is None:
             counted = self._counted_bytes if self._used_bytes else self._member_bytes
         self._counted_bytes, self._peak_bytes = counted, max(self._peak_bytes, counted)
+        pressure_share = _PRESSURE_SHARE_MIN
+        if self._budget_for is not None:
+            self._budget_bytes = self._budget_for(counted)
+            # A flush starts as late as it can: writers add up to half of a tablet's size while that is flushed.
+            pressure_share = max(pressure_share,
+                                 min(1 - self._largest_bytes / 2 / self._budget_bytes, _PRESSURE_SHARE_MAX))
         was_full, self.is_full = self.is_full, counted >= self._budget_bytes
-        if self.is_full and not was_full:
+        if self.is_full and not was_full and (now := self._clock.now()) >= self._warn_at:
+            self._warn_at = now + _WARN_EVERY_S
             _log.warning("memory pressure: tablets hold %d bytes in memory, and their budget is %d; writes are "
                          "throttled until flushes free memory", counted,
                          self._budget_bytes)
         elif was_full and not self.is_full:
             self._condition.notify_all()
-        self._memory = MemoryFacts(counted, self._budget_bytes)
+        self._memory = MemoryFacts(counted, self._budget_bytes, pressure_share)
         return self._memory
 
     def stop(self) -> None:
@@ -400,7 +433,7 @@ class Scheduler:
         with uninterrupted, self._condition:
             self._stopped = True
             self._wake()
-            threads = [t for t in self._threads if t is not threading.current_thread()]
+            threads = [t for t in (*self._threads, self._flusher) if t is not None and t is not threading.current_thread()]
             me = threading.get_ident()
             self._condition.wait_for(lambda: not any(r.thread != me for r in self._running))
         for thread in threads:
@@ -411,9 +444,12 @@ class Scheduler:
         """Choose an action and run it in this thread. Returns None if nothing is worthwhile. Failures appear in
         stats().
         """
+        return self._run_one(NOTHING_WITHHELD)
+
+    def _run_one(self, unwanted: Withheld) -> Action | None:
         with uninterrupted:
             with self._choosing:
-                chosen = self._choose()
+                chosen = self._choose(unwanted)
             if chosen is None:
                 return None
             tablet, running = chosen
@@ -436,10 +472,10 @@ class Scheduler:
                 self._note_end(running, outcome, error, after_shortage=lacked)
             return running.action
 
-    def _choose(self) -> tuple[Maintained, _Running] | None:
+    def _choose(self, unwanted: Withheld) -> tuple[Maintained, _Running] | None:
         """Choose and claim the next action, or return None. The caller holds _choosing."""
         now = self._clock.now()
-        tablets, withheld = self._look(now)
+        tablets, withheld = self._look(now, unwanted)
         known = {}
         for member, tablet in tablets.items():
             facts = self._facts_of(member, tablet)
@@ -451,7 +487,7 @@ class Scheduler:
         chosen = next_action(known, memory, self.policy, dice=self._dice, withheld=withheld)
         with self._condition:
             for member in tablets:
-                rests = chosen is None and not member.has_told
+                rests = chosen is None and not member.has_told and not unwanted.kinds
                 member.due = now + self._rest_s(member, known.get(member), now) if rests else now
             if chosen is None or self._stopped or not self._has(chosen[0]):
                 return None
@@ -460,10 +496,11 @@ class Scheduler:
             self._running.append(running)
             return tablets[member], running
 
-    def _look(self, now: float) -> tuple[dict[_Member, Maintained], dict[_Member, Withheld]]:
+    def _look(self, now: float, unwanted: Withheld) -> tuple[dict[_Member, Maintained], dict[_Member, Withheld]]:
         """Return the tablets to poll, and for each the actions that must not be chosen now."""
         with self._condition:
             self._forget_collected()
+            self._largest_bytes = max((member.memory_bytes for member in self._all()), default=0)
             tablets = {}
             withheld: dict[_Member, Withheld] = {}
             for member in self._to_ask(now):
@@ -472,7 +509,7 @@ class Scheduler:
                 if tablet is None or (member.facts_failure is not None and member.facts_failure.until > now):
                     continue
                 tablets[member] = tablet
-                _withhold(withheld, member, member.withheld(now))
+                _withhold(withheld, member, member.withheld(now).joined(unwanted))
             for running in self._running:
                 _withhold(withheld, running.member, withheld_while_running(running.action))
             return tablets, withheld
@@ -555,19 +592,39 @@ class Scheduler:
                     self._threads.discard(me)
                     return
                 self._woken = False
-            ran, trouble = None, None
-            try:
-                ran = self.run_one()
-            except Exception as raised:         # not of a tablet: a bug here, or memory that cannot be counted
-                trouble = _text_of(raised)
-                _log.exception("the maintenance manager failed to choose the next operation")
+            ran = self._try(self.run_one)
             with self._condition:
-                self._trouble = trouble
                 if ran is None and not self._woken:
                     self._clock.wait(self._condition, self._idle_s)
                     self._idle_s = min(max(INTERVAL_MAX_S, self._interval_s), 2 * self._idle_s)
                 if ran is not None or self._woken:
                     self._idle_s = self._interval_s
+
+    def _flush(self) -> None:
+        """Flush for as long as memory is short and the other threads are busy with something else (S10)."""
+        while True:
+            with self._condition:
+                if self._stopped or not self._is_flush_blocked():
+                    self._flusher = None
+                    return
+            if self._try(lambda: self._run_one(_ALL_BUT_FLUSHES)) is None:
+                with self._condition:
+                    self._clock.wait(self._condition, self._interval_s)
+
+    def _is_flush_blocked(self) -> bool:
+        return (self._memory is not None and self._memory.is_short
+                and sum(running.action.kind not in _FLUSHES for running in self._running) >= self._thread_count)
+
+    def _try(self, run: Callable[[], Action | None]) -> Action | None:
+        ran, trouble = None, None
+        try:
+            ran = run()
+        except Exception as raised:         # not of a tablet: a bug here, or memory that cannot be counted
+            trouble = _text_of(raised)
+            _log.exception("the maintenance manager failed to choose the next operation")
+        with self._condition:
+            self._trouble = trouble
+        return ran
 
     def _start_threads(self) -> None:
         while len(self._threads) < self._thread_count:
@@ -578,6 +635,11 @@ class Scheduler:
     def _wake(self) -> None:
         self._woken = True
         self._condition.notify_all()
+        if self._flusher is None and not self._stopped and self._is_flush_blocked():
+            flusher = threading.Thread(target=self._flush, name="kudu-storage-flush", daemon=True)
+            with contextlib.suppress(RuntimeError):     # no thread can be started just now
+                flusher.start()
+                self._flusher = flusher
 
     def _forget_collected(self) -> None:
         for key in [key for key, member in self._members.copy().items() if member.tablet() is None]:
@@ -687,11 +749,16 @@ def _text_of(error: Exception) -> str:
 
 def default_budget_bytes() -> int:
     """Return half of the machine's memory, or of the limit of this process's control group."""
+    return max(_LEAST_BUDGET_BYTES, int(machine_bytes() * _DEFAULT_MEMORY_SHARE))
+
+
+def machine_bytes() -> int:
+    """Return the machine's memory, or the limit of this process's control group if that is lower. 0: it is unknown."""
     try:
         total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     except (OSError, ValueError):
         total = 0
-    return max(_LEAST_BUDGET_BYTES, int(min(total, _group_limit_bytes() or total) * _DEFAULT_MEMORY_SHARE))
+    return min(total, _group_limit_bytes() or total)
 
 
 def _group_limit_bytes() -> int | None:

@@ -1,61 +1,130 @@
-"""The arena allocator of a MemRowSet. Declared in arena.pxd."""
-from libc.stdlib cimport free, malloc, realloc
+"""The arena allocator of a MemRowSet. Declared in arena.pxd.
+
+Chunks are mapped from the kernel, not taken from malloc, whose heaps they would fragment. So a first chunk is resident
+only as far as it is used, and a freed arena leaves the process, except for the chunks that are kept as spares.
+"""
+from libc.stdint cimport int64_t, uintptr_t
+from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy, memset
+from posix.mman cimport MAP_ANONYMOUS, MAP_FAILED, MAP_PRIVATE, PROT_READ, PROT_WRITE, mmap, munmap
 
-from kudu_storage._native.base.atomics cimport kudu_exchange, load_pointer, store_pointer
+from kudu_storage._native.base.atomics cimport kudu_add, kudu_exchange, kudu_load, load_pointer, store_pointer
 
-cdef extern from "<stdlib.h>" nogil:
-    int posix_memalign(void** memory, size_t alignment, size_t size)
-
-cdef extern from *:
+cdef extern from * nogil:
     """
     #include <sys/mman.h>
     #ifdef MADV_POPULATE_WRITE
-    /* A hint: one call maps all pages of a chunk instead of 512 page faults. Huge pages would be cheaper still, but
-       where memory is fragmented the kernel compacts it first, which made filling an arena up to three times slower. */
+    /* A hint: one call maps all pages of a chunk instead of 512 page faults. */
     #define kudu_populate(memory, size) ((void) madvise((memory), (size), MADV_POPULATE_WRITE))
     #else
     #define kudu_populate(memory, size) ((void) 0)
     #endif
+    #define kudu_advise_huge(memory, size, huge) \\
+        ((void) madvise((memory), (size), (huge) ? MADV_HUGEPAGE : MADV_NOHUGEPAGE))
     """
-    void kudu_populate(void* memory, size_t size) nogil
+    void kudu_populate(void* memory, size_t size)
+    void kudu_advise_huge(void* memory, size_t size, bint huge)
 
 cdef enum:
-    SPARE_CHUNKS = 3
+    CHUNKS_AHEAD = 3
+    SPARES_MAX = 128
 
 # Chunks whose pages are mapped already, or NULL. Any thread takes or puts one, by an exchange.
-cdef void* _spares[SPARE_CHUNKS]
+cdef void* _spares[SPARES_MAX]
+# All three are changed atomically.
+cdef int64_t _recycled_count = 0        # freed chunks go to the first so many of _spares
+cdef int64_t _spare_count = 0
+cdef int64_t _grown_bytes = 0
+
+
+cdef uint8_t* _map(size_t size, bint is_first) noexcept nogil:
+    """Map chunks at a multiple of their size, as huge pages need. NULL: out of memory."""
+    cdef uint8_t* area = <uint8_t*> mmap(NULL, size + ARENA_CHUNK_BYTES, PROT_READ | PROT_WRITE,
+                                         MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)
+    if area == MAP_FAILED:
+        return NULL
+    # The highest start that fits joins the mapping before this one, and a process may have only so many.
+    cdef size_t after = <uintptr_t> area % ARENA_CHUNK_BYTES
+    cdef uint8_t* memory = area + ARENA_CHUNK_BYTES - after
+    munmap(area, ARENA_CHUNK_BYTES - after)
+    if after:
+        munmap(memory + size, after)
+    if is_first:        # a small store touches few of its pages
+        kudu_advise_huge(memory, size, False)
+        return memory
+    # Where memory is fragmented, the kernel compacts it for a huge page. That pays only for a chunk that is reused.
+    if kudu_load(&_recycled_count):
+        kudu_advise_huge(memory, size, True)
+    kudu_populate(memory, size)
+    return memory
+
+
+cdef void* _take_spare() noexcept nogil:
+    cdef void* memory
+    cdef int i
+    for i in range(SPARES_MAX):
+        if load_pointer(&_spares[i]) != NULL:
+            memory = kudu_exchange(&_spares[i], NULL)
+            if memory != NULL:
+                kudu_add(&_spare_count, -1)
+                return memory
+    return NULL
+
+
+cdef void _give_spare(void* memory, int64_t place_count) noexcept nogil:
+    """Put a chunk into one of the first places of _spares, or else unmap it."""
+    cdef int64_t i
+    kudu_add(&_spare_count, 1)
+    for i in range(place_count):
+        if load_pointer(&_spares[i]) == NULL:
+            memory = kudu_exchange(&_spares[i], memory)
+            if memory == NULL:
+                return
+    kudu_add(&_spare_count, -1)
+    munmap(memory, ARENA_CHUNK_BYTES)
 
 
 def make_spare_chunks():
     cdef void* memory
-    cdef int i
     with nogil:
-        for i in range(SPARE_CHUNKS):
-            if load_pointer(&_spares[i]) == NULL and posix_memalign(&memory, ARENA_CHUNK_BYTES, ARENA_CHUNK_BYTES) == 0:
-                kudu_populate(memory, ARENA_CHUNK_BYTES)
-                free(kudu_exchange(&_spares[i], memory))
+        for _ in range(CHUNKS_AHEAD - kudu_load(&_spare_count)):
+            memory = _map(ARENA_CHUNK_BYTES, False)
+            if memory != NULL:
+                _give_spare(memory, CHUNKS_AHEAD)
 
 
-def drop_spare_chunks():
-    cdef int i
-    for i in range(SPARE_CHUNKS):
-        free(kudu_exchange(&_spares[i], NULL))
+def drop_spare_chunks(size_bytes=None):
+    cdef int64_t count = SPARES_MAX if size_bytes is None else min(-(-size_bytes >> ARENA_CHUNK_SHIFT), SPARES_MAX)
+    cdef void* memory
+    with nogil:
+        for _ in range(count):
+            memory = _take_spare()
+            if memory == NULL:
+                break
+            munmap(memory, ARENA_CHUNK_BYTES)
 
 
-cdef void* _take_chunks(size_t pieces, bint mapped) noexcept nogil:
+def recycle_chunks(size_bytes_max):
+    cdef int64_t count = max(0, min(size_bytes_max >> ARENA_CHUNK_SHIFT, SPARES_MAX))
+    kudu_add(&_recycled_count, count - kudu_load(&_recycled_count))
+
+
+def spare_bytes():
+    return kudu_load(&_spare_count) << ARENA_CHUNK_SHIFT
+
+
+def grown_bytes():
+    return kudu_load(&_grown_bytes)
+
+
+cdef void* _take_chunks(size_t pieces, bint is_first) noexcept nogil:
     """NULL: out of memory."""
-    cdef void* memory = NULL
-    cdef int i
-    for i in range(SPARE_CHUNKS if mapped and pieces == 1 else 0):
-        memory = kudu_exchange(&_spares[i], NULL)
-        if memory != NULL:
-            return memory
-    if posix_memalign(&memory, ARENA_CHUNK_BYTES, pieces << ARENA_CHUNK_SHIFT) != 0:
-        return NULL
-    if mapped:
-        kudu_populate(memory, pieces << ARENA_CHUNK_SHIFT)
-    return memory
+    cdef void* memory = _take_spare() if pieces == 1 and not is_first else NULL
+    return memory if memory != NULL else _map(pieces << ARENA_CHUNK_SHIFT, is_first)
+
+
+cdef inline int64_t _grown(const Arena* arena) noexcept nogil:
+    return <int64_t> arena.bytes_reserved if arena.chunk_count > 1 else 0
 
 
 cdef int arena_init(Arena* arena) noexcept nogil:
@@ -66,30 +135,24 @@ cdef int arena_init(Arena* arena) noexcept nogil:
 
 cdef void arena_free(Arena* arena) noexcept nogil:
     cdef uint32_t i
+    kudu_add(&_grown_bytes, -_grown(arena))
     for i in range(arena.chunk_count):
-        if arena.owned[i]:
-            free(arena.chunks[i])
+        _give_spare(arena.chunks[i], kudu_load(&_recycled_count) if i else 0)
     for i in range(arena.outgrown_count):
         free(arena.outgrown[i])
     free(arena.chunks)
-    free(arena.owned)
     memset(arena, 0, sizeof(Arena))
 
 
 cdef bint _reserve_entries(Arena* arena, uint32_t more) noexcept nogil:
     cdef uint32_t capacity = arena.chunk_capacity
     cdef uint8_t** chunks
-    cdef uint8_t* owned
     if arena.chunk_count + more > ARENA_CHUNKS_MAX:
         return False
     if arena.chunk_count + more <= capacity:
         return True
     while capacity < arena.chunk_count + more:
         capacity = capacity * 2 if capacity else 64
-    owned = <uint8_t*> realloc(arena.owned, capacity)
-    if owned == NULL:
-        return False
-    arena.owned = owned
     chunks = <uint8_t**> malloc(capacity * sizeof(uint8_t*))
     if chunks == NULL:
         return False
@@ -109,17 +172,18 @@ cdef uint32_t arena_grow(Arena* arena, size_t size) noexcept nogil:
     cdef uint32_t first = arena.chunk_count
     cdef void* memory = NULL
     cdef size_t i
+    cdef int64_t grown_before = _grown(arena)
     if pieces > ARENA_CHUNKS_MAX or not _reserve_entries(arena, <uint32_t> pieces):
         return 0
-    memory = _take_chunks(pieces, first > 0)    # a small MemRowSet stays in its first chunk and touches few of its pages
+    memory = _take_chunks(pieces, first == 0)
     if memory == NULL:
         return 0
     for i in range(pieces):
         arena.chunks[first + i] = <uint8_t*> memory + (i << ARENA_CHUNK_SHIFT)
-        arena.owned[first + i] = i == 0
     arena.chunk_count = first + <uint32_t> pieces
     # The last piece goes on as the current chunk. In the very first one, unit 0 stays unused: reference 0 means none.
     arena.used = size - ((pieces - 1) << ARENA_CHUNK_SHIFT)
     arena.bytes_reserved += pieces << ARENA_CHUNK_SHIFT
     arena.bytes_used += size
+    kudu_add(&_grown_bytes, _grown(arena) - grown_before)
     return first << ARENA_UNITS_SHIFT

@@ -3,3 +3,6 @@ def kept_bytes() -> int:
 
 def drop_all() -> None:
     """Give everything kept back to the C library."""
+
+def limit_kept(size_bytes: int) -> None:
+    """Keep no more than this from now on, and never more than 64 MiB."""

@@ -1,16 +1,16 @@
 """A pool of large buffers for column blocks. Declared in buffer_pool.pxd. Does no I/O.
 
 Buffers lie in lists by size, eight lists for each power of two, so that at most an eighth is wasted.
- K1  No more than KEPT_BYTES_MAX are kept; buffers below 32 KiB or from 16 MiB on never are. A buffer that comes when
+ K1  No more than the limit are kept; buffers below 32 KiB or from 16 MiB on never are. A buffer that comes when
      all room is taken drives out others, of each list in turn: sizes that are not asked for any more do not stay.
  K2  A list's buffers all hold at least the list's size, by malloc_usable_size().
- K3  A thread that finds the lock taken goes on to malloc or free: none waits here, and a lock that a fork left taken does no harm.
+ K3  A thread that finds the lock taken goes on to malloc or free, so a lock that a fork left taken does no harm.
 Builds with AddressSanitizer keep nothing, so that each buffer's end and end of life are watched.
 """
 from libc.stdlib cimport calloc, free, malloc, realloc
 from libc.string cimport memcpy, memset
 
-from kudu_storage._native.base.posix cimport pthread_mutex_init, pthread_mutex_t, pthread_mutex_unlock
+from kudu_storage._native.base.posix cimport pthread_mutex_init, pthread_mutex_lock, pthread_mutex_t, pthread_mutex_unlock
 
 cdef extern from "<malloc.h>" nogil:
     size_t malloc_usable_size(void* buffer)
@@ -44,6 +44,7 @@ ctypedef Kept* KeptList
 cdef pthread_mutex_t _lock
 cdef KeptList[LISTS] _lists
 cdef size_t _kept_bytes = 0
+cdef size_t _limit_bytes = KEPT_BYTES_MAX
 cdef int _hand = 0                  # the list that gives way next
 pthread_mutex_init(&_lock, NULL)
 
@@ -126,7 +127,7 @@ cdef Kept* make_room(size_t size) noexcept nogil:
     global _hand, _kept_bytes
     cdef Kept* leaving = NULL
     cdef Kept* found
-    while _kept_bytes and _kept_bytes + size > KEPT_BYTES_MAX:
+    while _kept_bytes and _kept_bytes + size > _limit_bytes:
         found = _lists[_hand]
         if found != NULL:
             _lists[_hand] = found.next
@@ -149,7 +150,7 @@ cdef void pool_give(void* buffer) noexcept nogil:
     number = list_below(size)
     if number >= 0 and pthread_mutex_trylock(&_lock) == 0:
         leaving = make_room(size)
-        if _kept_bytes + size <= KEPT_BYTES_MAX:
+        if _kept_bytes + size <= _limit_bytes:
             (<Kept*> buffer).next = _lists[number]
             _lists[number] = <Kept*> buffer
             _kept_bytes += size
@@ -164,6 +165,14 @@ cdef void pool_give(void* buffer) noexcept nogil:
 
 def kept_bytes():
     return _kept_bytes
+
+
+def limit_kept(size_t size_bytes):
+    global _limit_bytes
+    with nogil:
+        pthread_mutex_lock(&_lock)
+        _limit_bytes = min(size_bytes, KEPT_BYTES_MAX)
+        pthread_mutex_unlock(&_lock)
 
 
 def drop_all():
