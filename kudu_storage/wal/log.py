@@ -510,10 +510,10 @@ class Log(ReadableLog, LogAppender):
         writer = _make_writer(self._folder, self._options, self._header, end, self._reading.truncations,
                               int(self._writer.term))
         writer.follows_tokens = self._writer.follows_tokens
+        self._awaiting.serve(writer)        # before another thread can await one of its tokens
         self._finalizer.detach()
         self._writer = self._reading.writer = writer
         self._finalizer = Finalizer(self, _close_quietly, writer, self._folder)
-        self._awaiting.serve(writer)
 
     def _require_directory(self) -> None:
         """Raise LogPoisoned if the directory is gone or is now another log's (wal/core.K8).

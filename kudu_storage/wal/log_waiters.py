@@ -15,34 +15,32 @@ import asyncio
 import contextlib
 import os
 import threading
-from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor
 from typing import TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer
-from kudu_storage._native.wal.writer import Append, LogWriter
-from kudu_storage.errors import InvalidArgument, KuduStorageError, LogClosed
+from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve, wake
+from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.errors import InvalidArgument
 
 _T = TypeVar("_T")
 
 
-class _Binding:
-    """A loop that the log notifies, and the futures that wait in it, in the order of their operations."""
+class _Binding(FutureQueue):
+    """A loop that the log notifies, and the futures that wait in it, which the lock guards."""
 
     fd = -1
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.loop = loop
+        super().__init__(loop)
         self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        self.pending: deque[tuple[Append, asyncio.Future[None]]] = deque()      # under the lock
-        self.hurrying = False
         self.pid = os.getpid()
 
     @property
     def in_use(self) -> bool:
         """Whether a future is waiting that can still be resolved."""
-        return not self.loop.is_closed() and any(not future.done() for _, future in self.pending)
+        return not self.loop.is_closed() and any(not future.done() for future in self.futures)
 
     def leave(self) -> None:
         """Detach from the loop, from any thread. The log must no longer write to the eventfd."""
@@ -50,8 +48,8 @@ class _Binding:
             # A child of a fork shares the parent's selector: what it removes there is removed for the parent.
             self.end()
             return
-        # In its own thread too: it may be a finalizer that interrupts wait(). Also when it does not run: its thread may
-        # be about to run or close it. Closed, it forgets this call, and with it the last reference to the binding.
+        # In its own thread too: it may be a finalizer that interrupts an await. Also when it does not run: its thread
+        # may be about to run or close it. Closed, it forgets this call, and with it the last reference to the binding.
         try:
             self.loop.call_soon_threadsafe(self.end)
         except RuntimeError:        # it was closed this moment
@@ -65,10 +63,8 @@ class _Binding:
         if alive:
             self.loop.remove_reader(self.fd)
         self.close()
-        while self.pending:
-            token, future = self.pending.popleft()
-            if alive and not future.done():
-                _settle(token, future)
+        if alive:
+            resolve(self.futures)
 
     def close(self) -> None:
         """Close the descriptor, once."""
@@ -82,12 +78,13 @@ class _Binding:
         self.close()
 
 
-class LoopWaiters:
+class LoopWaiters(Waiters):
     """The futures of one log. Threads may share it, each with its own loop."""
 
     def __init__(self, writer: LogWriter) -> None:
         # One that its owner may take again: within it the collector may run, and close a log without references.
         self._lock = threading.RLock()
+        super().__init__(self._lock, asyncio.get_running_loop)
         self._binding: _Binding | None = None       # these two under the lock
         self._writer: LogWriter | None = None       # None: the log is closed
         self.attach(writer)
@@ -99,29 +96,6 @@ class LoopWaiters:
                 self._writer.set_async(-1, self)
             self._writer = writer
             writer.set_async(-1 if self._binding is None else self._binding.fd, self)
-
-    async def wait(self, token: Append) -> None:
-        """Wait until the token is settled. Raises as Append.wait()."""
-        loop = asyncio.get_running_loop()
-        with self._lock:
-            writer = self._writer
-            if writer is None:
-                _require_settled(token)
-                return
-            if writer.arm(token):
-                return
-            binding = self._binding
-            if binding is None or binding.loop is not loop:
-                binding = self._bind(loop, writer)
-                if writer.arm(token):       # again: what was done in between told no future here
-                    return
-            future = loop.create_future()
-            binding.pending.append((token, future))
-            if not binding.hurrying:
-                # After the tasks that are ready have appended too: then they share a group.
-                binding.hurrying = True
-                loop.call_soon(self._hurry, binding)
-        await future
 
     def _bind(self, loop: asyncio.AbstractEventLoop, writer: LogWriter) -> _Binding:
         """Make the writer notify this event loop from now on. The caller holds the lock."""
@@ -154,28 +128,11 @@ class LoopWaiters:
         with contextlib.suppress(BlockingIOError):
             os.eventfd_read(binding.fd)
         with self._lock:
-            settled = self._take_settled(binding)
-        for future, error in settled:
-            if future.done():
-                continue
-            if error is None:
-                future.set_result(None)
-            else:
-                future.set_exception(error)
-
-    def _take_settled(self, binding: _Binding) -> list[tuple[asyncio.Future[None], KuduStorageError | None]]:
-        writer, settled = self._writer, []
-        while writer is not None and binding.pending:       # of a closed log end() settles all
-            token, future = binding.pending[0]
-            error = None
-            try:
-                if not writer.arm(token):
-                    break
-            except KuduStorageError as raised:
-                error = raised
-            binding.pending.popleft()
-            settled.append((future, error))
-        return settled
+            writer = self._writer
+            if writer is None:          # of a closed log end() settles all
+                return
+            settled = binding.take_settled(writer)
+        wake(settled)
 
     def close(self) -> None:
         """Release the loop and the eventfd. The writer is closed, so every token has succeeded or failed.
@@ -225,20 +182,3 @@ async def aside(function: Callable[[], _T], executor: Executor | None = None) ->
 async def yield_to_loop() -> None:
     """Yield to the event loop."""
     await asyncio.sleep(0)
-
-
-def _require_settled(token: Append) -> None:
-    if not token.done:
-        raise LogClosed("the log is closed")
-
-
-def _settle(token: Append, future: asyncio.Future[None]) -> None:
-    try:
-        done = token.done
-    except KuduStorageError as error:
-        future.set_exception(error)
-        return
-    if done:
-        future.set_result(None)
-    else:
-        future.cancel()

@@ -25,7 +25,7 @@ cdef class LogWriter:
     cdef Disk disk
     cdef readonly str path
     cdef readonly Truncations truncations       # what was cut off or replaced
-    cdef readonly object waiters    # what wait_async gives its futures to; set by the room above
+    cdef readonly object waiters    # makes the futures of awaited tokens (wal/log_waiters.py)
     cdef public bint follows_tokens         # the log's owner does, and hears of each loss by them: tell_loss() is silent
     cdef public object folder_lock          # goes after this, which writes until it goes
     cdef public object waiter_factory       # makes them when the first token is awaited

@@ -106,13 +106,12 @@ cdef class Append:
         return self
 
     def __await__(self):
-        if self._tell(self._state()):
-            return self
-        try:
-            yield from self.writer.wait_async(self).__await__()
-        except (NoSpace, OutOfMemory):
-            core_note_told(self.writer.core, self.epoch)        # only here: a task that was cancelled hears nothing
-            raise
+        while not self._tell(self._state()):
+            if self.writer.waiters is None:
+                self.writer.waiter_factory(self.writer)         # calls set_async
+            future = self.writer.waiters.future_of(self)
+            if future is not None:
+                yield from future
         return self
 
     cdef int _state(self) except -1:
@@ -575,17 +574,11 @@ cdef class LogWriter:
 
     # -- waiting ---------------------------------------------------------------------------------------------------
     def set_async(self, int event_fd, waiters):
-        """Where to tell an event loop: an eventfd, and the object whose `wait(token)` coroutine waits on it."""
+        """Where to tell an event loop: an eventfd, and the object whose `future_of(token)` gives a future that it resolves."""
         pthread_mutex_lock(&self.core.mutex)
         self.core.event_fd = event_fd
         pthread_mutex_unlock(&self.core.mutex)
         self.waiters = waiters
-
-    def wait_async(self, Append token not None):
-        """A coroutine that ends when the token is settled."""
-        if self.waiters is None:
-            self.waiter_factory(self)           # calls set_async
-        return self.waiters.wait(token)
 
     def arm(self, Append token not None):
         """Ask for one word on the eventfd when a group ends; True: no need to wait, the token is settled."""

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import gc
 import os
 import sys
@@ -95,6 +96,71 @@ def test_a_cancelled_await_leaves_the_entry_and_the_others(tmp_path: Path) -> No
             assert [bytes(e) for e in log.read()] == [b"first", b"0", b"1", b"2"]
 
     run(main())
+
+
+async def waiting_together(log: Log, disk: RecordingDisk, *steps: Callable[[], object]) -> list[asyncio.Task[object]]:
+    """Tasks that the loop wakes with one callback, in order. Each then takes its step."""
+    async def task(token: Append, step: Callable[[], object]) -> object:
+        await token
+        return step()
+
+    disk.hold("write")
+    tokens = [log.append(b"x") for _ in steps]
+    tasks = [asyncio.ensure_future(task(token, step)) for token, step in zip(tokens, steps, strict=True)]
+    await asyncio.sleep(0)
+    disk.release()
+    log.flush()
+    return tasks
+
+
+def test_the_tasks_of_a_group_run_in_order_as_themselves_in_their_own_contexts(tmp_path: Path) -> None:
+    number, order = contextvars.ContextVar("number"), []
+
+    async def task(mine: int, token: Append) -> None:
+        number.set(mine)
+        me = asyncio.current_task()
+        await token
+        order.append((number.get(), asyncio.current_task() is me))
+
+    async def main() -> None:
+        disk = RecordingDisk()
+        with Log.open(tmp_path, create=True, disk=disk) as log:
+            disk.hold("write")
+            tasks = [asyncio.ensure_future(task(mine, log.append(b"x"))) for mine in range(8)]
+            await asyncio.sleep(0)
+            disk.release()
+            await asyncio.gather(*tasks)
+
+    run(main())
+    assert order == [(mine, True) for mine in range(8)]
+
+
+def test_a_task_may_cancel_another_of_its_group_or_close_the_log(tmp_path: Path) -> None:
+    async def main() -> None:
+        disk = RecordingDisk()
+        with Log.open(tmp_path, create=True, disk=disk) as log:
+            tasks = await waiting_together(log, disk, lambda: tasks[1].cancel(), lambda: "ran", log.close, lambda: 4)
+            first, second, *rest = await asyncio.gather(*tasks, return_exceptions=True)
+            assert first is True and isinstance(second, asyncio.CancelledError) and rest == [None, 4]
+
+    run(main())
+
+
+def test_a_task_that_exits_the_loop_leaves_the_rest_of_its_group_to_the_next_run(tmp_path: Path) -> None:
+    disk = RecordingDisk()
+    with Log.open(tmp_path, create=True, disk=disk) as log, contextlib.closing(asyncio.new_event_loop()) as loop:
+        tasks = []
+
+        async def main() -> None:
+            tasks.extend(await waiting_together(log, disk, lambda: 1, sys.exit, lambda: 3))
+            await tasks[2]
+
+        waiting = loop.create_task(main())
+        with pytest.raises(SystemExit):
+            loop.run_forever()
+        assert not tasks[2].done()
+        loop.run_until_complete(asyncio.wait_for(waiting, DEADLINE_S))
+        assert (tasks[0].result(), type(tasks[1].exception()), tasks[2].result()) == (1, SystemExit, 3)
 
 
 def test_a_log_serves_one_loop_after_the_other(tmp_path: Path) -> None:
