@@ -53,7 +53,7 @@ class ReadableLog:
         return EntryIterator(*self._range(from_index, max_bytes))
 
     def payloads(self, from_index: int | None = None, max_bytes: int | str | None = None) -> Iterator[bytes]:
-        """Like `read()`, but yield only each entry's payload as bytes, at a third of the cost."""
+        """Like `read()`, but yield only each entry's payload as bytes, which is cheaper than `bytes(entry)`."""
         return EntryIterator(*self._range(from_index, max_bytes), as_bytes=True)
 
     def _start(self, from_index: int | None, written: int) -> int:

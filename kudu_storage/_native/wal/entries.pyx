@@ -1,76 +1,83 @@
 """Entries of a log as objects, and the iterator over them: no Python runs per entry. See entries.pxd.
 
-May not touch: files, locks. One thread at a time may use an iterator; an Entry is immutable.
+May not touch: files, locks. One thread at a time may use an iterator; an Entry does not change while a caller refers to it.
 """
 cimport cython
 from cpython.buffer cimport PyBuffer_FillInfo
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
+from cpython.ref cimport PyObject, _Py_REFCNT
 from libc.stdint cimport INT64_MAX
-from libc.string cimport memcpy
+from libc.string cimport memcmp, memcpy
 
 from kudu_storage._native.base.atomics cimport kudu_load
 from kudu_storage._native.encoding.cursor cimport Field, cursor_left, cursor_of, read_field, read_varint
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_NO_OP, LogEntry, next_entry
 from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, batch_release
 from kudu_storage._native.wal.truncations cimport Truncations
-from kudu_storage._native.wal.segment cimport BatchChunk
+from kudu_storage._native.wal.segment cimport BatchChunk, BatchRef
 
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, InvalidArgument
 
 
 # -- parsing -----------------------------------------------------------------------------------------------------------
+cdef inline const uint8_t* _number(const uint8_t* at, const uint8_t* end, uint64_t* value) noexcept nogil:
+    """Read a varint of which two bytes may be read unchecked. Returns what follows it, or `end` if it is malformed."""
+    cdef Cursor cursor
+    if at[0] < 0x80:
+        value[0] = at[0]
+        return at + 1
+    value[0] = (at[0] & 0x7F) | (<uint64_t> at[1] << 7)
+    if at[1] < 0x80:
+        return at + 2
+    cursor.pos, cursor.end = at, end
+    return cursor.pos if read_varint(&cursor, value) else end
+
+
 cdef inline bint _take_user(Cursor* batch, Found* found) noexcept nogil:
-    """An entry encoded exactly as append() does it (writer.pyx). False: another one; nothing was taken."""
-    cdef Cursor cursor = batch[0]
-    cdef uint64_t entry_bytes, message_bytes, noop_bytes, payload_bytes, term, index
-    cdef const uint8_t* at
-    cdef const uint8_t* end
-    if cursor_left(&cursor) < 28 or cursor.pos[0] != 0x0A:          # entry: the shortest one
+    """An entry encoded exactly as append() does it (envelope.pxd). False: another one; nothing was taken.
+
+    Each comparison with `end` covers all the bytes that are read before the next one.
+    """
+    cdef const uint8_t* at = batch.pos
+    cdef const uint8_t* end = batch.end
+    cdef const uint8_t* id_end
+    cdef uint64_t size, term, index
+    if end - at < 28 or at[0] != 0x0A:                                          # entry
         return False
-    cursor.pos += 1
-    if not read_varint(&cursor, &entry_bytes) or entry_bytes > cursor_left(&cursor) or entry_bytes < 26:
+    at = _number(at + 1, end, &size)
+    if size > <uint64_t> (end - at) or size < 26:
         return False
-    end = cursor.pos + entry_bytes
-    cursor.end = end
-    at = cursor.pos
-    if at[0] != 0x08 or at[1] != ENTRY_REPLICATE or at[2] != 0x12:  # type, replicate
+    end = at + size
+    if memcmp(at, b"\x08\x01\x12", 3):                                          # type: REPLICATE, replicate
         return False
-    cursor.pos = at + 3
-    if not read_varint(&cursor, &message_bytes) or message_bytes != cursor_left(&cursor) or message_bytes < 22:
+    at = _number(at + 3, end, &size)
+    if size != <uint64_t> (end - at) or size < 22 or at[0] != 0x0A or at[1] > 22 or at[2] != 0x08:      # id, term
         return False
-    at = cursor.pos
-    if at[0] != 0x0A or at[1] < 4 or at[1] > 22 or <uint64_t> at[1] + 18 > message_bytes or at[2] != 0x08:     # id, term
+    id_end = at + 2 + at[1]
+    at = _number(at + 3, end, &term)
+    if end - at < 18 or at[0] != 0x10:                                          # index
         return False
-    cursor.end = at + 2 + at[1]
-    cursor.pos = at + 3
-    if not read_varint(&cursor, &term) or cursor_left(&cursor) < 2 or cursor.pos[0] != 0x10:
+    at = _number(at + 1, end, &index)
+    if at != id_end or end - at < 16 or (term | index) > <uint64_t> INT64_MAX:
         return False
-    cursor.pos += 1
-    if not read_varint(&cursor, &index) or cursor_left(&cursor) or term > <uint64_t> INT64_MAX \
-            or index > <uint64_t> INT64_MAX:
-        return False
-    cursor.end = end
-    at = cursor.pos
-    if cursor_left(&cursor) < 15 or at[0] != 0x11 or at[9] != 0x20 or at[10] != OP_NO_OP or at[11] != 0xBA \
-            or at[12] != 0x3E:                                      # timestamp, op_type, noop_request
+    if at[0] != 0x11 or memcmp(at + 9, b"\x20\x01\xBA\x3E", 4):                 # timestamp, op_type: NO_OP, noop_request
         return False
     memcpy(&found.timestamp, at + 1, 8)
-    cursor.pos = at + 13
-    if not read_varint(&cursor, &noop_bytes) or noop_bytes != cursor_left(&cursor) or noop_bytes == 0 \
-            or cursor.pos[0] != 0x0A:
+    at = _number(at + 13, end, &size)
+    if size != <uint64_t> (end - at) or size < 3 or at[0] != 0x0A:              # payload; an empty one is left to next_entry()
         return False
-    cursor.pos += 1
-    if not read_varint(&cursor, &payload_bytes) or payload_bytes != cursor_left(&cursor):
+    at = _number(at + 1, end, &size)
+    if size != <uint64_t> (end - at) or size == 0:
         return False
     found.type = ENTRY_REPLICATE
     found.op_type = OP_NO_OP
     found.term = <int64_t> term
     found.index = <int64_t> index
     found.is_user = True
-    found.data = cursor.pos
-    found.size = <Py_ssize_t> payload_bytes
+    found.data = at
+    found.size = <Py_ssize_t> size
     batch.pos = end
     return True
 
@@ -181,16 +188,20 @@ def _copied_entry(bytes payload not None, term, index, timestamp, op_type, is_us
     return make_entry(payload, &found)
 
 
+cdef inline void _fill_entry(Entry entry, const Found* found) noexcept:
+    entry.data = found.data
+    entry.size = found.size
+    entry.index = found.index
+    entry.term = found.term
+    entry.timestamp = found.timestamp
+    entry.op_type = found.op_type
+    entry.is_user = found.is_user
+
+
 cdef Entry make_entry(object owner, const Found* found):
     cdef Entry made = Entry.__new__(Entry)
     made.owner = owner
-    made.data = found.data
-    made.size = found.size
-    made.index = found.index
-    made.term = found.term
-    made.timestamp = found.timestamp
-    made.op_type = found.op_type
-    made.is_user = found.is_user
+    _fill_entry(made, found)
     return made
 
 
@@ -199,6 +210,7 @@ cdef object _malformed():
 
 
 # -- many --------------------------------------------------------------------------------------------------------------
+@cython.final
 cdef class EntryIterator:
     """Iterates over a range of log entries. See entries.pyi."""
 
@@ -220,6 +232,9 @@ cdef class EntryIterator:
     cdef Py_ssize_t batch       # of the chunk, the next one
     cdef list made              # entries that are objects already; None: there are none
     cdef Py_ssize_t made_next
+    # The last two entries returned from `owner`. A loop's variable still holds the newer one when it asks for the next.
+    cdef Entry older
+    cdef Entry newer
 
     def __init__(self, source, int64_t index, int64_t end, max_bytes=None, *, bint as_bytes=False):
         self.source = source
@@ -235,13 +250,27 @@ cdef class EntryIterator:
         return self
 
     def __next__(self):
+        return self.take()
+
+    cdef object take(self):
+        """The usual case, in which the next bytes in hand are the user's entry that is wanted; search() has all others."""
+        cdef Found found
+        cdef Cursor rest
+        if not self.ended and not self.is_outdated() and (cursor_left(&self.cursor) or self.next_batch()):
+            rest = self.cursor
+            if _take_user(&rest, &found) and found.index == self.index and found.index < self.below \
+                    and found.index <= self.end:
+                self.cursor = rest
+                return self.give(&found)
+        return self.search()
+
+    cdef object search(self):
         cdef Found found
         cdef int status
         cdef Entry entry
         while not self.ended:
             status = 1
-            if self.truncations is not None and self.truncation_count != kudu_load(&self.truncations.list.count) \
-                    and self.index <= self.end:
+            if self.is_outdated() and self.index <= self.end:
                 self.let_go()       # the source is asked again, and knows whether this reader may go on
             while cursor_left(&self.cursor):
                 status = take_entry(&self.cursor, &found)
@@ -254,10 +283,7 @@ cdef class EntryIterator:
                 if found.index > self.end:
                     self.ended = True
                     break
-                self.took(found.index, found.size)
-                if self.as_bytes:
-                    return PyBytes_FromStringAndSize(<const char*> found.data, found.size)
-                return make_entry(self.owner, &found)
+                return self.give(&found)
             if status < 0:
                 raise _malformed()
             if self.ended:
@@ -276,22 +302,43 @@ cdef class EntryIterator:
         self.end_now()
         raise StopIteration
 
-    cdef void took(self, int64_t index, Py_ssize_t size) noexcept:
+    cdef inline bint is_outdated(self) noexcept:
+        return self.truncations is not None and self.truncation_count != kudu_load(&self.truncations.list.count)
+
+    cdef inline object give(self, const Found* found):
+        """As zip() does with its tuple, this fills an entry again to which nothing else refers any more."""
+        self.took(found.index, found.size)
+        if self.as_bytes:
+            return PyBytes_FromStringAndSize(<const char*> found.data, found.size)
+        self.older, self.newer = self.newer, self.older
+        if self.newer is not None and _Py_REFCNT(<PyObject*> self.newer) == 1:
+            _fill_entry(self.newer, found)
+        else:
+            self.newer = make_entry(self.owner, found)
+        return self.newer
+
+    cdef inline void took(self, int64_t index, Py_ssize_t size) noexcept:
         self.index = index + 1
         self.left -= size
         if self.left <= 0:
             self.ended = True
 
+    cdef inline bint next_batch(self) noexcept:
+        """Go to the chunk's next batch; False: it has no more."""
+        cdef BatchRef* ref
+        if self.chunk is None or self.batch == self.chunk.count:
+            return False
+        ref = &self.chunk.batches[self.batch]
+        self.cursor = cursor_of(self.chunk.data + ref.data_offset, ref.data_bytes)
+        self.batch += 1
+        return True
+
     cdef bint more(self) except -1:
         """Go to the next batch; False: there is none that is wanted."""
         cdef CachedBatch cached
-        if self.chunk is not None and self.batch < self.chunk.count:
-            self.cursor = cursor_of(self.chunk.data + self.chunk.batches[self.batch].data_offset,
-                                    self.chunk.batches[self.batch].data_bytes)
-            self.batch += 1
+        if self.next_batch():
             return True
-        self.chunk = None
-        self.owner = self.made = None
+        self.let_go()
         if self.index > self.end:
             return False
         if self.asking:
@@ -329,7 +376,7 @@ cdef class EntryIterator:
 
     cdef int let_go(self) except -1:
         """Of what the source gave."""
-        self.owner = self.chunk = self.made = None
+        self.owner = self.chunk = self.made = self.older = self.newer = None
         self.cursor = cursor_of(NULL, 0)
         return 0
 

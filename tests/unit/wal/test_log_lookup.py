@@ -81,6 +81,25 @@ def test_payloads_are_those_of_the_entries(compression: str, tmp_path: Path) -> 
             log.payloads(502)
 
 
+@pytest.mark.parametrize("cache_size", [0, 1 << 20])
+def test_an_entry_stays_as_it_is_while_it_or_its_payload_is_kept(cache_size: int, tmp_path: Path) -> None:
+    """The iterator fills entries again that nothing refers to."""
+    payloads = [b"%d," % i * (i % 90) for i in range(1, 600)]
+    with Log.open(tmp_path, create=True, durability="os", cache_size=cache_size, segment_size="16KiB") as log:
+        for first in range(0, len(payloads), 40):
+            log.append_many(payloads[first:first + 40]).wait()
+        entries, views = {}, {}
+        for index, entry in enumerate(log.read(), 1):
+            assert (entry.index, entry.is_user, bytes(entry)) == (index, True, payloads[index - 1])
+            if index % 7 == 0:
+                entries[index] = entry
+            elif index % 11 == 0:
+                views[index] = entry.payload
+    assert index == len(payloads)
+    assert all((entry.index, bytes(entry)) == (index, payloads[index - 1]) for index, entry in entries.items())
+    assert all(view == payloads[index - 1] for index, view in views.items())
+
+
 def test_commits_between_operations_do_not_confuse_places(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, durability="os", segment_size="16KiB", compression="none") as log:
         for index in range(1, 600):
