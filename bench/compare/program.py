@@ -1,0 +1,52 @@
+"""The log as a whole Python program uses it, beside a C program: entries per second, in alternating rounds.
+
+    python bench/compare/program.py [--rounds 7] [--quick] [--dir DIR]
+
+Nothing is subtracted: the program's own loop, asyncio and the making of entries all count. The appending C program is one
+thread that writes and syncs for all 64 producers, which is the disk's limit. README.md, beside this file, has the method.
+"""
+from __future__ import annotations
+
+import argparse
+import dataclasses
+import sys
+import tempfile
+from pathlib import Path
+
+import cells
+from cells import Cell
+from measure import Bench, cpu_per_entry
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from rounds import print_rounds
+
+SCALE = dataclasses.replace(cells.FULL, durable_seconds=2, read_bytes=128 << 20)
+CELLS = [
+    Cell("64 tasks await synced appends of 1 KiB", "durable", ("kudu", "c-one-thread"), entry_bytes=1024,
+         mode="asyncio", producers=64),
+    *(Cell(f"read() of {cells.size_text(size)}, {batch} in a batch", "scan", ("kudu-objects", "c"), batch=batch,
+           entry_bytes=size) for size, batch in ((256, 1), (256, 128), (1024, 1))),
+]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=SCALE.rounds)
+    parser.add_argument("--quick", action="store_true", help="little work: to try, not for figures")
+    parser.add_argument("--dir", type=Path, help="on the disk to measure; default: $TMPDIR")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory(prefix="program.", dir=options.dir) as work:
+        bench = Bench(Path(work), cells.QUICK if options.quick else SCALE)
+        for cell in CELLS:
+            outcome = bench.run_cell(cell, options.rounds)
+            if outcome.absent:
+                sys.exit(f"{cell.name}: {outcome.absent}")
+            print_rounds(cell.name, {
+                side: [{"entries per second": run["entries_per_s"], "CPU time per entry, ns": cpu_per_entry(run) * 1e9}
+                       for run in outcome.runs[system] if run is not None]
+                for side, system in zip(("ours", "C"), cell.systems, strict=True)})
+
+
+if __name__ == "__main__":
+    main()
