@@ -20,12 +20,9 @@ from libc.stdint cimport int64_t
 import logging
 import time
 
-from kudu_storage.common.hybrid_time import LOGICAL_BITS
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, LOGICAL_BITS
 
 _log = logging.getLogger(__name__)
-# A timestamp further ahead than this is a broken clock or an attack: a process that took it would give timestamps of
-# the future from then on, and make all others do so. Kudu's --max_clock_sync_error_usec (clock/hybrid_clock.cc).
-AHEAD_US_MAX = 10_000_000
 # A machine's clock that leaps ahead by more is not followed at once: half of what other processes accept.
 LEAP_US_MAX = AHEAD_US_MAX // 2
 # So far the machine's clock goes on before it is compared with `elapsed_us` again: each step of a replica reads it.

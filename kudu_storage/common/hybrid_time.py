@@ -10,6 +10,9 @@ from kudu_storage.errors import InvalidArgument, WrongType
 LOGICAL_BITS: Final = 12
 # Kudu's Timestamp::kMax. A snapshot at this time holds every operation.
 TIMESTAMP_MAX: Final = 2**64 - 1
+# A timestamp further ahead than this is a broken clock or an attack: a process that took it would give timestamps of
+# the future from then on, and make all others do so. Kudu's --max_clock_sync_error_usec (clock/hybrid_clock.cc).
+AHEAD_US_MAX: Final = 10_000_000
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 

@@ -12,6 +12,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from kudu_storage.errors import InvalidArgument, NotFound
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
@@ -25,8 +26,10 @@ from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE, open_rowsets, store_problem
 from kudu_storage.replay.shown_rows import shown_rows
 from kudu_storage.tablet.replayed import ReplayedTablet
-from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.wal.report import Problem
+
+if TYPE_CHECKING:
+    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 
 @dataclass(slots=True)

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from kudu_storage._native.applying.targets import RowStore, RowStores
 from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage.common.hybrid_clock import AHEAD_US_MAX
-from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.common.opid import OpId
 from kudu_storage.fs.superblock import Superblock
@@ -28,10 +28,11 @@ from kudu_storage.replay.log.schemas import LogSchemas, begin_schemas
 from kudu_storage.replay.lost_tail import has_lost_commits
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import named_stores, newest_flushed
-from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
-from kudu_storage.tablet.stores.flushed import note_deaths, store_to_replay
 from kudu_storage.tablet.stores.history import moment_text
 from kudu_storage.wal.report import Problem, SegmentReport
+
+if TYPE_CHECKING:
+    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +72,8 @@ class ReadReplica:
         be open.
         """
         if include_pending and self.replayer.window.pending_count:
+            from kudu_storage.tablet.stores.flushed import note_deaths
+
             for rowset, store in zip(self.rowsets or (), self.stores, strict=True):
                 note_deaths(rowset, store.live)     # no COMMIT tells where the rows are
         self.driver.finish(include_pending=include_pending)
@@ -108,7 +111,11 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
         return None
     rows = MemRowSet()
     rows.add_layout(schemas.layout)
-    stores = [store_to_replay(rowset, with_bloom=with_blooms) for rowset in rowsets or ()]
+    stores: list[RowStore] = []
+    if rowsets:
+        from kudu_storage.tablet.stores.flushed import store_to_replay  # the replay of a log alone starts without it
+
+        stores = [store_to_replay(rowset, with_bloom=with_blooms) for rowset in rowsets]
     replayer = Replayer(rows, schemas.layout, named_stores(superblock), pending_bytes_max=pending_bytes_max,
                         stores=None if rowsets is None else RowStores(stores))
     read = ReadReplica(superblock, log, ReplayDriver(replayer, schemas, log, report.problems), rows, rowsets, stores,

@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.wal.named_stores import NamedStores
@@ -11,9 +11,11 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CorruptionError, DiskError, KuduStorageError, NoSuchBlock
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, Age, History, mark_by_age, mark_by_files
 from kudu_storage.wal.report import Problem
+
+if TYPE_CHECKING:
+    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 # Enough for key lookups of the log's rows; each block of a column is read once anyway.
 _CACHE_BYTES: Final = 64 * MIB
@@ -23,6 +25,8 @@ UNREADABLE: Final = (CorruptionError, DiskError, NoSuchBlock)
 
 def open_rowsets(superblock: Superblock, blocks: BlockManager, cache: BlockCache | None = None) -> list[DiskRowSet]:
     """Open the rowsets in the superblock's order. Raises as DiskRowSet.open."""
+    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet  # the replay of a log alone starts without it
+
     cache = cache or BlockCache(_CACHE_BYTES)
     return [DiskRowSet.open(message, blocks, superblock.schema, cache=cache) for message in superblock.message.rowsets]
 

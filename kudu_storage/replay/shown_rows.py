@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.hybrid_time import to_micros
@@ -17,8 +18,10 @@ from kudu_storage.replay.completeness import lacks_an_alter
 from kudu_storage.replay.read_replica import ReadReplica
 from kudu_storage.replay.rowsets_on_disk import age_of_history, history_of
 from kudu_storage.tablet.replayed import ReplayedTablet
-from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.wal.report import Problem
+
+if TYPE_CHECKING:
+    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 
 def shown_rows(read: ReadReplica, files: TabletFiles, blocks: BlockManager | None, *, at: int | None = None,

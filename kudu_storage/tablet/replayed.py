@@ -12,14 +12,12 @@ from copy import copy
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from kudu_storage._native.columns.merge import BlockMerge
 from kudu_storage._native.columns.row_checksum import checksum
 from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.tablet.scans.tablet_scan import scan_stores, with_key_columns
 from kudu_storage.tablet.stores.history import History
 
 if TYPE_CHECKING:
@@ -132,6 +130,8 @@ class ReplayedTablet:
     def _scan_layout(self, layout: RowLayout, at: int | None, batch_rows: int) -> Iterator[ColumnBlock]:
         if self._rowsets is None:
             return RowScan([self._rows], layout, [self._bound(at)], batch_rows)
+        from kudu_storage.tablet.scans.tablet_scan import scan_stores  # the replay of a log alone starts without it
+
         return scan_stores(self._rowsets, [self._rows], layout, self._snapshot(at), tablet_schema=self.schema,
                            ordered=True, batch_rows=batch_rows)
 
@@ -159,6 +159,8 @@ class ReplayedTablet:
             parts = min(len(os.sched_getaffinity(0)), _CHECKSUM_THREADS_MAX, self._rows.row_count // _THREAD_ROWS_MIN)
             return _summed([RowScan([self._rows], self._layout, [self._bound(at)], BATCH_ROWS, lower=lower, upper=upper)
                             for lower, upper in pairwise([None, *self._rows.cutting_keys(parts), None])])
+        from kudu_storage.tablet.scans.tablet_scan import scan_stores
+
         rows = total = 0
         # Scan in key order, so that a row that is live in two stores is detected.
         for block in scan_stores(self._rowsets, [self._rows], self._layout, self._snapshot(at), ordered=True):
@@ -205,5 +207,8 @@ def merged_scan(tablets: Sequence[ReplayedTablet],
     if all(t._rowsets is None for t in tablets):
         scan = RowScan([t._rows for t in tablets], layout, [t._bound(None) for t in tablets], batch_rows)
         return schema, iter(scan)
+    from kudu_storage._native.columns.merge import BlockMerge
+    from kudu_storage.tablet.scans.tablet_scan import with_key_columns
+
     wide, keys = with_key_columns(layout, schema)
     return schema, BlockMerge([t._scan_layout(wide, None, batch_rows) for t in tablets], wide.schema, keys, batch_rows)

@@ -3,12 +3,15 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.fs.blocks.directories import LOG, open_directories
-from kudu_storage.fs.blocks.file_manager import FileBlockManager
-from kudu_storage.fs.blocks.log_manager import LogBlockManager
 from kudu_storage.fs.blocks.options import BlockOptions
+
+if TYPE_CHECKING:
+    from kudu_storage.fs.blocks.file_manager import FileBlockManager
+    from kudu_storage.fs.blocks.log_manager import LogBlockManager
 
 __all__ = ["BlockOptions", "open_block_manager"]
 
@@ -31,8 +34,13 @@ def open_block_manager(data_roots: Iterable[str | os.PathLike[str]], *, read_onl
     try:
         if not read_only:
             directories.remove_temporaries()
+        # Each manager is imported where it is used: they take a tenth of a command's start.
         if directories.dir_type == LOG:
+            from kudu_storage.fs.blocks.log_manager import LogBlockManager
+
             return LogBlockManager.open(directories, options or BlockOptions())
+        from kudu_storage.fs.blocks.file_manager import FileBlockManager
+
         return FileBlockManager.open(directories)
     except BaseException:
         directories.close()

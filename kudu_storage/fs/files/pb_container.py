@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import secrets
 import struct
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -347,7 +346,7 @@ def replace_file(path: str, data: bytes, *, durable: bool = True, disk: Disk | N
     disk = Disk() if disk is None else disk
     folder, base = os.path.split(path)
     folder = folder or "."
-    temporary = os.path.join(folder, base + _TEMPORARY_INFIX + secrets.token_hex(4))
+    temporary = os.path.join(folder, base + _TEMPORARY_INFIX + os.urandom(4).hex())
     descriptor = disk.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
     try:
         try:

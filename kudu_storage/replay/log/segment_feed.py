@@ -1,6 +1,7 @@
 """The reader thread of a replay, which scans segments a few chunks ahead of the thread that applies them.
 
-It has time to spare, so it also maps the memory for the rows, which would be a quarter of the other thread's work.
+While it is ahead, it also maps the memory for the rows, which would be a quarter of the other thread's work. With wide
+rows, decompression makes this thread the slower one, and then it leaves that to the other.
 """
 from __future__ import annotations
 
@@ -53,7 +54,8 @@ class SegmentFeed(threading.Thread):
                     while (chunk := scanner.next_chunk()) is not None:
                         if not self._put((number, chunk, scanner.offset)):
                             return
-                        if (chunk_count := chunk_count + 1) > _SMALL_LOG_CHUNKS:
+                        chunk_count += 1
+                        if chunk_count > _SMALL_LOG_CHUNKS and self._queue.full():
                             make_spare_chunks()
                 except DiskError as error:      # what was read is good all the same, and so may the next segments be
                     refused = error

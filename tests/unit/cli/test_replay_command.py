@@ -131,6 +131,15 @@ def test_a_folder_without_tablets_is_a_usage_error_as_a_process(tmp_path: Path) 
     assert "Traceback" not in done.stderr
 
 
+def test_the_replay_of_a_log_alone_imports_nothing_that_reads_flushed_rows() -> None:
+    """Imports are most of the time that a short replay takes."""
+    command = [sys.executable, "-X", "importtime", "-m", "kudu_storage", "replay", str(S01)]
+    done = subprocess.run(command, capture_output=True, text=True, check=True)
+    imported = {line.rpartition("|")[2].strip().removeprefix("kudu_storage.") for line in done.stderr.splitlines()}
+    assert "replay.read_replica" in imported
+    assert not imported & {"fs.blocks.log_manager", "tablet.stores.disk_rowset", "tablet.scans.tablet_scan"}
+
+
 def test_the_recovery_folder_of_a_restart_is_the_log(tmp_path: Path) -> None:
     copy = copy_replica(S01, tmp_path / "replica")
     wals = next((copy / "wals").iterdir())
