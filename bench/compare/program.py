@@ -2,8 +2,8 @@
 
     python bench/compare/program.py [--rounds 7] [--quick] [--dir DIR]
 
-Nothing is subtracted: the program's own loop, asyncio and the making of entries all count. The appending C program is one
-thread that writes and syncs for all 64 producers, which is the disk's limit. README.md, beside this file, has the method.
+Nothing is subtracted: the program's own loop, asyncio and the making of entries all count. The appending C program is
+one thread that writes and syncs for all 64 producers, which is the disk's limit. README.md here has the method.
 """
 from __future__ import annotations
 
