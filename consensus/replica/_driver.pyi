@@ -42,13 +42,14 @@ class DriverBase(FastPathEntry):
     _response_timeout_us: int
     _watches_responses: bool
     def propose(self, payloads: list[Any], size_bytes: int, call: Call) -> None:
-        """Add operations to the next batch. A batch collects the proposals of one loop callback or, while an earlier
-        batch is in flight, of one loop iteration."""
+        """Add operations to the next batch. A batch collects proposals until the loop's follow-ups run or, while an
+        earlier batch is in flight, until those of the next iteration do."""
     def durable(self, batch: int) -> None:
         """Take the log's report that `batch` is durable."""
     def _take_batch(self, batch: Proposals) -> tuple[Payload, int, int]:
         """Close the batch for the fast path or the core. Returns its payload and its first and last timestamps."""
     def _use_fast_path(self, wire: FastPathWire) -> None: ...
+    def _schedule(self, at_us: int) -> None: ...
     def _on_timer(self) -> None: ...
     def _await_response(self, peer: str, seq: int) -> None: ...
     def _responded(self, peer: str, seq: int) -> None: ...

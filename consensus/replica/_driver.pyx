@@ -7,7 +7,7 @@ Y1  The fast path is offered an input only when the core could take one: no step
     no other input is queued. Queued proposals may be overtaken, because they have no log index yet.
 Y2  Only the common case of each effect is handled here. From the first other case on, driver.py performs the effects.
 Y3  Only operations open the fast path. An idle group's heartbeats would pay for opening it and gain nothing.
-Hooks that the subclass provides: feed(), fail(), _run(), _perform_effects() and _schedule().
+Hooks that the subclass provides: feed(), fail(), _run() and _perform_effects().
 Runs on one loop's thread.
 """
 cimport cython
@@ -67,11 +67,19 @@ cdef class DriverBase(FastPathEntry):
                         and self.fast_path.commit_index == self.fast_path.last_index):
                     follow_up(self._loop, self._step_proposals)
                 else:
-                    self._loop.call_soon(self._step_proposals)
+                    self._loop.call_soon(self._follow_up_with_proposals)
         batch.payloads.extend(payloads)
         batch.calls.append(call)
         batch.size_bytes += size_bytes
         self.unstepped_bytes += size_bytes
+
+    def _follow_up_with_proposals(self):
+        cdef bint is_outermost = begin_callback(self._loop)
+        try:
+            follow_up(self._loop, self._step_proposals)
+        finally:
+            if is_outermost:
+                run_follow_ups()
 
     def _step_proposals(self):
         cdef bint is_outermost = begin_callback(self._loop)
@@ -205,6 +213,11 @@ cdef class DriverBase(FastPathEntry):
         else:
             return self.send(self.fast_path.names[effect.to], effect)
         return True
+
+    cpdef object _schedule(self, at_us):
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._loop.call_later((at_us - self._clock.now_us()) / 1e6, self._on_timer)
 
     cdef bint append(self, const Effect* effect, payload, token) except -1:
         batch, term = <object> effect.number, <object> self.fast_path.term

@@ -328,12 +328,6 @@ class Driver(DriverBase):
             self._callers.not_leading()
         self._owner.role_changed(effect)
 
-    def _schedule(self, at_us: int) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        delay_s = (at_us - self._clock.now_us()) / 1e6
-        self._timer = self._loop.call_later(delay_s, self._on_timer)
-
     # -- to the peers --------------------------------------------------------------------------------------------------
     def _send(self, effect: fx.Send) -> None:
         message = effect.message

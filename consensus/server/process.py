@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.server.directories import parse_umask, restrict_permissions
+from consensus.server.event_loop import ServerLoop
 from consensus.server.flags import Flags
 from consensus.server.lifecycle import Server
 from kudu_storage.common.limits import MIB
@@ -41,7 +42,8 @@ def run_until_signal(server: Server, flags: Flags, name: str) -> None:
     with _logging(flags, name):
         _raise_open_files_limit()
         gc.freeze()     # modules stay for good, so full collections need not look at them
-        asyncio.run(_serve(server))
+        with asyncio.Runner(loop_factory=ServerLoop) as runner:
+            runner.run(_serve(server))
         _log.info("the server has stopped")
 
 

@@ -2,5 +2,5 @@
 
 # A callback of `loop` begins in this thread. True: it is the outermost one, and must end with run_follow_ups().
 cdef bint begin_callback(loop) except -1
-cdef int run_follow_ups() except -1
+cdef int run_follow_ups(Py_ssize_t callback_count=*) except -1
 cpdef int follow_up(loop, callback) except -1

@@ -1,10 +1,11 @@
 """Runs work right after a native event loop callback, without waiting for another loop iteration.
 
 A turn of asyncio costs as much as all else that a follower does for a batch. What must not run within its caller, but need
-not wait for other sockets, is therefore called when the loop's present callback ends.
+not wait for other sockets, is therefore called when the loop's present callback ends. A server's loop treats all
+callbacks of an iteration as one (consensus/server/_event_loop.pyx).
 
 U1  Follow-ups are called in their order, never from within follow_up(). Their exceptions go to the loop's handler.
-U2  Behind one callback at most FOLLOW_UPS_MAX are called. The rest waits for the next turn, so sockets and timers get theirs.
+U2  For each callback at most FOLLOW_UPS_MAX are called. The rest waits for the next turn, so sockets and timers get theirs.
 """
 from cpython.ref cimport Py_DECREF, Py_INCREF, PyObject
 
@@ -28,12 +29,12 @@ cdef bint begin_callback(loop) except -1:
     return True
 
 
-cdef int run_follow_ups() except -1:
+cdef int run_follow_ups(Py_ssize_t callback_count=1) except -1:
     global kudu_callback
     cdef list due = <list> kudu_callback
     cdef Py_ssize_t at = 1
     try:
-        while at < len(due) and at <= FOLLOW_UPS_MAX:
+        while at < len(due) and at <= FOLLOW_UPS_MAX * callback_count:
             at += 1
             try:
                 due[at - 1]()

@@ -1,0 +1,233 @@
+# cython: boundscheck=True, nonecheck=True
+"""The native base of ServerLoop (event_loop.py): the iterations, callbacks and timers of an asyncio event loop.
+
+E1  Callbacks run in asyncio's order: those that were ready, those of descriptors, then the timers that are due. One
+    that is added during an iteration runs in the next one.
+E2  Follow-ups (_native/base/follow_ups.pyx) run after the callbacks of an iteration. So the writes of all connections
+    form one batch for each tablet, and the RPCs of all tablets leave in one system call for each peer.
+E3  An iteration that takes longer than FOLLOW_UP_DELAY_S also runs them in between.
+It shares these attributes with asyncio: _ready, _stopping, _closed, and the selector's table of descriptors.
+Runs on one loop's thread.
+"""
+cimport cython
+from cpython.contextvars cimport PyContext_CopyCurrent, PyContext_Enter, PyContext_Exit
+from cpython.exc cimport PyErr_CheckSignals, PyErr_SetFromErrno
+from libc.errno cimport EINTR, errno
+from libc.math cimport ceil, isnan
+from libc.stdint cimport int64_t, uint32_t
+
+from kudu_storage._native.base.follow_ups cimport begin_callback, run_follow_ups
+from kudu_storage._native.base.loop_time cimport loop_time
+
+cdef extern from "<sys/epoll.h>" nogil:
+    enum:
+        EPOLLIN
+        EPOLLOUT
+    ctypedef union epoll_data_t:
+        int fd
+    struct epoll_event:
+        uint32_t events
+        epoll_data_t data
+    int epoll_wait(int epoll_fd, epoll_event* events, int count_max, int timeout_ms)
+
+cdef enum:
+    EVENTS_MAX = 1024           # of one iteration; the kernel reports the others first in the next one
+    WAIT_MS_MAX = 24 * 3600 * 1000
+
+cdef double FOLLOW_UP_DELAY_S = 0.005
+
+
+@cython.final
+@cython.freelist(64)
+cdef class Handle:
+    """A callback that is ready or waits for its time, with the methods of asyncio's Handle and TimerHandle."""
+    cdef object callback, context       # callback is None once it is cancelled
+    cdef tuple args
+    cdef TimerHeap heap                 # None unless it waits there
+    cdef Py_ssize_t position            # in that heap
+    cdef double when_s
+    cdef int64_t number                 # orders timers of the same time
+
+    def __repr__(self):
+        return "<Handle cancelled>" if self.callback is None else f"<Handle {self.callback!r}>"
+
+    def cancel(self):
+        if self.heap is not None:
+            self.heap.remove(self)
+        self.callback = self.args = None
+
+    def cancelled(self):
+        return self.callback is None
+
+    def when(self):
+        return self.when_s
+
+    def get_context(self):
+        return self.context
+
+    cdef int run(self) except -1:
+        callback, args = self.callback, self.args       # it may cancel itself
+        if callback is not None:
+            PyContext_Enter(self.context)
+            try:
+                callback(*args)
+            finally:
+                PyContext_Exit(self.context)
+        return 0
+
+
+cdef Handle _new_handle(loop, callback, tuple args, context):
+    if loop._closed:
+        raise RuntimeError("Event loop is closed")
+    cdef Handle handle = Handle.__new__(Handle)
+    handle.callback, handle.args = callback, args
+    handle.context = PyContext_CopyCurrent() if context is None else context
+    return handle
+
+
+cdef inline bint _precedes(Handle one, Handle other) noexcept:
+    return one.when_s < other.when_s or (one.when_s == other.when_s and one.number < other.number)
+
+
+@cython.final
+@cython.internal
+cdef class TimerHeap:
+    """A binary heap whose timers know their positions, so that a cancelled one leaves at once.
+
+    Its methods allocate no container and free no timer, so no finalizer can cancel a timer while they run.
+    """
+    cdef list timers
+    cdef int64_t added_count
+
+    def __cinit__(self):
+        self.timers = []
+
+    cdef int add(self, Handle timer) except -1:
+        self.timers.append(timer)
+        self.added_count += 1
+        timer.heap, timer.number = self, self.added_count
+        return self.settle(timer, len(self.timers) - 1)
+
+    cdef int remove(self, Handle timer) except -1:
+        cdef Handle last = self.timers.pop()
+        timer.heap = None
+        return 0 if last is timer else self.settle(last, timer.position)
+
+    cdef int settle(self, Handle timer, Py_ssize_t at) except -1:
+        """Put a timer at a free position, or as far above or below it as the order requires."""
+        cdef list timers = self.timers
+        cdef Py_ssize_t child
+        while at and _precedes(timer, <Handle> timers[(at - 1) // 2]):
+            self.place(<Handle> timers[(at - 1) // 2], at)
+            at = (at - 1) // 2
+        while 2 * at + 1 < len(timers):
+            child = 2 * at + 1
+            if child + 1 < len(timers) and _precedes(<Handle> timers[child + 1], <Handle> timers[child]):
+                child += 1
+            if not _precedes(<Handle> timers[child], timer):
+                break
+            self.place(<Handle> timers[child], at)
+            at = child
+        return self.place(timer, at)
+
+    cdef inline int place(self, Handle timer, Py_ssize_t at) except -1:
+        self.timers[at], timer.position = timer, at
+        return 0
+
+    cdef Handle first(self):
+        return <Handle> self.timers[0] if self.timers else None
+
+
+cdef class LoopBase:
+    cdef public object _ready           # a deque; asyncio adds its own handles to it, also from other threads
+    cdef public bint _stopping, _closed
+    cdef TimerHeap timers
+    cdef dict keys                      # the selector's, by descriptor
+    cdef int epoll_fd
+
+    def __init__(self, selector):
+        self.timers, self.keys, self.epoll_fd = TimerHeap(), selector._fd_to_key, selector.fileno()
+
+    def call_soon(self, callback, *args, context=None):
+        handle = _new_handle(self, callback, args, context)
+        self._ready.append(handle)
+        return handle
+
+    def call_later(self, double delay, callback, *args, context=None):
+        return self.add_timer(loop_time(None) + delay, _new_handle(self, callback, args, context))
+
+    def call_at(self, double when, callback, *args, context=None):
+        return self.add_timer(when, _new_handle(self, callback, args, context))
+
+    cdef Handle add_timer(self, double when_s, Handle timer):
+        timer.when_s = 0 if isnan(when_s) else when_s       # NaN would break the order of all others
+        self.timers.add(timer)
+        return timer
+
+    def _cancel_timers(self):
+        while self.timers.first() is not None:
+            self.timers.first().cancel()
+
+    def _run_once(self):
+        self.poll(self.wait_ms())
+        cdef double now_s = loop_time(None)
+        cdef Handle timer = self.timers.first()
+        while timer is not None and timer.when_s <= now_s + 1e-9:
+            self.timers.remove(timer)
+            self._ready.append(timer)
+            timer = self.timers.first()
+        cdef Py_ssize_t left = len(self._ready)
+        while left:
+            left -= self.run_ready(left)
+
+    cdef int wait_ms(self) except -2:
+        cdef Handle timer = self.timers.first()
+        if len(self._ready) or self._stopping:
+            return 0
+        if timer is None:
+            return -1
+        return <int> ceil(min(max((timer.when_s - loop_time(None)) * 1e3, 0.0), <double> WAIT_MS_MAX))
+
+    cdef int poll(self, int wait_ms) except -1:
+        """Wait for descriptors, and make their callbacks ready. An error or a hang-up counts for both directions."""
+        cdef epoll_event[EVENTS_MAX] events
+        cdef int at, count
+        with nogil:
+            count = epoll_wait(self.epoll_fd, events, EVENTS_MAX, wait_ms)
+        if count < 0:
+            if errno != EINTR:
+                PyErr_SetFromErrno(OSError)
+            return PyErr_CheckSignals()
+        for at in range(count):
+            key = self.keys.get(events[at].data.fd)
+            if key is not None:
+                reader, writer = key.data
+                if reader is not None and events[at].events & ~EPOLLOUT:
+                    self._ready.append(reader)
+                if writer is not None and events[at].events & ~EPOLLIN:
+                    self._ready.append(writer)
+        return 0
+
+    cdef Py_ssize_t run_ready(self, Py_ssize_t count_max) except -1:
+        """Run some of the callbacks that are ready, then their follow-ups (E2, E3). Returns the number of callbacks."""
+        cdef double end_s = loop_time(None) + FOLLOW_UP_DELAY_S
+        cdef Py_ssize_t count = 0
+        cdef bint is_outermost = begin_callback(self)
+        handle = None
+        try:
+            try:
+                while count < count_max and (not count or loop_time(None) < end_s):
+                    count += 1
+                    handle = self._ready.popleft()
+                    if type(handle) is Handle:
+                        (<Handle> handle).run()
+                    elif not handle._cancelled:
+                        handle._run()
+            finally:
+                if is_outermost:
+                    run_follow_ups(count)
+        except (SystemExit, KeyboardInterrupt):
+            raise
+        except BaseException as error:
+            self.call_exception_handler({"message": f"Exception in callback {handle!r}", "exception": error})
+        return count
