@@ -17,6 +17,7 @@ from consensus.raft import effects as fx
 from consensus.raft.messages import Kind, Run, UpdateRequest, UpdateResponse
 from consensus.raft.safe_time import DECLARED_MAX as _DECLARED_MAX
 from consensus.raft.steady_state import is_steady, keeps_up
+from consensus.raft.timing import COMMIT_DELAY_FACTOR_MAX as _COMMIT_DELAY_FACTOR_MAX
 from consensus.raft.timing import bounded
 from kudu_storage.common.opid import OpId
 
@@ -25,6 +26,7 @@ cdef extern from "Python.h":
     int PyGC_Enable()
 
 cdef int64_t NEVER = INT64_MAX
+cdef int64_t COMMIT_DELAY_FACTOR_MAX = _COMMIT_DELAY_FACTOR_MAX
 cdef int DECLARED_MAX = _DECLARED_MAX
 assert DECLARED_MAX <= QUEUE_MAX
 
@@ -317,7 +319,13 @@ cdef void _send_next(FastPath s, Peer* p) noexcept:
         if not s.commit_delay_us:
             _request(s, p, SEND)
         elif s.tell_commit_us == NEVER:
-            s.tell_commit_us = s.now_us + s.commit_delay_us
+            s.tell_commit_us = s.now_us + _commit_delay_us(s, s.now_us - p.sent_us)
+
+
+cdef int64_t _commit_delay_us(FastPath s, int64_t round_trip_us) noexcept:
+    if round_trip_us <= s.commit_delay_us:      # first, since the product could overflow for an endless delay
+        return s.commit_delay_us
+    return min(round_trip_us, COMMIT_DELAY_FACTOR_MAX * s.commit_delay_us)
 
 
 cdef void _request(FastPath s, Peer* p, EffectKind kind) noexcept:

@@ -8,6 +8,7 @@ from consensus.raft.effects import NeedsCopy, Replicate, Send
 from consensus.raft.messages import Run, UpdateRequest
 from consensus.raft.progress import Progress, Sending
 from consensus.raft.state import State
+from consensus.raft.timing import COMMIT_DELAY_FACTOR_MAX
 from kudu_storage.common.opid import OpId
 
 
@@ -52,7 +53,7 @@ def _send_commit(s: State, p: Progress) -> None:
     if not delay_us:
         send_empty(s, p)
     elif lead.tell_commit_us is None:
-        lead.tell_commit_us = s.now_us + delay_us
+        lead.tell_commit_us = s.now_us + max(delay_us, min(s.now_us - p.sent_us, COMMIT_DELAY_FACTOR_MAX * delay_us))
 
 
 def send_delayed_commit(s: State) -> None:

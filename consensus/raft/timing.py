@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from typing import Final
 
 MS: Final = 1000
+# A commit index waits for at most this multiple of Timing.commit_delay_us, however slowly the peers respond.
+COMMIT_DELAY_FACTOR_MAX: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +34,8 @@ class Timing:
     # Followers that lose their leader's connection start elections at random within this time, to avoid split votes.
     leader_lost_spread_us: int = 50 * MS
     # How long a leader waits for operations to carry a new commit index before sending it alone. Otherwise a client
-    # that waits for each operation would cost every peer an extra request each time.
+    # that waits for each operation would cost every peer an extra request each time. It waits longer if the last
+    # request took longer: then the servers are busy, and more operations are likely to be on their way.
     commit_delay_us: int = 0
     requests_in_flight_max: int = 8
     bytes_in_flight_max: int = 8 << 20

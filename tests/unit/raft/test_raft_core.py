@@ -204,6 +204,15 @@ def replicated(core: Raft, seq: int) -> int:
     return seq
 
 
+@pytest.mark.parametrize(("round_trip_us", "delay_us"), [(300, 2000), (7000, 7000), (90_000, 20_000)])
+def test_a_commit_index_waits_longer_after_a_slow_response(round_trip_us: int, delay_us: int) -> None:
+    core, _ = leader_of_two(Timing(commit_delay_us=2000))
+    core.step(Propose(1, 1, 100, 100), core.state.now_us, 0.0, 100)
+    core.state.now_us += round_trip_us
+    replicated(core, core.state.seq)
+    assert core.state.leadership.tell_commit_us == core.state.now_us + delay_us     # type: ignore[union-attr]
+
+
 def test_a_commit_index_waits_for_operations_to_travel_with_and_then_goes_alone() -> None:
     core, _ = leader_of_two(Timing(commit_delay_us=2000))
     progress = core.state.leadership.progress["b"]          # type: ignore[union-attr]  # it leads
