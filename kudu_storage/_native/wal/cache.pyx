@@ -18,6 +18,7 @@ cdef extern from "Python.h":
 
 cdef enum:
     UNREAD_BYTES_MAX = 256 << 10
+    RECENT_BATCHES = 4
 
 
 cdef inline Batch* _at(const BatchCache* cache, size_t position) noexcept nogil:
@@ -123,6 +124,8 @@ cdef Batch* cache_find(BatchCache* cache, int64_t index) noexcept nogil:
     cdef Batch* batch
     cache.unread_bytes = 0
     cache.bytes_limit = cache.bytes_max
+    if high > RECENT_BATCHES and _at(cache, high - RECENT_BATCHES).first_index <= index:
+        low = high - RECENT_BATCHES     # the usual case, in which a search of all batches would miss the CPU's cache
     while low < high:
         middle = (low + high) >> 1
         if _at(cache, middle).first_index <= index:
