@@ -139,12 +139,12 @@ class Workload:
     method: str
     request: Callable[[int, int], bytes]
     check: Callable[[bytes], None]
-    connections_max: int = sys.maxsize
+    is_serial: bool = False     # one connection to one tablet
 
 
 WORKLOADS = {
     "writes": Workload("Write", write, check_write),
-    "serial-writes": Workload("Write", write, check_write, connections_max=1),
+    "serial-writes": Workload("Write", write, check_write, is_serial=True),
     "lookups": Workload("Scan", lookup, check_rows(1)),
     "short-scans": Workload("Scan", short_scan, check_rows(SCAN_ROWS)),
 }
@@ -224,7 +224,7 @@ def drive(connections: list[Connection], messages: list[bytes], check: Callable[
 
 def measure(servers: list[Server], connections: list[Connection], workload: Workload, messages: list[bytes],
             seconds: float) -> Figures:
-    connections = connections[:workload.connections_max]
+    connections = connections[:1] if workload.is_serial else connections
     for one in connections:
         one.prepare(workload.method, len(messages[0]))
     drive(connections, messages, workload.check, WARM_UP_S)
@@ -263,7 +263,8 @@ def main() -> None:
             sides[side] = servers, [Connection(servers[0].port) for _ in range(given.connections)]
         for name in given.workloads:
             workload, dice = WORKLOADS[name], random.Random(1)
-            messages = [workload.request(dice.randint(1, given.tablets), dice.randrange(ROWS - SCAN_ROWS))
+            tablets = 1 if workload.is_serial else given.tablets
+            messages = [workload.request(dice.randint(1, tablets), dice.randrange(ROWS - SCAN_ROWS))
                         for _ in range(20_000)]
             rounds: dict[str, list[Figures]] = {side: [] for side in sides}
             for _ in range(given.rounds):
