@@ -3,20 +3,24 @@
  G1  The keys of a block rise; one that does not is an error, never a row out of place.
  G2  A key comes out once. Two sources with the same key contradict each other, but in a diff scan, where at most one of
      them may be live at the end: a dead one gives way.
- G3  Rows are copied in runs: as many of one source as lie below all others. A block that lies below them whole, and
-     needs no column cut off, is handed on as it is, unless it is one of a diff scan's many small ones.
+ G3  A block that lies below all other sources, and needs no column cut off, is handed on as it is, unless it is one of a
+     diff scan's many small ones.
+
+A tree of losers finds each next row in log2(sources) comparisons of the keys' first eight bytes. A source that keeps
+winning gives a whole run of rows. The rows are noted as picks, and then copied column by column.
 """
 from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
+from libc.stdint cimport UINT64_MAX, int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy
 
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free, buffer_reserve
 from kudu_storage._native.columns.block cimport (
-    KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
-    block_release,
+    KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_init_unset, block_new, block_release,
+    block_reserve_bytes,
 )
 from kudu_storage._native.base.bits cimport bit_is_set
+from kudu_storage._native.base.prefetch cimport CACHE_LINE_BYTES, prefetch
 
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import Contradiction, InvalidArgument
@@ -24,6 +28,9 @@ from kudu_storage.errors import Contradiction, InvalidArgument
 cdef enum:
     BINARY_BYTES_MAX = 4 << 20          # of one block that is put together here
     DIFF_ROWS_MIN = 1024                # of a diff scan's block that is handed on
+    PREFIX_BYTES = 8
+    PICKS_MAX = 128                     # that are copied together
+    WINS_BEFORE_RUN = 4                 # after so many wins in a row, the source's whole run is looked for
 
 cdef enum Step:
     STEP_FULL = 0                       # the block has enough rows
@@ -31,7 +38,6 @@ cdef enum Step:
     STEP_END = 2
     STEP_MEMORY = 3
     STEP_TWICE = 4                      # two sources have the key of `wanted`
-    STEP_DISORDER = 5
 
 cdef struct KeyColumn:
     int32_t column
@@ -41,10 +47,24 @@ cdef struct MergeSource:
     const BlockBuffers* block           # NULL: not begun, or ended
     int64_t row                         # the next one
     int64_t row_count
-    ByteBuffer keys                     # of the block's rows, back to back; of a source not begun, its lower bound
+    # The keys of the block's rows. A source that is not begun has one key, its lower bound.
+    ByteBuffer prefixes                 # uint64_t each: the first bytes of the encoded key, big-endian, padded with zeros
+    ByteBuffer keys                     # encoded, back to back; not used if prefixes are whole keys
     ByteBuffer ends                     # size_t each, 0 first
     bint begun
     bint ended
+    bint is_tied                        # it has met another source with the same key
+
+# A source in the tree, with the prefix of the key that it stands at.
+cdef struct Player:
+    uint64_t prefix
+    int64_t source
+
+# Consecutive rows of one source that come out next.
+cdef struct Pick:
+    const ColumnBuffers* columns
+    int32_t row
+    int32_t count
 
 
 # -- keys of a block ---------------------------------------------------------------------------------------------------
@@ -110,7 +130,59 @@ cdef int _encode_keys(const BlockBuffers* block, const KeyColumn* columns, int32
     return 0
 
 
-cdef inline int _compare_at(const MergeSource* one, int64_t row, const MergeSource* other, int64_t other_row) noexcept nogil:
+cdef inline uint64_t _prefix_of(const uint8_t* key, size_t size) noexcept nogil:
+    cdef uint64_t prefix = 0
+    cdef size_t i
+    if size >= PREFIX_BYTES:
+        for i in range(PREFIX_BYTES):
+            prefix = prefix << 8 | key[i]
+        return prefix
+    for i in range(size):
+        prefix |= <uint64_t> key[i] << (56 - 8 * i)
+    return prefix
+
+
+cdef inline void _integer_prefixes(const uint8_t* values, size_t width, int64_t count, uint64_t* prefixes) noexcept nogil:
+    cdef int64_t row
+    cdef uint64_t value = 0
+    for row in range(count):
+        memcpy(&value, values + row * width, width)
+        prefixes[row] = (value << (64 - 8 * width)) ^ (<uint64_t> 1 << 63)
+
+
+cdef int _read_keys(BlockMerge self, MergeSource* source) noexcept nogil:
+    """Set the keys of a source's new block. Returns -1 if memory is short."""
+    cdef const ColumnBuffers* column = &source.block.columns[self.keys[0].column]
+    cdef uint64_t* prefixes
+    cdef const size_t* ends
+    cdef int64_t row
+    if buffer_reserve(&source.prefixes, <size_t> source.row_count * sizeof(uint64_t)):
+        return -1
+    prefixes = <uint64_t*> source.prefixes.data
+    if self.key_in_prefix and column.width == 8:
+        _integer_prefixes(column.values, 8, source.row_count, prefixes)
+    elif self.key_in_prefix:
+        _integer_prefixes(column.values, column.width, source.row_count, prefixes)
+    elif _encode_keys(source.block, self.keys, self.key_count, &source.keys, &source.ends):
+        return -1
+    else:
+        ends = <const size_t*> source.ends.data
+        for row in range(source.row_count):
+            prefixes[row] = _prefix_of(source.keys.data + ends[row], ends[row + 1] - ends[row])
+    return 0
+
+
+cdef void _free_keys(MergeSource* source) noexcept nogil:
+    buffer_free(&source.prefixes)
+    buffer_free(&source.keys)
+    buffer_free(&source.ends)
+
+
+cdef inline uint64_t _prefix_at(const MergeSource* source, int64_t row) noexcept nogil:
+    return (<const uint64_t*> source.prefixes.data)[row]
+
+
+cdef int _compare_encoded(const MergeSource* one, int64_t row, const MergeSource* other, int64_t other_row) noexcept nogil:
     cdef const size_t* ends = <const size_t*> one.ends.data + row
     cdef const size_t* other_ends = <const size_t*> other.ends.data + other_row
     cdef size_t size = ends[1] - ends[0], other_size = other_ends[1] - other_ends[0]
@@ -120,25 +192,103 @@ cdef inline int _compare_at(const MergeSource* one, int64_t row, const MergeSour
     return 0 if size == other_size else -1 if size < other_size else 1
 
 
-# -- copying -----------------------------------------------------------------------------------------------------------
-cdef int _copy_rows(const ColumnBuffers* base, int64_t first, int64_t count, ColumnBuffers* out, int64_t at) noexcept nogil:
+cdef inline int _compare_at(BlockMerge self, const MergeSource* one, int64_t row, const MergeSource* other,
+                            int64_t other_row) noexcept nogil:
+    if _prefix_at(one, row) != _prefix_at(other, other_row):
+        return -1 if _prefix_at(one, row) < _prefix_at(other, other_row) else 1
+    return 0 if self.key_in_prefix else _compare_encoded(one, row, other, other_row)
+
+
+cdef int64_t _first_out_of_order(BlockMerge self, const MergeSource* source) noexcept nogil:
+    """The first row of a block whose key is not above that of the row before it (G1), or 0."""
     cdef int64_t row
-    cdef int64_t shift
-    if base.validity != NULL and base.null_count and out.validity != NULL:
-        for row in range(count):
-            if not bit_is_set(base.validity, <size_t> (first + row)):
-                out.validity[(at + row) >> 3] &= ~(<uint8_t> (1 << ((at + row) & 7)))
-                out.null_count += 1
-    if base.kind == KIND_FIXED:
-        memcpy(out.values + at * out.width, base.values + first * base.width, <size_t> count * base.width)
-        return 0
-    shift = <int64_t> out.data_bytes - base.offsets[first]
-    if block_append_bytes(out, base.data + base.offsets[first],
-                          <size_t> (base.offsets[first + count] - base.offsets[first])) < 0:
-        return -1
-    for row in range(count):
-        out.offsets[at + row + 1] = <int32_t> (base.offsets[first + row + 1] + shift)
+    for row in range(1, source.row_count):
+        if _compare_at(self, source, row - 1, source, row) >= 0:
+            return row
     return 0
+
+
+# -- copying -----------------------------------------------------------------------------------------------------------
+cdef void _copy_nulls(const Pick* picks, int32_t pick_count, int32_t column, ColumnBuffers* out, int64_t at) noexcept nogil:
+    cdef const ColumnBuffers* base
+    cdef int32_t i, row
+    for i in range(pick_count):
+        base = &picks[i].columns[column]
+        if base.null_count:
+            for row in range(picks[i].count):
+                if not bit_is_set(base.validity, <size_t> (picks[i].row + row)):
+                    out.validity[(at + row) >> 3] &= ~(<uint8_t> (1 << ((at + row) & 7)))
+                    out.null_count += 1
+        at += picks[i].count
+
+
+cdef inline void _copy_fixed(const Pick* picks, int32_t pick_count, int32_t column, size_t width, uint8_t* out) noexcept nogil:
+    """To be inlined with a constant width. The CPU cannot follow so many streams by itself, so they are prefetched."""
+    cdef const uint8_t* cell
+    cdef int32_t i
+    for i in range(pick_count):
+        cell = picks[i].columns[column].values + <size_t> picks[i].row * width
+        prefetch(cell + CACHE_LINE_BYTES)
+        if picks[i].count == 1:
+            memcpy(out, cell, width)
+        else:
+            memcpy(out, cell, <size_t> picks[i].count * width)
+        out += <size_t> picks[i].count * width
+
+
+cdef int _copy_binary(const Pick* picks, int32_t pick_count, int32_t column, ColumnBuffers* out, int64_t at,
+                      int64_t capacity) noexcept nogil:
+    """Write the offsets and prefetch the bytes, then copy them. `capacity` is the most rows that `out` may come to hold."""
+    cdef const uint8_t* starts[PICKS_MAX]
+    cdef size_t sizes[PICKS_MAX]
+    cdef const int32_t* offsets
+    cdef size_t end = out.data_bytes, expected
+    cdef int32_t i, row
+    cdef uint8_t* target
+    for i in range(pick_count):
+        offsets = picks[i].columns[column].offsets + picks[i].row
+        starts[i] = picks[i].columns[column].data + offsets[0]
+        sizes[i] = <size_t> (offsets[picks[i].count] - offsets[0])
+        prefetch(offsets + CACHE_LINE_BYTES // sizeof(int32_t))
+        prefetch(starts[i] + sizes[i])
+        for row in range(1, picks[i].count + 1):
+            out.offsets[at + row] = <int32_t> (end + <size_t> (offsets[row] - offsets[0]))
+        at += picks[i].count
+        end += sizes[i]
+    if end > out.data_capacity:     # growing step by step would copy everything once more
+        expected = min((end // <size_t> at + 1) * <size_t> capacity, <size_t> BINARY_BYTES_MAX)
+        if block_reserve_bytes(out, max(end, expected) - out.data_bytes):
+            return -1
+    target = out.data + out.data_bytes
+    for i in range(pick_count):
+        memcpy(target, starts[i], sizes[i])
+        target += sizes[i]
+    out.data_bytes = end
+    return 0
+
+
+cdef int64_t _copy_picks(BlockMerge self, BlockBuffers* out) noexcept nogil:
+    """Append the picked rows to `out`. Returns the bytes of all its binary cells, or -1 if memory is short."""
+    cdef int32_t i, column, count = self.pick_count
+    cdef int64_t at = out.row_count, binary_bytes = 0
+    cdef ColumnBuffers* to
+    for i in range(self.picked_count):
+        to, column = &out.columns[i], self.picked[i]
+        if to.validity != NULL:
+            _copy_nulls(self.picks, count, column, to, at)
+        if to.kind != KIND_FIXED:
+            if _copy_binary(self.picks, count, column, to, at, out.row_capacity):
+                return -1
+            binary_bytes += <int64_t> to.data_bytes
+        elif to.width == 8:
+            _copy_fixed(self.picks, count, column, 8, to.values + at * 8)
+        elif to.width == 4:
+            _copy_fixed(self.picks, count, column, 4, to.values + at * 4)
+        else:
+            _copy_fixed(self.picks, count, column, to.width, to.values + at * to.width)
+    for i in range(count):
+        out.row_count += self.picks[i].count
+    return binary_bytes
 
 
 cdef class BlockMerge:
@@ -167,6 +317,11 @@ cdef class BlockMerge:
     cdef int32_t deleted                # the IS_DELETED column, or -1
     cdef int64_t batch_rows
     cdef int32_t wanted
+    cdef bint key_in_prefix             # the key is one integer of at most eight bytes
+    cdef Player* losers                 # of node n, whose children are 2n and 2n + 1; source s is node source_count + s
+    cdef Player winner
+    cdef Pick picks[PICKS_MAX]
+    cdef int32_t pick_count
 
     def __cinit__(self, sources, schema, key_columns, batch_rows, *, columns=None, lower_keys=None,
                   bint deleted_column=False, bint pulses=False):
@@ -186,7 +341,8 @@ cdef class BlockMerge:
         self.keys = <KeyColumn*> calloc(len(key_columns), sizeof(KeyColumn))
         self.picked = <int32_t*> calloc(len(chosen) + 1, sizeof(int32_t))
         self.sources = <MergeSource*> calloc(len(self.iterators) + 1, sizeof(MergeSource))
-        if self.keys == NULL or self.picked == NULL or self.sources == NULL:
+        self.losers = <Player*> calloc(len(self.iterators) + 1, sizeof(Player))
+        if self.keys == NULL or self.picked == NULL or self.sources == NULL or self.losers == NULL:
             raise MemoryError()
         for i, column in enumerate(key_columns):
             if not 0 <= column < count:
@@ -194,6 +350,7 @@ cdef class BlockMerge:
             self.keys[i].column = column
             self.keys[i].last = i == len(key_columns) - 1
         self.key_count = len(key_columns)
+        self.key_in_prefix = self.key_count == 1 and 0 < schema.columns[key_columns[0]].type.width_bytes <= PREFIX_BYTES
         for i, column in enumerate(chosen):
             self.picked[i] = column
         self.picked_count = len(chosen)
@@ -204,21 +361,23 @@ cdef class BlockMerge:
     cdef int _bound(self, MergeSource* source, bytes key) except -1:
         """A source that is not begun stands at its lower bound: the empty key if it has none."""
         cdef size_t size = 0 if key is None else <size_t> len(key)
-        if buffer_reserve(&source.keys, size + 1) or buffer_reserve(&source.ends, 2 * sizeof(size_t)):
+        if buffer_reserve(&source.keys, size + 1) or buffer_reserve(&source.ends, 2 * sizeof(size_t)) \
+                or buffer_reserve(&source.prefixes, sizeof(uint64_t)):
             raise MemoryError()
         if size:
             memcpy(source.keys.data, <const char*> key, size)
         (<size_t*> source.ends.data)[0] = 0
         (<size_t*> source.ends.data)[1] = size
+        (<uint64_t*> source.prefixes.data)[0] = _prefix_of(source.keys.data, size)
         return 0
 
     def __dealloc__(self):
         cdef int32_t i
         if self.sources != NULL:
             for i in range(self.source_count):
-                buffer_free(&self.sources[i].keys)
-                buffer_free(&self.sources[i].ends)
+                _free_keys(&self.sources[i])
         free(self.sources)
+        free(self.losers)
         free(self.keys)
         free(self.picked)
 
@@ -230,6 +389,7 @@ cdef class BlockMerge:
         cdef MergeSource* source = &self.sources[self.wanted]
         cdef ColumnBlock block
         cdef int status
+        cdef int64_t disorder = 0
         while True:
             block = next(self.iterators[self.wanted], None)
             source.begun = True
@@ -239,6 +399,7 @@ cdef class BlockMerge:
                 source.block = NULL
                 source.row_count = 0
                 self.blocks[self.wanted] = None
+                _free_keys(source)
                 return 0
             if block.buffers.row_count:
                 break
@@ -251,9 +412,14 @@ cdef class BlockMerge:
         source.block = block.buffers
         source.row_count = block.buffers.row_count
         with nogil:
-            status = _encode_keys(source.block, self.keys, self.key_count, &source.keys, &source.ends)
+            status = _read_keys(self, source)
+            if status == 0:
+                disorder = _first_out_of_order(self, source)
         if status:
             raise MemoryError()
+        if disorder:
+            raise Contradiction(f"the rows of a rowset are not in key order at key {self._key_text(disorder)}",
+                                advice="another replica of the tablet")
         return 0
 
     cdef object _hand_on(self):
@@ -293,18 +459,14 @@ cdef class BlockMerge:
                 elif step == STEP_MEMORY:
                     raise MemoryError()
                 else:
-                    self._refuse(step)
+                    raise Contradiction(f"the row with key {self._key_text(self.sources[self.wanted].row)} is live in two "
+                                        "rowsets", advice="another replica of the tablet")
         finally:
             block_release(out)
 
-    cdef int _refuse(self, Step step) except -1:
-        cdef MergeSource* source = &self.sources[self.wanted]
-        cdef const size_t* ends = <const size_t*> source.ends.data + source.row
-        key = (<const uint8_t*> source.keys.data)[ends[0]:ends[1]].hex()
-        if step == STEP_TWICE:
-            raise Contradiction(f"the row with key {key} is live in two rowsets", advice="another replica of the tablet")
-        raise Contradiction(f"the rows of a rowset are not in key order at key {key}",
-                            advice="another replica of the tablet")
+    cdef str _key_text(self, int64_t row):
+        """The encoded key of a row of source `wanted`."""
+        return encoded_keys(self.blocks[self.wanted], [self.keys[i].column for i in range(self.key_count)])[row].hex()
 
     cdef BlockBuffers* _new_block(self) except NULL:
         """With the columns of a block in hand: which kinds they are, and which may be NULL."""
@@ -315,71 +477,120 @@ cdef class BlockMerge:
             raise MemoryError()
         for i in range(self.picked_count):
             like = &self.sources[self.wanted].block.columns[self.picked[i]]
-            if block_init_column(out, i, like.kind, like.width, bool(self.schema.columns[i].nullable)) < 0:
+            if block_init_unset(out, i, like.kind, like.width, bool(self.schema.columns[i].nullable)) < 0:
                 block_release(out)
                 raise MemoryError()
         return out
 
 
-cdef inline int32_t _least(BlockMerge self) noexcept nogil:
-    """The source that stands at the least key; one that is not begun goes before an equal one that is. -1: none is left."""
-    cdef int32_t i, least = -1
-    cdef int order
-    for i in range(self.source_count):
-        if self.sources[i].ended:
-            continue
-        if least < 0:
-            least = i
-            continue
-        order = _compare_at(&self.sources[i], self.sources[i].row, &self.sources[least], self.sources[least].row)
-        if order < 0 or (order == 0 and not self.sources[i].begun):
-            least = i
-    return least
-
-
 cdef bint _is_below_others(BlockMerge self, const MergeSource* source) noexcept nogil:
     """The block in hand, whole."""
     cdef int32_t i
-    cdef int64_t row
     for i in range(self.source_count):
         if &self.sources[i] == source or self.sources[i].ended:
             continue
-        if _compare_at(source, source.row_count - 1, &self.sources[i], self.sources[i].row) >= 0:
-            return False
-    for row in range(source.row_count - 1):         # G1
-        if _compare_at(source, row, source, row + 1) >= 0:
+        if _compare_at(self, source, source.row_count - 1, &self.sources[i], self.sources[i].row) >= 0:
             return False
     return True
 
 
-cdef int64_t _run_length(BlockMerge self, int32_t least, int64_t limit, Step* step) noexcept nogil:
-    """How many rows of the least source lie below all others, up to `limit`. 0: another has the same key, which a diff
-    scan may; then `step` says what to do."""
-    cdef MergeSource* source = &self.sources[least]
-    cdef const MergeSource* next_least = NULL
-    cdef int32_t i
-    cdef int64_t row
+# -- the tree of losers ------------------------------------------------------------------------------------------------
+cdef bint _wins_tie(BlockMerge self, int64_t first, int64_t second) noexcept nogil:
+    """Decide between two sources with equal prefixes. One that is not begun goes before an equal one that is."""
+    cdef MergeSource* one = &self.sources[first]
+    cdef MergeSource* other = &self.sources[second]
     cdef int order
-    for i in range(self.source_count):
-        if i != least and not self.sources[i].ended and (next_least == NULL or _compare_at(
-                &self.sources[i], self.sources[i].row, next_least, next_least.row) < 0):
-            next_least = &self.sources[i]
-    limit = min(limit, source.row_count - source.row)
-    row = source.row
-    while row < source.row + limit:
-        if row > 0 and _compare_at(source, row - 1, source, row) >= 0:
-            source.row = row
-            step[0] = STEP_DISORDER
-            return 0
-        if next_least != NULL:
-            order = _compare_at(source, row, next_least, next_least.row)
-            if order > 0 or (order == 0 and row > source.row):
-                break
-            if order == 0:
-                step[0] = STEP_TWICE
-                return 0
-        row += 1
-    return row - source.row
+    if one.ended or other.ended:
+        return other.ended
+    order = _compare_at(self, one, one.row, other, other.row)
+    if order == 0 and one.begun and other.begun:
+        one.is_tied = other.is_tied = True
+    return order < 0 or (order == 0 and not one.begun)
+
+
+cdef inline bint _beats(BlockMerge self, Player one, Player other) noexcept nogil:
+    if one.prefix == other.prefix:
+        return _wins_tie(self, one.source, other.source)
+    return one.prefix < other.prefix
+
+
+cdef Player _play(BlockMerge self, int64_t node) noexcept nogil:
+    """Play all matches below a node, and return their winner."""
+    cdef Player left, right
+    cdef MergeSource* source
+    if node >= self.source_count:
+        source = &self.sources[node - self.source_count]
+        source.is_tied = False
+        return Player(UINT64_MAX if source.ended else _prefix_at(source, source.row), node - self.source_count)
+    left, right = _play(self, 2 * node), _play(self, 2 * node + 1)
+    if _beats(self, right, left):
+        left, right = right, left
+    self.losers[node] = right
+    return left
+
+
+cdef inline Player _replay(BlockMerge self, Player player) noexcept nogil:
+    """Play the matches of the last winner's next key. The swaps have no branches, which could not be predicted."""
+    cdef int64_t node = (self.source_count + player.source) >> 1
+    cdef Player* losers = self.losers
+    cdef Player other
+    cdef uint64_t swaps, prefixes
+    cdef int64_t sources
+    while node:
+        other = losers[node]
+        swaps = <uint64_t> 0 - <uint64_t> _beats(self, other, player)
+        prefixes, sources = (other.prefix ^ player.prefix) & swaps, (other.source ^ player.source) & <int64_t> swaps
+        losers[node].prefix, losers[node].source = other.prefix ^ prefixes, other.source ^ sources
+        player.prefix ^= prefixes
+        player.source ^= sources
+        node >>= 1
+    return player
+
+
+cdef int64_t _run_length(BlockMerge self, int64_t winner, int64_t limit) noexcept nogil:
+    """How many of the winner's next `limit` rows lie below all other sources; at least one.
+
+    The source with the next key is among those that lost to the winner.
+    """
+    cdef const MergeSource* source = &self.sources[winner]
+    cdef const MergeSource* second = NULL
+    cdef const MergeSource* other
+    cdef int64_t node = (self.source_count + winner) >> 1, count = 1
+    while node:
+        other = &self.sources[self.losers[node].source]
+        if not other.ended and (second == NULL or _compare_at(self, other, other.row, second, second.row) < 0):
+            second = other
+        node >>= 1
+    if second == NULL:
+        return limit
+    while count < limit and _compare_at(self, source, source.row + count, second, second.row) < 0:
+        count += 1
+    return count
+
+
+cdef bint _pick_rows(BlockMerge self, int64_t room) noexcept nogil:
+    """Pick up to `room` rows. Returns False if it stopped at a source that is used up, not begun or tied."""
+    cdef Player winner = self.winner
+    cdef int64_t count, wins = 0, last = -1
+    cdef MergeSource* source
+    self.pick_count = 0
+    while room and self.pick_count < PICKS_MAX:
+        source = &self.sources[winner.source]
+        if source.is_tied or not source.begun:
+            return False
+        wins = (wins + 1) * (winner.source == last)
+        last = winner.source
+        count = 1 if wins < WINS_BEFORE_RUN else _run_length(self, last, min(room, source.row_count - source.row))
+        self.picks[self.pick_count] = Pick(source.block.columns, <int32_t> source.row, <int32_t> count)
+        self.pick_count += 1
+        room -= count
+        source.row += count
+        if source.row == source.row_count:
+            return False
+        prefetch(source.prefixes.data + source.row * sizeof(uint64_t) + CACHE_LINE_BYTES)
+        winner = _replay(self, Player(_prefix_at(source, source.row), last))
+    self.winner = winner
+    return True
 
 
 cdef bint _drop_dead(BlockMerge self, int32_t least) noexcept nogil:
@@ -392,7 +603,7 @@ cdef bint _drop_dead(BlockMerge self, int32_t least) noexcept nogil:
         return False
     for i in range(self.source_count):
         other = &self.sources[i]
-        if i == least or other.ended or not other.begun or _compare_at(source, source.row, other, other.row):
+        if i == least or other.ended or not other.begun or _compare_at(self, source, source.row, other, other.row):
             continue
         column = &other.block.columns[self.deleted]
         if column.values[other.row]:
@@ -407,40 +618,37 @@ cdef bint _drop_dead(BlockMerge self, int32_t least) noexcept nogil:
 
 cdef Step _merge(BlockMerge self, BlockBuffers* out) noexcept nogil:
     """Move rows to `out` until it is full or a source runs out. Without `out` only find out whether there is a row."""
-    cdef int32_t least, i
-    cdef int64_t count
-    cdef size_t binary_bytes
+    cdef int32_t i
+    cdef int64_t binary_bytes
     cdef MergeSource* source
-    cdef Step step
-    while True:
+    cdef bint goes_on
+    while self.source_count:
         for i in range(self.source_count):
             if self.sources[i].begun and not self.sources[i].ended and self.sources[i].row >= self.sources[i].row_count:
                 self.wanted = i
                 return STEP_REFILL
-        least = _least(self)
-        if least < 0:
-            return STEP_END
-        self.wanted = least
-        source = &self.sources[least]
+        self.winner = _play(self, 1)
+        self.wanted = <int32_t> self.winner.source
+        source = &self.sources[self.wanted]
+        if source.ended:
+            break
         if not source.begun:
             return STEP_REFILL
         if out == NULL or out.row_count >= self.batch_rows:
             return STEP_FULL
-        step = STEP_FULL
-        count = _run_length(self, least, self.batch_rows - out.row_count, &step)
-        if count == 0:
-            if step == STEP_TWICE and _drop_dead(self, least):
+        if source.is_tied:
+            if _drop_dead(self, self.wanted):
                 continue
-            return step
-        binary_bytes = 0
-        for i in range(self.picked_count):
-            if _copy_rows(&source.block.columns[self.picked[i]], source.row, count, &out.columns[i], out.row_count) < 0:
+            return STEP_TWICE
+        goes_on = True
+        while goes_on and out.row_count < self.batch_rows:
+            goes_on = _pick_rows(self, self.batch_rows - out.row_count)
+            binary_bytes = _copy_picks(self, out)
+            if binary_bytes < 0:
                 return STEP_MEMORY
-            binary_bytes += out.columns[i].data_bytes
-        source.row += count
-        out.row_count += count
-        if binary_bytes > BINARY_BYTES_MAX:
-            return STEP_FULL
+            if binary_bytes > BINARY_BYTES_MAX:
+                return STEP_FULL
+    return STEP_END
 
 
 def encoded_keys(ColumnBlock block not None, key_columns):
