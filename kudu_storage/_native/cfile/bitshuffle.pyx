@@ -5,13 +5,15 @@
     16 u32 bytes per element            20 pieces: u32 BIG-endian compressed size | LZ4 block
 A piece holds 8192 / width elements (at least 128), the last one fewer. Decoding is by piece, so that a reader that
 wants few rows pays for few, and a reader that wants all decodes in the first-level cache and straight into its column.
+A decompressed piece is one row of bits for each bit of the elements. Single elements are read from those rows, and ranges
+of integers are compared on them, without transposing the piece.
 """
 from libc.stdint cimport uint16_t
 from libc.stdlib cimport free, malloc, realloc
-from libc.string cimport memcpy, memset
+from libc.string cimport memchr, memcpy, memset
 
 from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_append_fixed32, buffer_free, buffer_reserve
-from kudu_storage._native.encoding.lz4 cimport lz4_bound, lz4_compress, lz4_decompress
+from kudu_storage._native.encoding.lz4 cimport lz4_bound, lz4_compress
 
 from kudu_storage.errors import BadFormat, InvalidArgument
 
@@ -33,10 +35,13 @@ cdef extern from "bitshuffle_engine.h" nogil:
 cdef enum:
     HEADER_BYTES = 20
     PIECE_LENGTH_BYTES = 4
+    PICKED_MAX = 12             # reading so many elements one by one takes about half as long as transposing their piece
+    COPY_BYTES = 16             # short literals and matches are copied in one step of this size
 
 cdef kudu_bshuf_engine[3] _engines
 cdef int _engine_count = kudu_bshuf_engines(_engines)
 cdef kudu_bshuf_engine _chosen = _engines[0]
+cdef uint64_t[256] _bytes_of_bits = [sum([(bits >> i & 1) << 8 * i for i in range(8)]) for bits in range(256)]
 
 
 cdef inline bint known_width(uint32_t width) noexcept nogil:
@@ -58,7 +63,127 @@ cdef inline uint32_t little_endian(const uint8_t* at) noexcept nogil:
     return value
 
 
+# -- LZ4 ---------------------------------------------------------------------------------------------------------------
+cdef inline const uint8_t* read_length(const uint8_t* at, const uint8_t* end, size_t* length) noexcept nogil:
+    """Add the extension bytes of a length. Returns NULL if they are truncated."""
+    while at < end:
+        length[0] += at[0]
+        if at[0] != 255:
+            return at + 1
+        at += 1
+    return NULL
+
+
+cdef inline void copy_match(uint8_t* out, size_t offset, size_t length) noexcept nogil:
+    cdef const uint8_t* source = out - offset
+    cdef size_t step
+    if length <= 2 * COPY_BYTES and offset >= COPY_BYTES:
+        memcpy(out, source, COPY_BYTES)
+        memcpy(out + COPY_BYTES, source + COPY_BYTES, COPY_BYTES)
+    elif offset == 1:
+        memset(out, source[0], length)
+    elif length <= COPY_BYTES:
+        for step in range(length):
+            out[step] = source[step]
+    else:
+        while length:           # a match that overlaps itself doubles with each step
+            step = min(length, <size_t> (out - source))
+            memcpy(out, source, step)
+            out += step
+            length -= step
+
+
+cdef bint decompress(const uint8_t* at, size_t size, uint8_t* target, size_t target_bytes) noexcept nogil:
+    """Decompress an LZ4 block, and return whether it is valid and fills `target` exactly.
+
+    It may overwrite 2 * COPY_BYTES behind `target`. Most of a piece is long literals, from the bits that vary, and long
+    runs, from those that do not. liblz4 copies a run at the end of a block eight bytes at a time, each step waiting for
+    the last, which made it the largest cost of a scan.
+    """
+    cdef const uint8_t* end = at + size
+    cdef uint8_t* out = target
+    cdef uint8_t* out_end = target + target_bytes
+    cdef size_t token, length, offset
+    while at < end:
+        token = at[0]
+        at += 1
+        length = token >> 4
+        if length == 15:
+            at = read_length(at, end, &length)
+        if at == NULL or length > <size_t> (end - at) or length > <size_t> (out_end - out):
+            return False
+        if length <= COPY_BYTES and end - at >= COPY_BYTES:
+            memcpy(out, at, COPY_BYTES)
+        else:
+            memcpy(out, at, length)
+        at += length
+        out += length
+        if end - at < 2:
+            return at == end and out == out_end
+        offset = at[0] | <size_t> at[1] << 8
+        at += 2
+        length = (token & 15) + 4
+        if token & 15 == 15:
+            at = read_length(at, end, &length)
+        if at == NULL or offset == 0 or offset > <size_t> (out - target) or length > <size_t> (out_end - out):
+            return False
+        copy_match(out, offset, length)
+        out += length
+    return False
+
+
 # -- one piece ---------------------------------------------------------------------------------------------------------
+cdef void pick_element(const uint8_t* rows, size_t stride, uint32_t width, uint64_t index, uint8_t* element) noexcept nogil:
+    cdef uint32_t b, bit
+    cdef uint64_t tile
+    rows += index >> 3
+    for b in range(width):
+        tile = 0
+        for bit in range(8):
+            tile |= <uint64_t> rows[bit * stride] << (8 * bit)
+        # The product gathers the lowest bit of each byte in the highest byte.
+        element[b] = <uint8_t> ((((tile >> (index & 7)) & <uint64_t> 0x0101010101010101) * <uint64_t> 0x0102040810204080) >> 56)
+        rows += 8 * stride
+
+
+cdef void mark_at_least(const uint8_t* rows, size_t stride, uint32_t bit_count, uint64_t bound, uint8_t flip,
+                        uint8_t* marks) noexcept nogil:
+    """Set bit i of `marks` if signed element i >= bound. With flip 0xFF the elements are complemented first.
+
+    It goes from the lowest bit up, so the highest bit in which an element differs from the bound decides.
+    """
+    cdef uint32_t bit
+    cdef size_t i
+    bound ^= <uint64_t> 1 << (bit_count - 1)        # with their sign bits flipped, signed integers order as unsigned ones
+    memset(marks, 0xFF, stride)
+    for bit in range(bit_count):
+        if bit == bit_count - 1:
+            flip = ~flip
+        if (bound >> bit) & 1:
+            for i in range(stride):
+                marks[i] &= rows[i] ^ flip
+        else:
+            for i in range(stride):
+                marks[i] |= rows[i] ^ flip
+        rows += stride
+
+
+cdef void keep_marked(const uint8_t* marks, uint64_t first, uint64_t count, uint8_t* picked) noexcept nogil:
+    """Clear picked[i] unless bit first + i of `marks` is set."""
+    cdef uint64_t end = first + count, flags
+    while first < end:
+        if first & 7 or end - first < 8:
+            picked[0] &= marks[first >> 3] >> (first & 7)
+            picked += 1
+            first += 1
+        else:
+            memcpy(&flags, picked, 8)
+            flags &= _bytes_of_bits[marks[first >> 3]]
+            memcpy(picked, &flags, 8)
+            picked += 8
+            first += 8
+
+
 cdef void unshuffle(const uint8_t* rows, uint8_t* elements, uint8_t* planes, size_t count,
                     uint32_t width) noexcept nogil:
     cdef size_t b, stride = count // 8
@@ -156,44 +281,83 @@ cdef inline uint64_t piece_size(const ShuffledBlock* block, uint32_t piece) noex
     return min(block.piece_elements, block.padded - first)
 
 
-cdef int decode_piece(ShuffledBlock* block, uint32_t piece, uint8_t* target) noexcept nogil:
-    cdef uint64_t elements = piece_size(block, piece)
-    cdef size_t bytes = elements * block.width
+cdef inline uint8_t* held_rows(const ShuffledBlock* block) noexcept nogil:
+    return block.scratch + BSHUF_PIECE_BYTES_MAX
+
+
+cdef inline uint8_t* spare(const ShuffledBlock* block) noexcept nogil:
+    return block.scratch + 2 * BSHUF_PIECE_BYTES_MAX
+
+
+cdef int hold_rows(ShuffledBlock* block, uint32_t piece) noexcept nogil:
     cdef const uint8_t* at = block.data + block.starts[piece]
-    cdef uint8_t* shuffled = block.scratch + BSHUF_PIECE_BYTES_MAX
-    if lz4_decompress(at + PIECE_LENGTH_BYTES, big_endian(at), shuffled, bytes) != <Py_ssize_t> bytes:
-        return bad(block, b"a chunk of a bitshuffle block does not decompress to the expected size")
-    unshuffle(shuffled, target, shuffled + BSHUF_PIECE_BYTES_MAX, elements, block.width)
-    return 0
-
-
-cdef int hold_piece(ShuffledBlock* block, uint32_t piece) noexcept nogil:
     if block.held == piece:
         return 0
     block.held = block.piece_count
-    if decode_piece(block, piece, block.scratch):
-        return -1
+    if not decompress(at + PIECE_LENGTH_BYTES, big_endian(at), held_rows(block), piece_size(block, piece) * block.width):
+        return bad(block, b"a chunk of a bitshuffle block does not decompress to the expected size")
     block.held = piece
+    block.picked_count = 0
+    block.has_elements = False
     return 0
 
 
+cdef const uint8_t* held_elements(ShuffledBlock* block) noexcept nogil:
+    if not block.has_elements:
+        unshuffle(held_rows(block), block.scratch, spare(block), piece_size(block, block.held), block.width)
+        block.has_elements = True
+    return block.scratch
+
+
 cdef int shuffled_read(ShuffledBlock* block, uint64_t first, uint64_t count, uint8_t* target) noexcept nogil:
-    cdef uint64_t inside, taken
+    cdef uint64_t inside, taken, size, i
     cdef uint32_t piece
     if first > block.count or count > block.count - first:
         return bad(block, b"the requested rows are outside the bitshuffle block")
     while count:
         piece = <uint32_t> (first // block.piece_elements)
         inside = first - piece * block.piece_elements
-        taken = min(count, piece_size(block, piece) - inside)
-        if taken == block.piece_elements and block.held != piece:
-            if decode_piece(block, piece, target):      # the whole piece: no copy
-                return -1
+        size = piece_size(block, piece)
+        taken = min(count, size - inside)
+        if hold_rows(block, piece):
+            return -1
+        if not block.has_elements and taken == size:
+            unshuffle(held_rows(block), target, spare(block), size, block.width)
+        elif not block.has_elements and block.picked_count + taken <= PICKED_MAX:
+            block.picked_count += <uint32_t> taken
+            for i in range(taken):
+                pick_element(held_rows(block), size // 8, block.width, inside + i, target + i * block.width)
         else:
-            if hold_piece(block, piece):
-                return -1
-            memcpy(target, block.scratch + inside * block.width, taken * block.width)
+            memcpy(target, held_elements(block) + inside * block.width, taken * block.width)
         target += taken * block.width
+        first += taken
+        count -= taken
+    return 0
+
+
+cdef int shuffled_keep_range(ShuffledBlock* block, uint64_t first, uint64_t count, int64_t low, int64_t high,
+                             uint8_t* picked) noexcept nogil:
+    cdef uint64_t inside, taken
+    cdef uint32_t piece
+    cdef size_t stride, i
+    cdef uint8_t* marks = spare(block)
+    cdef uint8_t* at_most = marks + BSHUF_PIECE_BYTES_MAX // 2
+    if first > block.count or count > block.count - first:
+        return bad(block, b"the requested rows are outside the bitshuffle block")
+    while count:
+        piece = <uint32_t> (first // block.piece_elements)
+        inside = first - piece * block.piece_elements
+        stride = piece_size(block, piece) // 8
+        taken = min(count, 8 * stride - inside)
+        if memchr(picked, 1, taken) != NULL:
+            if hold_rows(block, piece):
+                return -1
+            mark_at_least(held_rows(block), stride, 8 * block.width, <uint64_t> low, 0, marks)
+            mark_at_least(held_rows(block), stride, 8 * block.width, ~<uint64_t> high, 0xFF, at_most)
+            for i in range(stride):
+                marks[i] &= at_most[i]
+            keep_marked(marks, inside, taken, picked)
+        picked += taken
         first += taken
         count -= taken
     return 0
@@ -214,14 +378,14 @@ cdef int shuffled_read_u32(ShuffledBlock* block, uint64_t first, uint64_t count,
         piece = <uint32_t> (first // block.piece_elements)
         inside = first - piece * block.piece_elements
         taken = min(count, piece_size(block, piece) - inside)
-        if hold_piece(block, piece):
+        if hold_rows(block, piece):
             return -1
         if block.width == 1:
-            bytes = block.scratch + inside
+            bytes = held_elements(block) + inside
             for i in range(taken):
                 target[i] = bytes[i]
         else:
-            halves = <const uint16_t*> block.scratch + inside
+            halves = <const uint16_t*> held_elements(block) + inside
             for i in range(taken):
                 target[i] = halves[i]
         target += taken

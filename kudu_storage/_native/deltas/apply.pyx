@@ -52,47 +52,42 @@ cdef inline bint _relevant(const SnapshotInfo* snapshot, const Delta* delta, uin
     return snapshot_applied(snapshot, delta.timestamp) == redo
 
 
-cdef void _count(DeltaApplier self) noexcept nogil:
-    """counts[r + 1]: relevant deltas of row r."""
-    cdef const Slice* slices = <const Slice*> self.slices.data
-    cdef size_t s, i
-    cdef const Slice* part
-    memset(self.counts, 0, (<size_t> self.row_count + 2) * sizeof(uint32_t))
-    for s in range(self.slices.size // sizeof(Slice)):
-        part = &slices[s]
-        for i in range(part.count):
-            if _relevant(&self.snapshot.info, &part.deltas[i], part.redo):
-                self.counts[part.deltas[i].row - self.first_row + 1] += 1
-
-
 cdef int _gather(DeltaApplier self) noexcept nogil:
-    """Bring relevant deltas together by row, each row's in the order of stores and files. Then counts[r] .. counts[r + 1]."""
+    """Put the relevant deltas into `entries` by row, each row's in the order of stores and files."""
     cdef const Slice* slices = <const Slice*> self.slices.data
-    cdef size_t s, i, place
+    cdef size_t slice_count = self.slices.size // sizeof(Slice), s, i, total = 0, count = 0
+    cdef uint32_t* places = self.counts
+    cdef uint32_t* place
     cdef int64_t row
     cdef const Slice* part
     cdef Entry* entries
-    for row in range(self.row_count):
-        self.counts[row + 1] += self.counts[row]
+    for s in range(slice_count):
+        total += slices[s].count
     self.entries.size = 0
-    entries = <Entry*> buffer_room(&self.entries, (<size_t> self.counts[self.row_count] + 1) * sizeof(Entry))
+    entries = <Entry*> buffer_room(&self.entries, (total + 1) * sizeof(Entry))
     if entries == NULL:
         return -1
-    for s in range(self.slices.size // sizeof(Slice)):
+    if slice_count > 1:         # a counting sort; one slice is in order already
+        memset(places, 0, (<size_t> self.row_count + 2) * sizeof(uint32_t))
+        for s in range(slice_count):
+            part = &slices[s]
+            for i in range(part.count):
+                places[part.deltas[i].row - self.first_row + 1] += _relevant(&self.snapshot.info, &part.deltas[i], part.redo)
+        for row in range(self.row_count):
+            places[row + 1] += places[row]
+    for s in range(slice_count):
         part = &slices[s]
         for i in range(part.count):
             if not _relevant(&self.snapshot.info, &part.deltas[i], part.redo):
                 continue
-            row = part.deltas[i].row - self.first_row
-            place = self.counts[row]
-            self.counts[row] += 1
-            entries[place].delta = &part.deltas[i]
-            entries[place].redo = part.redo
-    row = self.row_count            # counts[r] is now where row r ends: shift back to where it starts
-    while row > 0:
-        self.counts[row] = self.counts[row - 1]
-        row -= 1
-    self.counts[0] = 0
+            if slice_count > 1:
+                place = &places[part.deltas[i].row - self.first_row]
+                entries[place[0]] = Entry(delta=&part.deltas[i], redo=part.redo)
+                place[0] += 1
+            else:
+                entries[count] = Entry(delta=&part.deltas[i], redo=part.redo)
+            count += 1
+    self.entries.size = count * sizeof(Entry)
     return 0
 
 
@@ -166,15 +161,15 @@ cdef DeltaFault _apply_delta(DeltaApplier self, uint32_t row, const Delta* delta
 cdef int _apply_all(DeltaApplier self) noexcept nogil:
     """0; -1: no memory; -2: `problem`."""
     cdef Entry* entries = <Entry*> self.entries.data
-    cdef int64_t row
-    cdef size_t i
+    cdef size_t count = self.entries.size // sizeof(Entry), first, end = 0, i
     cdef int32_t column
-    for row in range(self.row_count):
-        if self.counts[row] == self.counts[row + 1]:
-            continue
-        order_entries(entries + self.counts[row], self.counts[row + 1] - self.counts[row])
-        for i in range(self.counts[row], self.counts[row + 1]):
-            self.problem.fault = _apply_delta(self, <uint32_t> row, entries[i].delta)
+    while end < count:
+        first = end
+        while end < count and entries[end].delta.row == entries[first].delta.row:
+            end += 1
+        order_entries(entries + first, end - first)
+        for i in range(first, end):
+            self.problem.fault = _apply_delta(self, <uint32_t> (entries[i].delta.row - self.first_row), entries[i].delta)
             if self.problem.fault != DELTA_FINE:
                 self.problem.row = entries[i].delta.row
                 self.problem.timestamp = entries[i].delta.timestamp
@@ -241,13 +236,18 @@ cdef inline bint _selected(const MarkPair* pair) noexcept nogil:
 
 cdef void _select(DeltaApplier self, bint with_deleted) noexcept nogil:
     cdef const MarkPair* pairs = <const MarkPair*> self.marks.data
-    cdef int64_t row
-    self.shown_count = 0
-    for row in range(self.row_count):
-        self.shown[row] = self.live[row] or with_deleted
-        if self.since is not None and not _selected(&pairs[row]):
-            self.shown[row] = 0
-        self.shown_count += self.shown[row]
+    cdef const uint8_t* live = self.live
+    cdef uint8_t* shown = self.shown
+    cdef int64_t row, row_count = self.row_count
+    cdef uint32_t count = 0
+    for row in range(row_count):
+        shown[row] = live[row] | <uint8_t> with_deleted
+    if self.since is not None:
+        for row in range(row_count):
+            shown[row] &= _selected(&pairs[row])
+    for row in range(row_count):
+        count += shown[row]
+    self.shown_count = count
 
 
 # -- patching ----------------------------------------------------------------------------------------------------------
@@ -391,7 +391,6 @@ cdef int _work(DeltaApplier self, bint with_deleted) noexcept nogil:
         self.shown_count = self.row_count
         return 0
     if self.slices.size:
-        _count(self)
         status = _gather(self)
         if status == 0:
             status = _apply_all(self)

@@ -13,6 +13,7 @@ from kudu_storage._native.base.arena cimport arena_alloc, arena_at, arena_free, 
 from kudu_storage._native.base.atomics cimport load_acquire, load_pointer, store_pointer, store_release
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
 from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free
+from kudu_storage._native.base.prefetch cimport CACHE_LINE_BYTES, prefetch
 from kudu_storage._native.deltas.change_list cimport (
     CHANGE_DELETE, DELTA_BAD_CELL, DELTA_FINE, ChangeCell, Delta, DeltaCells, DeltaFault, change_next, change_open,
     raise_delta_fault,
@@ -134,19 +135,14 @@ cdef class DeltaMemStore:
         return _change(<const ChangeNode*> arena_at(&self.arena, ref))[0] == CHANGE_DELETE
 
     cdef int collect(self, uint64_t first, uint64_t end, ByteBuffer* deltas) noexcept nogil:
-        cdef uint64_t row = first
+        cdef uint64_t page_end
         cdef uint32_t* page
-        cdef uint32_t ref
         end = min(end, <uint64_t> self.row_count)
-        while row < end:
-            page = _page_of(self, row)
-            if page == NULL:
-                row = ((row >> PAGE_SHIFT) + 1) << PAGE_SHIFT
-                continue
-            ref = load_acquire(&page[row & (PAGE_ROWS - 1)])
-            if ref:
-                _collect_chain(self, row, ref, deltas)
-            row += 1
+        while first < end:
+            page, page_end = _page_of(self, first), min(end, ((first >> PAGE_SHIFT) + 1) << PAGE_SHIFT)
+            if page != NULL:
+                _collect_page(self, page, first, page_end, deltas)
+            first = page_end
         return -1 if deltas.failed else 0
 
     # -- what Python calls -----------------------------------------------------------------------------------------
@@ -255,6 +251,22 @@ cdef class DeltaMemStore:
                     for i in range(deltas.size // sizeof(Delta))]
         finally:
             buffer_free(&deltas)
+
+
+cdef void _collect_page(DeltaMemStore store, uint32_t* page, uint64_t first, uint64_t end, ByteBuffer* deltas) noexcept nogil:
+    """Changes lie in the order of their arrival, so those of all rows are prefetched before the first is read."""
+    cdef uint32_t[PAGE_ROWS] refs
+    cdef uint64_t[PAGE_ROWS] rows
+    cdef uint64_t row
+    cdef size_t count = 0, i
+    for row in range(first, end):       # without a branch, which could not be predicted
+        refs[count], rows[count] = load_acquire(&page[row & (PAGE_ROWS - 1)]), row
+        count += refs[count] != 0
+    for i in range(count):
+        prefetch(arena_at(&store.arena, refs[i]))
+        prefetch(arena_at(&store.arena, refs[i]) + CACHE_LINE_BYTES)
+    for i in range(count):
+        _collect_chain(store, rows[i], refs[i], deltas)
 
 
 cdef void _collect_chain(DeltaMemStore store, uint64_t row, uint32_t ref, ByteBuffer* deltas) noexcept nogil:

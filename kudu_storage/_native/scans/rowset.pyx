@@ -13,7 +13,7 @@ from cpython.object cimport PyObject
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy
+from libc.string cimport memcpy, memset
 
 from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_release
 from kudu_storage._native.cfile.bloom cimport city_hash64
@@ -207,6 +207,36 @@ cdef int64_t _updated_count(DeltaApplier applier, int32_t column) noexcept nogil
     return count
 
 
+cdef int _put_update(ColumnBuffers* column, int64_t at, const CellUpdate* update) noexcept nogil:
+    """Write an updated cell into a column whose values are unset. Returns -1 if memory is short."""
+    if update.data == NULL:
+        column.validity[at >> 3] &= ~(<uint8_t> (1 << (at & 7)))
+        column.null_count += 1
+    if column.kind == KIND_BINARY:
+        if update.data != NULL and block_append_bytes(column, update.data, update.size) < 0:
+            return -1
+        column.offsets[at + 1] = <int32_t> column.data_bytes
+    elif update.data == NULL:
+        memset(column.values + at * column.width, 0, column.width)
+    else:
+        memcpy(column.values + at * column.width, update.data, column.width)
+    return 0
+
+
+cdef int64_t _count_of(const uint8_t* flags, int64_t count) noexcept nogil:
+    """The sum of flags that are 0 or 1. Partial sums are bytes, which vectorize best."""
+    cdef int64_t first = 0, end, i, total = 0
+    cdef uint8_t part
+    while first < count:
+        end = min(first + 240, count)
+        part = 0
+        for i in range(first, end):
+            part += flags[i]
+        total += part
+        first = end
+    return total
+
+
 cdef int check_column_file(CFileReader file, object column, int64_t row_count) except -1:
     if file.type is not column.type or bool(file.shape.nullable) != column.nullable:
         raise BadFormat(f"a file of {file.type.name}{' NULLABLE' if file.shape.nullable else ''} for column "
@@ -289,16 +319,27 @@ cdef class RowSetReader:
                         "and has no valid default")
 
     cdef int _read_picked(self, int32_t column, BlockBuffers* out) except -1 nogil:
-        """The shown rows alone, run by run, into column `column` of `out`."""
+        """Read only the shown rows, run by run, into column `column` of `out`. Updated cells come from their deltas."""
         cdef const ColumnLayout* info = &self.applier.layout.info.columns[column]
+        cdef const CellUpdate* updates = <const CellUpdate*> self.applier.updates[column].data
+        cdef size_t update = 0, update_count = self.applier.updates[column].size // sizeof(CellUpdate)
         cdef ColumnBuffers* to = &out.columns[column]
-        cdef int64_t at = 0, end = 0, begin = 0
+        cdef int64_t at = 0, end = 0, row = 0, stop
         if block_init_unset(out, column, KIND_FIXED if info.width else KIND_BINARY, info.width, info.nullable) < 0:
             return _no_memory()
-        while next_run(self.applier.shown, self.applier.row_count, end, &begin, &end):
-            (<ColumnCursor> self.cursor_of[column]).read(<uint64_t> (self.applier.first_row + begin),
-                                                         <uint64_t> (end - begin), to, at)
-            at += end - begin
+        while row < end or next_run(self.applier.shown, self.applier.row_count, end, &row, &end):
+            while update < update_count and <int64_t> updates[update].row < row:
+                update += 1
+            stop = min(end, <int64_t> updates[update].row) if update < update_count else end
+            if stop > row:
+                (<ColumnCursor> self.cursor_of[column]).read(<uint64_t> (self.applier.first_row + row),
+                                                             <uint64_t> (stop - row), to, at)
+            elif _put_update(to, at, &updates[update]) < 0:
+                return _no_memory()
+            else:
+                stop += 1
+            at += stop - row
+            row = stop
         self.read_bytes += <int64_t> to.data_bytes
         return 0
 
@@ -308,7 +349,7 @@ cdef class RowSetReader:
         cdef int64_t updated = _updated_count(self.applier, column)
         if self.applier.shown_count == self.applier.row_count and not updated:
             return self._read_base(column, self.applier.first_row, self.applier.row_count, out, column)
-        if self.few_runs and not updated and self.cursor_of[column] != NULL:
+        if self.few_runs and self.cursor_of[column] != NULL:
             return self._read_picked(column, out)
         base = block_new(1, self.applier.row_count)
         if base == NULL:
@@ -330,7 +371,6 @@ cdef class RowSetReader:
         cdef DeltaApplier applier = self.applier
         cdef ColumnSelector selector
         cdef ByteBuffer* updates
-        cdef int64_t row, left
         for found in self.selectors:
             if applier.shown_count == 0:
                 break
@@ -339,10 +379,7 @@ cdef class RowSetReader:
             with nogil:
                 selector.select(<uint64_t> applier.first_row, <uint64_t> applier.row_count, <const CellUpdate*> updates.data,
                                 <int64_t> (updates.size // sizeof(CellUpdate)), applier.shown)
-                left = 0
-                for row in range(applier.row_count):
-                    left += applier.shown[row]
-            applier.shown_count = left
+                applier.shown_count = _count_of(applier.shown, applier.row_count)
         return 0
 
     def read(self, int64_t first, int64_t count, list undos not None, list redos not None, DeltaMemStore memory=None):

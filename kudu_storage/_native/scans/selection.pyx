@@ -4,17 +4,20 @@
  P2  A dictionary entry is evaluated once for each file; codewords are then looked up, and not even read where all entries
      pass or none does. The decoder has compared each codeword with the dictionary's count (cfile/block.D3).
  P3  A cell that a delta changes is evaluated by its new value alone.
+ P4  Comparisons of integers are evaluated on the bit rows of a bitshuffle block without NULLs, which is then not decoded.
 """
 from libc.stddef cimport size_t
-from libc.stdint cimport uint32_t
+from libc.stdint cimport INT64_MAX, uint32_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memchr, memset
 
 from kudu_storage._native.base.byte_buffer cimport buffer_free, buffer_reserve
-from kudu_storage._native.cfile.block cimport DICT_CODES, ENCODING_PREFIX, BlockDecoder, Dictionary
+from kudu_storage._native.cfile.bitshuffle cimport shuffled_keep_range
+from kudu_storage._native.cfile.block cimport DICT_CODES, ENCODING_BIT_SHUFFLE, ENCODING_PREFIX, BlockDecoder, Dictionary
 from kudu_storage._native.columns.block cimport (
     KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBuffers, block_init_unset, block_new, block_release,
 )
+from kudu_storage._native.columns.predicates cimport CELL_INTEGER, TEST_IN, TEST_NOT_NULL, Test
 
 from kudu_storage.errors import InvalidArgument
 
@@ -73,6 +76,31 @@ cdef bint _judged_in_place(ColumnSelector self, uint64_t first, uint64_t count, 
     return True
 
 
+cdef bint _judged_shuffled(ColumnSelector self, uint64_t first, uint64_t count, uint8_t* picked) except -1 nogil:
+    """P4. Returns False if the open block or the column's tests are of another kind."""
+    cdef BlockDecoder* decoder = &self.cursor.decoder
+    cdef const Test* test
+    cdef int64_t low, high
+    cdef int32_t i
+    if decoder.shape.encoding != ENCODING_BIT_SHUFFLE or decoder.shape.width > 8 or decoder.value_count != decoder.row_count:
+        return False
+    high = INT64_MAX >> (64 - 8 * decoder.shape.width)
+    low = -high - 1
+    for i in range(self.tests.test_count):
+        test = &self.tests.tests[i]
+        if test.column != self.column or test.kind == TEST_NOT_NULL:
+            continue
+        if test.kind >= TEST_IN or test.cells != CELL_INTEGER:
+            return False
+        low, high = max(low, test.low), min(high, test.high)
+    if low > high:
+        memset(picked, 0, count)
+    elif shuffled_keep_range(&decoder.shuffled, first - self.cursor.block_first, count, low, high, picked):
+        decoder.why = decoder.shuffled.why
+        self.cursor._refuse()
+    return True
+
+
 # -- the object --------------------------------------------------------------------------------------------------------
 cdef class ColumnSelector:
 
@@ -107,12 +135,17 @@ cdef class ColumnSelector:
 
     cdef int _select_base(self, uint64_t first, uint64_t count, uint8_t* picked) except -1 nogil:
         cdef int64_t at = 0, end = 0, rows = <int64_t> count
+        cdef const uint8_t* found
         if self.cursor is None:
             if not self.tests.passes(self.column, self.info.read_default.data if self.info.has_read_default else NULL,
                                      self.info.read_default.size):
                 memset(picked, 0, count)
             return 0
-        while next_run(picked, rows, at, &at, &end):
+        while at < rows:
+            found = <const uint8_t*> memchr(picked + at, 1, <size_t> (rows - at))
+            if found == NULL:
+                break
+            at = found - picked
             self.cursor.open_row(first + <uint64_t> at)
             end = min(rows, <int64_t> (self.cursor.block_end - first))
             if self.cursor.decoder.mode == DICT_CODES:
@@ -169,7 +202,7 @@ cdef class ColumnSelector:
         cdef BlockBuffers* cells
         cdef int64_t rows = 0, at = 0, begin = 0, i
         cdef uint8_t* passed = picked
-        if _judged_in_place(self, first, count, picked):
+        if _judged_in_place(self, first, count, picked) or _judged_shuffled(self, first, count, picked):
             return 0
         packed = runs_are_few(picked, <int64_t> count)
         cells = block_new(1, <int64_t> count)
