@@ -12,7 +12,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo, partitions_message, table_info_of_token
-from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LEADER_ONLY, ScanSpec
+from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, BATCH_BYTES, LEADER_ONLY, ScanSpec
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap, TabletServer
 from kudu_storage.client.cluster.wire_predicates import put_predicate
 from kudu_storage.client.locations import TokenTablet
@@ -155,7 +155,7 @@ def _message_of(table: TableInfo, tablet: Tablet, spec: ScanSpec, propagated_tim
     message.lower_bound_partition_key = tablet.partition.start
     message.upper_bound_partition_key = tablet.partition.end
     message.read_mode, message.cache_blocks, message.fault_tolerant = spec.read_mode, spec.cache_blocks, spec.by_key
-    message.batch_size_bytes, message.replica_selection = spec.batch_bytes, spec.selection
+    message.batch_size_bytes, message.replica_selection = spec.batch_bytes or BATCH_BYTES, spec.selection
     message.scan_request_timeout_ms = int(spec.timeout_s * 1000)
     return bytes(message.SerializeToString())
 

@@ -52,5 +52,5 @@ RPC_NEGOTIATION_FRAME_BYTES_MAX: Final = 64 * KIB
 RPC_HEADER_BYTES_MAX: Final = 128 * KIB
 RPC_SIDECARS_MAX: Final = 10_000
 # Memory for a frame grows in steps while its bytes come in, so that a peer that announces much and sends little holds
-# no more than this.
+# no more than this, or than twice its previous frame.
 RPC_RECEIVE_STEP_BYTES: Final = 1 * MIB

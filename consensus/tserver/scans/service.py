@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -32,7 +32,7 @@ from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.protos import message_class, pb
 from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Response, parse_message
 from kudu_storage.tablet.scans.served_scan import Batch
-from kudu_storage.tablet.scans.wire_blocks import ColumnarAnswer
+from kudu_storage.tablet.scans.wire_blocks import RowwiseAnswer, Sidecar
 
 # A larger request is checked by a worker: its lists may have a million values.
 _SMALL_REQUEST_BYTES: Final = 8 * KIB
@@ -112,7 +112,7 @@ class ScanService:
 
     # -- the calls: each fills its response, and gives the sidecars ----------------------------------------------------
     def _scan_at_once(self, call: Request, request: pb.ScanRequestPB,
-                      response: pb.ScanResponsePB) -> list[memoryview] | NewScan | None:
+                      response: pb.ScanResponsePB) -> Sequence[Sidecar] | NewScan | None:
         """Serve a short scan in the event loop (C2). Any other RPC, and any error, is left to _scan().
 
         Returns the sidecars, or else the validated scan if it got that far.
@@ -141,7 +141,7 @@ class ScanService:
         return self._answer(batch, received_ns, response)
 
     async def _scan(self, call: Request, request: pb.ScanRequestPB, response: pb.ScanResponsePB,
-                    new: NewScan | None) -> list[memoryview]:
+                    new: NewScan | None) -> Sequence[Sidecar]:
         received_ns = time.monotonic_ns()
         if call.peer.unsent_bytes > UNSENT_BYTES_MAX:
             raise busy(f"more than {UNSENT_BYTES_MAX // MIB} MiB of responses are waiting for the client to read them "
@@ -152,7 +152,7 @@ class ScanService:
             batch = await self._continue(call, request, request.scanner_id, is_checksum=False)
         return self._answer(batch, received_ns, response)
 
-    def _answer(self, batch: Batch, received_ns: int, response: pb.ScanResponsePB) -> list[memoryview]:
+    def _answer(self, batch: Batch, received_ns: int, response: pb.ScanResponsePB) -> Sequence[Sidecar]:
         _describe(batch, received_ns, response)
         response.propagated_timestamp = self._clock.timestamp()
         if batch.last_key:
@@ -160,11 +160,11 @@ class ScanService:
         if batch.rows is None:
             return []
         self.rows_returned_count += batch.rows.row_count
-        batch.rows.describe(response.columnar_data if isinstance(batch.rows, ColumnarAnswer) else response.data)
+        batch.rows.describe(response.data if isinstance(batch.rows, RowwiseAnswer) else response.columnar_data)
         return batch.rows.sidecars
 
     async def _checksum(self, call: Request, request: pb.ChecksumRequestPB,
-                        response: pb.ChecksumResponsePB) -> list[memoryview]:
+                        response: pb.ChecksumResponsePB) -> Sequence[Sidecar]:
         received_ns = time.monotonic_ns()
         if _is_first_of(request, "new_request", "continue_request"):
             batch = await self._begin(call, request, request.new_request, response, is_checksum=True)
@@ -176,7 +176,7 @@ class ScanService:
         return []
 
     async def _keep_alive(self, call: Request, request: pb.ScannerKeepAliveRequestPB,
-                          response: pb.ScannerKeepAliveResponsePB) -> list[memoryview]:
+                          response: pb.ScannerKeepAliveResponsePB) -> Sequence[Sidecar]:
         scanner = self._scanners.find(request.scanner_id, call.peer.user)
         if scanner is None:
             raise expired(request.scanner_id)
@@ -185,7 +185,7 @@ class ScanService:
         return []
 
     async def _split(self, call: Request, request: pb.SplitKeyRangeRequestPB,
-                     response: pb.SplitKeyRangeResponsePB) -> list[memoryview]:
+                     response: pb.SplitKeyRangeResponsePB) -> Sequence[Sidecar]:
         scanner = self._new_scanner(call, request.tablet_id)
         try:
             work = partial(split_key_range, request, scanner.tablet.rows, response)
@@ -336,7 +336,7 @@ class ScanService:
         return min(int(request.batch_size_bytes), self._options.scanner_max_batch_size_bytes)
 
 
-def _handler(name: str, serve: Callable[..., Awaitable[list[memoryview]]],
+def _handler(name: str, serve: Callable[..., Awaitable[Sequence[Sidecar]]],
              at_once: Callable[[Request, Any, Any], object] | None = None) -> Handler:
     """`at_once` returns a list of sidecars, or what `serve` gets as a further argument."""
     request_type, response_type = (message_class(f"kudu.tserver.{name}{kind}PB") for kind in ("Request", "Response"))

@@ -1,9 +1,13 @@
 from collections.abc import Iterable, Sequence
+from typing import Any
 
 from typing_extensions import Buffer
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.schema import Schema
+
+class BlockBytes:
+    """A read-only buffer over cells of a block."""
 
 class ColumnSidecars:
     """The sidecars of one column while they are being filled."""
@@ -14,9 +18,10 @@ class ColumnarEncoder:
     Args:
         schema: of the blocks.
         places: which of their columns go out, in this order; default: all.
+        shares: Whether long runs of cells stay in their blocks. Their sidecar is then a list of buffers.
     """
 
-    def __init__(self, schema: Schema, *, places: Sequence[int] | None = None) -> None: ...
+    def __init__(self, schema: Schema, *, places: Sequence[int] | None = None, shares: bool = False) -> None: ...
     @property
     def row_count(self) -> int:
         """Of the response being gathered."""
@@ -26,11 +31,14 @@ class ColumnarEncoder:
     def add(self, block: ColumnBlock, first: int, bytes_max: int, rows_max: int | None = None) -> int:
         """Take rows from `first` on while the response stays within bytes_max (2**31 - 1 at most), at most rows_max.
 
-        Returns how many. A response without rows takes one whatever its size. Columns are copied without the GIL.
+        Returns how many. A response without rows takes one whatever its size. Large columns are copied without the GIL.
         Raises InvalidArgument; InternalError: a block of another schema; MemoryError: the response is empty again.
         """
-    def take(self) -> tuple[int, list[tuple[memoryview, memoryview | None, memoryview | None]]]:
-        """End the response. Returns its row count, and the data, varlen data and non-null bitmap of each column."""
+    def take(self) -> tuple[int, list[tuple[Any, Any, memoryview | None]]]:
+        """End the response. Returns its row count, and the data, varlen data and non-null bitmap of each column.
+
+        Each is a memoryview, or None if the column has no such sidecar. With `shares`, it may be a list of memoryviews.
+        """
 
 def decode_columnar(schema: Schema, row_count: int,
                     columns: Iterable[tuple[Buffer, Buffer | None, Buffer | None]]) -> ColumnBlock:

@@ -9,9 +9,12 @@ Source: common/columnar_serialization.cc, tserver/tablet_service.cc. Per column,
  L1  The place of a NULL is zeros, its bytes are none, the bitmap's spare bits are zeros. Old memory never leaves.
  L2  A response holds at least one row, and else no more than the bytes asked for; it ends between two rows.
  L3  Decoding trusts nothing; a block is never larger than what came.
+ L4  A sidecar that shares memory with a block keeps the block alive. It shares only with a block that is mostly sent, so a
+     response holds little more memory than its size.
 """
+from cpython.buffer cimport PyBuffer_FillInfo
 from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
+from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memset
 
 from kudu_storage._native.columns.block cimport (
@@ -28,6 +31,11 @@ cdef enum:
     HINT_BYTES_MAX = 8 << 20        # memory taken before rows are there; --scanner_max_batch_size_bytes
     ROW_COUNT_MAX = 0x7FFFFFFE
     OFFSET_BYTES = 4
+    SHARED_BYTES_MIN = 16 << 10     # less is copied, which costs less than another buffer to send
+    WITH_GIL_BYTES_MAX = 64 << 10   # getting the GIL back can take far longer than copying this much
+
+cdef extern from * nogil:
+    int count_ones "__builtin_popcountll"(unsigned long long bits)
 
 
 cdef inline size_t bitmap_bytes(int64_t rows) noexcept nogil:
@@ -35,6 +43,10 @@ cdef inline size_t bitmap_bytes(int64_t rows) noexcept nogil:
 
 
 # -- encoding ----------------------------------------------------------------------------------------------------------
+cdef inline size_t cell_bytes_of(const ColumnBuffers* column, int64_t first, int64_t count) noexcept nogil:
+    return <size_t> count * column.width if column.width else data_bytes_of(column, first, count)
+
+
 cdef inline uint8_t validity_byte(const uint8_t* validity, int64_t bit, int64_t count) noexcept nogil:
     """`count` bits (1 to 8) from `bit` on, zeros behind; no byte is read that has none of them."""
     cdef const uint8_t* at = validity + (bit >> 3)
@@ -50,6 +62,11 @@ cdef void copy_validity(const uint8_t* validity, int64_t first, int64_t count, u
     cdef int64_t some
     cdef uint8_t bits
     while count:
+        if validity == NULL and bit & 7 == 0 and count >= 8:
+            memset(out + (bit >> 3), 0xFF, <size_t> count >> 3)
+            bit += count & ~7
+            count &= 7
+            continue
         some = min(8 - (bit & 7), count)
         bits = <uint8_t> ((1 << some) - 1) if validity == NULL else validity_byte(validity, first, some)
         if bit & 7:
@@ -61,8 +78,23 @@ cdef void copy_validity(const uint8_t* validity, int64_t first, int64_t count, u
         count -= some
 
 
+cdef class BlockBytes:
+    """A read-only buffer over cells of a block."""
+    cdef ColumnBlock block
+    cdef uint8_t* data
+    cdef size_t size
+
+    def __getbuffer__(self, Py_buffer* view, int flags):
+        PyBuffer_FillInfo(view, self, self.data, <Py_ssize_t> self.size, True, flags)
+
+
 cdef class ColumnSidecars:
-    """The sidecars of one column. `varlen` and `bitmap` are empty if the column has none."""
+    """The sidecars of one column. `varlen` and `bitmap` are empty if the column has none.
+
+    The sidecar with the cells, which is `data` or `varlen`, begins with the buffers in `parts`.
+    """
+    cdef list parts
+    cdef size_t parts_bytes
     cdef WireBuffer data
     cdef WireBuffer varlen
     cdef WireBuffer bitmap
@@ -71,6 +103,31 @@ cdef class ColumnSidecars:
         self.data = WireBuffer()
         self.varlen = WireBuffer()
         self.bitmap = WireBuffer()
+        self.parts = []
+
+    cdef int share(self, const WireColumn* column, ColumnBlock block, int64_t first, int64_t count, int64_t rows,
+                   size_t expected) except -1:
+        """As put(), for cells without NULLs, which stay in their block."""
+        cdef const ColumnBuffers* source = &block.buffers.columns[column.place]
+        cdef WireBuffer copied = self.data if column.width else self.varlen
+        cdef BlockBytes cells = BlockBytes()
+        if (column.nullable and self.put_bitmap(source, first, count, rows, expected)) \
+                or (not column.width and self.put_offsets(source, first, count, rows, expected)):
+            return self.no_memory()
+        cells.block, cells.size = block, cell_bytes_of(source, first, count)
+        cells.data = source.values + <size_t> first * column.width if column.width else source.data + source.offsets[first]
+        if copied.size:
+            self.parts.append(memoryview(copied))
+            if column.width:
+                self.data = WireBuffer()
+            else:
+                self.varlen = WireBuffer()
+        self.parts.append(memoryview(cells))
+        self.parts_bytes += copied.size + cells.size
+        return 0
+
+    cdef int no_memory(self) except -1:
+        raise MemoryError("not enough memory for the rows of a scan response")
 
     cdef int put(self, const WireColumn* column, const ColumnBuffers* source, int64_t first, int64_t count, int64_t rows,
                  size_t expected) noexcept nogil:
@@ -86,9 +143,13 @@ cdef class ColumnSidecars:
             status = self.put_bitmap(source, first, count, rows, expected)
         return status
 
+    cdef size_t room_for(self, size_t cell_bytes, int64_t count, size_t expected) noexcept nogil:
+        """The bytes that `expected` such cells take. Between shared parts there are likely to be no more than these."""
+        return cell_bytes if self.parts_bytes else <size_t> (<double> cell_bytes / <double> count * <double> expected)
+
     cdef int put_fixed(self, const ColumnBuffers* source, int64_t first, int64_t count, size_t expected) noexcept nogil:
         cdef size_t width = source.width
-        cdef uint8_t* out = self.data.extend(<size_t> count * width, expected * width)
+        cdef uint8_t* out = self.data.extend(<size_t> count * width, self.room_for(<size_t> count * width, count, expected))
         cdef int64_t row
         if out == NULL:
             return -1
@@ -107,22 +168,32 @@ cdef class ColumnSidecars:
             out += OFFSET_BYTES
         return out
 
-    cdef int put_all_bytes(self, const ColumnBuffers* source, int64_t first, int64_t count, int64_t rows,
-                           size_t expected) noexcept nogil:
-        cdef size_t size = data_bytes_of(source, first, count)
-        cdef uint32_t shift = <uint32_t> self.varlen.size - <uint32_t> source.offsets[first]
+    cdef int put_offsets(self, const ColumnBuffers* source, int64_t first, int64_t count, int64_t rows,
+                         size_t expected) noexcept nogil:
+        """The ends of cells without NULLs, whose bytes are yet to be appended."""
+        cdef uint32_t shift = <uint32_t> (self.parts_bytes + self.varlen.size) - <uint32_t> source.offsets[first]
         cdef uint8_t* ends = self.put_offset_zero(count, rows, expected)
-        cdef uint8_t* out = self.varlen.extend(size, <size_t> (<double> size / <double> count * <double> expected))
         cdef const int32_t* offsets = source.offsets + first + 1
         cdef int64_t row
         cdef uint32_t end
-        if ends == NULL or out == NULL:
+        if ends == NULL:
             return -1
-        if size:
-            memcpy(out, source.data + source.offsets[first], size)
         for row in range(count):
             end = <uint32_t> offsets[row] + shift       # may wrap on the way, and never in the sum
             memcpy(ends + <size_t> row * OFFSET_BYTES, &end, OFFSET_BYTES)
+        return 0
+
+    cdef int put_all_bytes(self, const ColumnBuffers* source, int64_t first, int64_t count, int64_t rows,
+                           size_t expected) noexcept nogil:
+        cdef size_t size = data_bytes_of(source, first, count)
+        cdef uint8_t* out
+        if self.put_offsets(source, first, count, rows, expected):
+            return -1
+        out = self.varlen.extend(size, self.room_for(size, count, expected))
+        if out == NULL:
+            return -1
+        if size:
+            memcpy(out, source.data + source.offsets[first], size)
         return 0
 
     cdef int put_some_bytes(self, const ColumnBuffers* source, int64_t first, int64_t count, int64_t rows,
@@ -130,20 +201,20 @@ cdef class ColumnSidecars:
         """With NULLs, whose bytes, should there be any, stay here."""
         cdef size_t room = data_bytes_of(source, first, count), size
         cdef uint8_t* ends = self.put_offset_zero(count, rows, expected)
-        cdef uint8_t* out = self.varlen.extend(room, <size_t> (<double> room / <double> count * <double> expected))
+        cdef uint8_t* out = self.varlen.extend(room, self.room_for(room, count, expected))
         cdef uint32_t end
         cdef int64_t row
         if ends == NULL or out == NULL:
             return -1
-        end = <uint32_t> (self.varlen.size - room)
+        self.varlen.size -= room
         for row in range(first, first + count):
             size = data_bytes_of(source, row, 1)
             if size and not cell_is_null(source, row):
-                memcpy(self.varlen.data + end, source.data + source.offsets[row], size)
-                end += <uint32_t> size
+                memcpy(self.varlen.data + self.varlen.size, source.data + source.offsets[row], size)
+                self.varlen.size += size
+            end = <uint32_t> (self.parts_bytes + self.varlen.size)
             memcpy(ends, &end, OFFSET_BYTES)
             ends += OFFSET_BYTES
-        self.varlen.size = end
         return 0
 
     cdef int put_bitmap(self, const ColumnBuffers* source, int64_t first, int64_t count, int64_t rows,
@@ -151,11 +222,11 @@ cdef class ColumnSidecars:
         cdef size_t more = bitmap_bytes(rows + count) - bitmap_bytes(rows)
         if self.bitmap.extend(more, bitmap_bytes(<int64_t> expected)) == NULL:
             return -1
-        copy_validity(source.validity, first, count, self.bitmap.data, rows)
+        copy_validity(source.validity if source.null_count else NULL, first, count, self.bitmap.data, rows)
         return 0
 
     cdef size_t size(self) noexcept nogil:
-        return self.data.size + self.varlen.size + self.bitmap.size
+        return self.parts_bytes + self.data.size + self.varlen.size + self.bitmap.size
 
 
 cdef class ColumnarEncoder:
@@ -166,9 +237,11 @@ cdef class ColumnarEncoder:
     cdef size_t binary_count
     cdef size_t nullable_count
     cdef size_t used
+    cdef bint shares
 
-    def __cinit__(self, schema, *, places=None):
+    def __cinit__(self, schema, *, places=None, bint shares=False):
         cdef int32_t i
+        self.shares = shares
         self.columns = WireColumns(schema, places)
         for i in range(self.columns.count):
             self.fixed_bytes += self.columns.columns[i].width or OFFSET_BYTES
@@ -201,7 +274,7 @@ cdef class ColumnarEncoder:
         taken = self._fitting(block.buffers, first, left, <size_t> bytes_max)
         if taken:
             try:
-                self._put(block.buffers, first, taken, <size_t> bytes_max)
+                self._put(block, first, taken, <size_t> bytes_max)
             except MemoryError:
                 self._clear()
                 raise
@@ -214,8 +287,11 @@ cdef class ColumnarEncoder:
         taken = []
         for i in range(self.columns.count):
             column = self.sidecars[i]
-            taken.append((memoryview(column.data),
-                          None if self.columns.columns[i].width else memoryview(column.varlen),
+            is_fixed = self.columns.columns[i].width > 0
+            cells = memoryview(column.data if is_fixed else column.varlen)
+            if column.parts:
+                cells = [*column.parts, cells] if len(cells) else column.parts
+            taken.append((cells if is_fixed else memoryview(column.data), None if is_fixed else cells,
                           memoryview(column.bitmap) if self.columns.columns[i].nullable else None))
         self._clear()
         return count, taken
@@ -248,22 +324,36 @@ cdef class ColumnarEncoder:
                 high = middle - 1
         return 1 if low == 0 and self.count == 0 and left else low
 
-    cdef int _put(self, const BlockBuffers* block, int64_t first, int64_t count, size_t bytes_max) except -1:
-        """One turn without the GIL for each column: there are few, and each copies much."""
-        cdef size_t size = self._wire_bytes(block, first, count)
+    cdef bint _may_share(self, ColumnBlock block) except -1:
+        """L4."""
+        cdef const BlockBuffers* buffers = block.buffers
+        return self.shares and 2 * buffers.row_count >= buffers.row_capacity \
+            and 2 * self._wire_bytes(buffers, 0, buffers.row_count) >= <size_t> block.cell_bytes
+
+    cdef int _put(self, ColumnBlock block, int64_t first, int64_t count, size_t bytes_max) except -1:
+        cdef size_t size = self._wire_bytes(block.buffers, first, count), cell_bytes
         cdef double share = <double> min(bytes_max, <size_t> HINT_BYTES_MAX) / <double> (size + 1)
         cdef size_t expected = <size_t> (<double> count * max(share, 1.0))
+        cdef bint may_share = self._may_share(block)
         cdef ColumnSidecars column
+        cdef const WireColumn* wire
+        cdef const ColumnBuffers* source
         cdef int32_t i
         cdef int status
         for i in range(self.columns.count):
-            column = self.sidecars[i]
+            column, wire = self.sidecars[i], &self.columns.columns[i]
+            source = &block.buffers.columns[wire.place]
+            cell_bytes = cell_bytes_of(source, first, count)
             self.used -= column.size()
-            with nogil:
-                status = column.put(&self.columns.columns[i], &block.columns[self.columns.columns[i].place], first, count,
-                                    self.count, expected)
+            if may_share and cell_bytes >= SHARED_BYTES_MIN and not source.null_count:
+                status = column.share(wire, block, first, count, self.count, expected)
+            elif cell_bytes <= WITH_GIL_BYTES_MAX:
+                status = column.put(wire, source, first, count, self.count, expected)
+            else:
+                with nogil:
+                    status = column.put(wire, source, first, count, self.count, expected)
             if status:
-                raise MemoryError("not enough memory for the rows of a scan response")
+                column.no_memory()
             self.used += column.size()
         self.count += count
         return 0
@@ -285,9 +375,14 @@ cdef dict _FAULTS = {
 
 
 cdef void take_validity(ColumnBuffers* target, const uint8_t* bitmap, int64_t count) noexcept nogil:
-    cdef int64_t row
+    cdef int64_t word, row
+    cdef uint64_t bits
     memcpy(target.validity, bitmap, bitmap_bytes(count))
-    for row in range(count):
+    for word in range(count >> 6):
+        memcpy(&bits, bitmap + 8 * word, 8)
+        if ~bits:
+            target.null_count += count_ones(~bits)
+    for row in range(count & ~63, count):
         target.null_count += not (bitmap[row >> 3] >> (row & 7)) & 1
 
 
@@ -306,24 +401,25 @@ cdef Fault take_fixed(ColumnBuffers* target, const uint8_t* data, int64_t count,
 cdef Fault take_binary(ColumnBuffers* target, const uint8_t* data, int64_t count, const uint8_t* varlen,
                        size_t varlen_bytes, int64_t* at) noexcept nogil:
     """Offsets start at 0, never go down and end where the bytes do."""
-    cdef uint32_t start, end
+    cdef const uint32_t* offsets = <const uint32_t*> target.offsets
+    cdef uint32_t falls = 0
     cdef int64_t row
-    memcpy(&start, data, OFFSET_BYTES)
+    memcpy(target.offsets, data, <size_t> (count + 1) * OFFSET_BYTES)
     at[0] = 0
-    if start:
+    if offsets[0]:
         return FAULT_OFFSET
-    for row in range(count):
-        memcpy(&end, data + <size_t> (row + 1) * OFFSET_BYTES, OFFSET_BYTES)
-        at[0] = row
-        if end < start or end > varlen_bytes:
+    for row in range(count):            # without a way out, so that it vectorizes
+        falls |= offsets[row + 1] < offsets[row]
+    if falls or offsets[count] != varlen_bytes or target.null_count:
+        for row in range(count):
+            at[0] = row
+            if offsets[row + 1] < offsets[row] or offsets[row + 1] > varlen_bytes:
+                return FAULT_OFFSET
+            if offsets[row + 1] > offsets[row] and cell_is_null(target, row):
+                return FAULT_NULL_BYTES
+        if offsets[count] != varlen_bytes:
             return FAULT_OFFSET
-        if end > start and cell_is_null(target, row):
-            return FAULT_NULL_BYTES
-        target.offsets[row + 1] = <int32_t> end
-        start = end
-    if start != varlen_bytes:
-        return FAULT_OFFSET
-    return FAULT_NONE if not start or block_append_bytes(target, varlen, start) == 0 else FAULT_MEMORY
+    return FAULT_NONE if not varlen_bytes or block_append_bytes(target, varlen, varlen_bytes) == 0 else FAULT_MEMORY
 
 
 cdef bytes sizes_differ(object column, int64_t rows, int64_t data, int64_t varlen, int64_t bitmap):

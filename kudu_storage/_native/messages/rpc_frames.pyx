@@ -278,7 +278,9 @@ cdef class FrameReader:
                 self.start = self.end = 0
                 return 0
         # It is not cleared: only what was received into it is read.
-        buffer = PyByteArray_FromStringAndSize(NULL, max(min(size, max(STEP_BYTES, 4 * pending)), self.chunk_bytes))
+        # A peer that has sent one large frame gets room for the next at once, since each step copies what has arrived.
+        size = min(size, max(STEP_BYTES, 4 * pending, 2 * self.last_bytes))
+        buffer = PyByteArray_FromStringAndSize(NULL, max(size, self.chunk_bytes))
         memcpy(PyByteArray_AS_STRING(buffer), self.base + self.start, <size_t> pending)
         self._use(buffer)
         self.start, self.end = 0, pending

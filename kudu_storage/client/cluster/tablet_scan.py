@@ -56,6 +56,8 @@ LEADER_ONLY, CLOSEST_REPLICA, FIRST_REPLICA = 1, 2, 3
 _COLUMN_PREDICATES, _COLUMNAR_LAYOUT, _COLUMNAR_ROWS = 1, 5, 2
 _IS_DELETED: Final = 18     # kudu.DataType of a diff scan's virtual column
 BATCH_BYTES: Final = 1 << 20
+# A scan that needs more than one batch is likely a long one, and each RPC costs both sides as much as copying a MiB.
+LATER_BATCH_BYTES: Final = 4 << 20
 BATCH_BYTES_MAX: Final = 8 << 20
 
 
@@ -75,7 +77,7 @@ class ScanSpec:
     schema_time: int = 0                        # the alterations that gave `columns` their meaning are before it
     limit: int | None = None
     by_key: bool = False                        # and therefore able to go on elsewhere
-    batch_bytes: int = BATCH_BYTES
+    batch_bytes: int | None = None              # None: BATCH_BYTES for a scanner's first batch, then LATER_BATCH_BYTES
     cache_blocks: bool = True
     selection: int = LEADER_ONLY
     timeout_s: float = 30.0                     # of one batch
@@ -330,7 +332,9 @@ class TabletScan:
                 answer = await self._ask_for_schema_time(server, request.new_scan_request, deadline)
                 if answer.message.HasField("error"):
                     return answer
-        request.call_seq_id, request.batch_size_bytes = self._calls, self.spec.batch_bytes
+        if (batch_bytes := self.spec.batch_bytes) is None:
+            batch_bytes = LATER_BATCH_BYTES if self._calls else BATCH_BYTES
+        request.call_seq_id, request.batch_size_bytes = self._calls, batch_bytes
         channel = self._cluster.servers.channel(server.address)
         answer = await Proxy(channel, TABLET_SERVER).call("Scan", request, CallOptions(
             None if deadline is None else deadline.left_s, required_flags=flags))

@@ -6,7 +6,7 @@
     sidecars, response.has_more_results = answer.sidecars, answers.has_more()
 
 A1  A response ends between two rows, and the next one continues there. wire_rows and wire_columns define its contents.
-A2  Rows are copied from block buffers into sidecars once, natively, without the GIL.
+A2  Rows are copied from block buffers into sidecars at most once, natively, without the GIL.
 
 Not thread-safe. Messages are filled only through their attributes. May not touch: sockets, or files except through the
 scan.
@@ -17,7 +17,7 @@ import math
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, Protocol, TypeAlias, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.filter import BlockFilter
@@ -29,6 +29,7 @@ from kudu_storage.common.schema import Schema
 # --scanner_default_batch_size_bytes
 BATCH_BYTES = 1 << 20
 _COLUMN_PARTS = ("data_sidecar", "varlen_data_sidecar", "non_null_bitmap_sidecar")
+Sidecar: TypeAlias = memoryview | list[memoryview]
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,14 +74,34 @@ class ColumnarAnswer:
 
     def describe(self, message: Any, first_sidecar: int = 0) -> None:
         """Fill an empty kudu.ColumnarRowBlockPB. `first_sidecar` is the index of its first sidecar in the RPC."""
-        message.num_rows = self.row_count
-        number = first_sidecar
-        for column in self.columns:
-            described = message.columns.add()
-            for name, part in zip(_COLUMN_PARTS, column, strict=True):
-                if part is not None:
-                    setattr(described, name, number)
-                    number += 1
+        _describe_columns(self.row_count, self.columns, message, first_sidecar)
+
+
+@dataclass(frozen=True, slots=True)
+class SharedAnswer:
+    """A ColumnarAnswer whose sidecars may be lists of buffers, which point into the scan's blocks."""
+
+    row_count: int
+    columns: Sequence[tuple[Sidecar, Sidecar | None, memoryview | None]]
+    size_bytes: int
+
+    @property
+    def sidecars(self) -> list[Sidecar]:
+        return [part for column in self.columns for part in column if part is not None]
+
+    def describe(self, message: Any) -> None:
+        _describe_columns(self.row_count, self.columns, message, 0)
+
+
+def _describe_columns(row_count: int, columns: Sequence[Sequence[object]], message: Any, first_sidecar: int) -> None:
+    message.num_rows = row_count
+    number = first_sidecar
+    for column in columns:
+        described = message.columns.add()
+        for name, part in zip(_COLUMN_PARTS, column, strict=True):
+            if part is not None:
+                setattr(described, name, number)
+                number += 1
 
 
 class Blocks(Protocol):
@@ -101,7 +122,7 @@ class _Encoder(Protocol):
     def add(self, block: ColumnBlock, first: int, bytes_max: int, rows_max: int | None = None) -> int: ...
 
 
-_Response = TypeVar("_Response", RowwiseAnswer, ColumnarAnswer)
+_Response = TypeVar("_Response", RowwiseAnswer, ColumnarAnswer, SharedAnswer)
 
 
 class BlockCursor:
@@ -226,3 +247,15 @@ class ColumnarAnswers(_Responses[ColumnarAnswer]):
 
     def _taken(self) -> ColumnarAnswer:
         return ColumnarAnswer(*self._columns.take())
+
+
+class SharedAnswers(_Responses[SharedAnswer]):
+    """As ColumnarAnswers, for a server, which sends long runs of cells straight from their blocks."""
+
+    def __init__(self, scan: Blocks, *, places: Sequence[int]) -> None:
+        self._columns = ColumnarEncoder(scan.schema, places=places, shares=True)
+        super().__init__(scan, self._columns)
+
+    def _taken(self) -> SharedAnswer:
+        size_bytes = self._columns.size_bytes
+        return SharedAnswer(*self._columns.take(), size_bytes)

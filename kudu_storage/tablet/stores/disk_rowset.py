@@ -293,6 +293,11 @@ class DiskRowSet:
                 elif pulses:
                     yield PULSE
 
+    @property
+    def cache_capacity_bytes(self) -> int:
+        """The capacity of the block cache through which it reads."""
+        return 0 if self._cache is None else self._cache.stats()["capacity_bytes"]
+
     # -- history -------------------------------------------------------------------------------------------------------
     @property
     def max_timestamp(self) -> int | None:
