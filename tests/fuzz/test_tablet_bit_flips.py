@@ -195,7 +195,10 @@ def test_a_flipped_bit_is_named_or_harmless(kind: str, killed: bool, folder: Pat
     rng = random.Random(f"{SEED} {kind} {killed}")
     judge = Judge(sound, folder)
     chosen = bits(sound.files, rng, each_byte=EACH_BYTE)
-    for number, (name, offset, bit) in enumerate(chosen if EACH_BYTE else itertools.islice(chosen, tries(40))):
+    for number, (name, offset, bit) in enumerate(chosen if EACH_BYTE else itertools.islice(chosen, tries(1000))):
+        # The files differ from run to run and few of their bits are harmless, so a search goes on until it meets one.
+        if not EACH_BYTE and number >= tries(40) and judge.fates["harmless"]:
+            break
         sound.files.write(folder)
         sound.files.put(folder, name, flipped(sound.files.content[name], offset, bit))
         with noted(f"{name} offset {offset} bit {bit}"):
