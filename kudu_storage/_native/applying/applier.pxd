@@ -110,8 +110,8 @@ cdef class Applier:
     cdef MemRowSet spared           # rows of these keys stay as they are; or None
     # Rows found before their turn:
     cdef KeysAhead ahead
-    cdef bint seeks_ahead           # many rows of the last write without a COMMIT were on disk
-    cdef int64_t on_disk            # rows of the write in hand that were
+    cdef bint seeks_ahead           # many rows of the last write without a COMMIT had to be sought on disk
+    cdef int64_t sought             # rows of the write in hand that had to be
     cdef Counts totals
     cdef WriteMetrics metrics       # of the last write without a COMMIT
     cdef OperationCounts operations

@@ -32,6 +32,8 @@ cdef enum:
     SEEK_AHEAD_BYTES_MIN = 512
     # After so many rows a write is assessed by itself, not by the one before.
     ROWS_TRIED = 64
+    # How many rows before its turn a row's leaves in the MemRowSets are prefetched.
+    PREFETCH_ROWS = 3
 
 # Where the row in hand is live.
 cdef enum Place:
@@ -249,7 +251,7 @@ cdef int _apply_open(Applier self, const WriteOperation* write) except APPLY_RAI
     cdef int status
     if first_ahead < 0 and self.seeks_ahead and self.stores.count and write.rows.size >= SEEK_AHEAD_BYTES_MIN:
         first_ahead = _seek_ahead(self, write)
-    self.on_disk = 0
+    self.sought = 0
     memset(&self.metrics, 0, sizeof(WriteMetrics))
     self.scratch.row.indirect_bytes = 0
     while True:
@@ -258,19 +260,30 @@ cdef int _apply_open(Applier self, const WriteOperation* write) except APPLY_RAI
             break
         if decoded != DECODE_OK:
             return _not_decoded(self, decoded, number)
+        if first_ahead >= 0:
+            _expect(self, self.ahead.place(first_ahead + number + PREFETCH_ROWS))
         status = _apply_open_row(self, write, number, first_ahead + number if first_ahead >= 0 else -1)
         if status != APPLIED:
             return _stop(self, status, number)
         number += 1
-        if number == ROWS_TRIED and first_ahead < 0 and self.on_disk * 4 > number \
+        if number == ROWS_TRIED and first_ahead < 0 and self.sought * 4 > number \
                 and cursor_left(&rows) >= SEEK_AHEAD_BYTES_MIN:
             indirect_bytes = self.scratch.row.indirect_bytes
             first_ahead = _seek_ahead(self, write)
             self.scratch.row.indirect_bytes = indirect_bytes
     self.auto_counter = max(self.auto_counter, counter)
-    self.seeks_ahead = self.on_disk * 4 > number
+    self.seeks_ahead = self.sought * 4 > number
+    if first_ahead != write.first_ahead:
+        self.ahead.clear()
     _add_write(&self.operations, &self.metrics, self.totals.inserted - inserted_before)
     return APPLIED
+
+
+cdef inline void _expect(Applier self, const KeyPlace* place) noexcept nogil:
+    if place != NULL:
+        self.rows.expect(place.prefix)
+        if self.frozen is not None:
+            self.frozen.expect(place.prefix)
 
 
 cdef inline void _add_write(OperationCounts* counts, const WriteMetrics* write, int64_t new_rows) noexcept nogil:
@@ -362,8 +375,9 @@ cdef inline int _find_row(Applier self, const DecodedRow* row, int64_t ahead, Fo
         if self.frozen.state_at(&found.frozen_position) == STATE_LIVE:
             found.place = PLACE_FROZEN
             return APPLIED
-    if self.stores.count == 0:
+    if not self.stores.spans(row.key, row.key_size):
         return APPLIED
+    self.sought += 1
     place = self.ahead.place(ahead) if ahead >= 0 else NULL
     if place == NULL:
         self.stores.find(row.key, row.key_size, city_hash64(row.key, row.key_size), True, &found.store, &found.row)
@@ -372,7 +386,6 @@ cdef inline int _find_row(Applier self, const DecodedRow* row, int64_t ahead, Fo
         if found.store != NULL and (<RowStore> found.store.store).live.is_dead(found.row):
             found.store = NULL
     if found.store != NULL:
-        self.on_disk += 1
         found.place = PLACE_STORE
     return APPLIED
 

@@ -1,5 +1,7 @@
-"""Looks up, in key order, the flushed rows that writes will change. Finding a row decodes a block of keys; in key order
-that block is decoded once for all of its rows, whatever order the log has them in.
+"""Looks up the keys of upcoming writes in the flushed rowsets, in key order and one rowset at a time.
+
+Each bloom filter is then fetched once for all of its keys, and each block of keys is decoded once for all of its rows,
+whatever order the writes have them in.
 
 A1  A place is that of the key in its rowset, where rows never move: it holds whatever is applied in between. A row that was live
     when it was found may be dead when its turn comes, never the other way.
@@ -10,15 +12,19 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from kudu_storage._native.applying.targets cimport RowStores, StorePlace
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer
+from kudu_storage._native.cfile.reader cimport BlockRun
 
 cdef struct KeyPlace:
     StorePlace* store           # the rowset that has the key; NULL: none has
     int64_t row                 # there
+    uint64_t prefix             # of the key, for prefetching
 
 cdef class KeysAhead:
     cdef ByteBuffer keys            # one behind the other
     cdef ByteBuffer wanted          # WantedKey
     cdef ByteBuffer places          # KeyPlace of each row
+    cdef BlockRun filters           # of the bloom file that is being read
+    # Forgets all rows, and frees the memory of a large batch.
     cdef void clear(self) noexcept nogil
     # How many rows were added since clear(): the next one's number.
     cdef int64_t count(self) noexcept nogil
@@ -26,7 +32,7 @@ cdef class KeysAhead:
     cdef void add(self, StorePlace* store, const uint8_t* key, size_t size, uint64_t prefix) noexcept nogil
     # A row that is not to be looked for.
     cdef void add_none(self) noexcept nogil
-    # Finds all that were added. Want of memory shows here.
+    # Finds all that were added. A lack of memory is raised here.
     cdef int seek(self, RowStores stores) except -1 nogil
     # What seek() found for the row of that number; NULL: there is none of that number.
     cdef const KeyPlace* place(self, int64_t number) noexcept nogil

@@ -49,6 +49,8 @@ cdef class RowStores:
     cdef uint64_t newest                    # timestamp in any of their files
     # Whether the files of any store hold a change of this key's row at that timestamp or later. May take the GIL.
     cdef bint has_newer(self, const uint8_t* key, size_t size, uint64_t key_hash, uint64_t timestamp) except -1 nogil
+    # Whether the key lies between the least and the greatest key of all stores.
+    cdef bint spans(self, const uint8_t* key, size_t size) noexcept nogil
     # The store that has the key (NULL: none), and the row. live_only: only a live row counts.
     # Its result is no pointer, since a NULL that may stand for an exception would take the GIL for each new key.
     cdef int find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint live_only, StorePlace** found,

@@ -143,6 +143,9 @@ cdef class RowStores:
         free(self.places)
         free(self.ranges)
 
+    cdef bint spans(self, const uint8_t* key, size_t size) noexcept nogil:
+        return self.count and ranges_reach(self.ranges, self.count - 1, key, size) and ranges_end(self.ranges, 1, key, size)
+
     cdef int find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint live_only, StorePlace** found,
                   int64_t* row) except -1 nogil:
         cdef Py_ssize_t at = ranges_end(self.ranges, self.count, key, size)

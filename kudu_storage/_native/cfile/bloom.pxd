@@ -13,4 +13,7 @@ cdef struct BloomBits:
 # Opens a bloom block's body: 0, or -1: not one.
 cdef int bloom_open(BloomBits* bloom, const uint8_t* body, size_t size) noexcept nogil
 cdef bint bloom_may_contain(const BloomBits* bloom, uint64_t key_hash) noexcept nogil
+# Writes the positions in [first, end) of the hashes that the filter may contain to `passed`, and returns how many they are.
+cdef size_t bloom_sift(const BloomBits* bloom, const uint64_t* hashes, size_t first, size_t end,
+                       uint32_t* passed) noexcept nogil
 cdef void bloom_add(uint8_t* bits, uint64_t bit_count, uint32_t hash_count, uint64_t key_hash) noexcept nogil

@@ -114,6 +114,7 @@ cdef extern from * nogil:
 
 cdef enum:
     HASH_COUNT_MAX = 64
+    FIRST_PROBES = 4            # These reject fifteen of sixteen absent keys.
 
 
 cdef uint64_t city_hash64(const uint8_t* data, size_t size) noexcept nogil:
@@ -144,22 +145,45 @@ cdef int bloom_open(BloomBits* bloom, const uint8_t* body, size_t size) noexcept
     return 0
 
 
+cdef inline uint32_t _bit_of(uint32_t probe, uint64_t bit_count) noexcept nogil:
+    """Filters nearly always have a power of two of bits, which saves the division."""
+    return <uint32_t> (probe % bit_count if bit_count & (bit_count - 1) else probe & (bit_count - 1))
+
+
+cdef inline bint _has_probes(const BloomBits* bloom, uint64_t key_hash, uint32_t first, uint32_t end) noexcept nogil:
+    """Whether the bits of all these probes are set. It has no branch on them, since half of the bits are set."""
+    cdef uint32_t step = <uint32_t> (key_hash >> 32), i, bit, found = 1
+    for i in range(first, end):
+        bit = _bit_of(<uint32_t> key_hash + i * step, bloom.bit_count)
+        found &= bloom.bits[bit >> 3] >> (bit & 7)
+    return found
+
+
+cdef inline bint _may_contain(const BloomBits* bloom, uint64_t key_hash) noexcept nogil:
+    if bloom.hash_count < FIRST_PROBES:
+        return _has_probes(bloom, key_hash, 0, bloom.hash_count)
+    return _has_probes(bloom, key_hash, 0, FIRST_PROBES) and _has_probes(bloom, key_hash, FIRST_PROBES, bloom.hash_count)
+
+
 cdef bint bloom_may_contain(const BloomBits* bloom, uint64_t key_hash) noexcept nogil:
-    cdef uint32_t probe = <uint32_t> key_hash, step = <uint32_t> (key_hash >> 32), i
-    cdef uint64_t bit
-    for i in range(bloom.hash_count):
-        bit = probe % bloom.bit_count
-        if not (bloom.bits[bit >> 3] >> (bit & 7)) & 1:
-            return False
-        probe += step
-    return True
+    return _may_contain(bloom, key_hash)
+
+
+cdef size_t bloom_sift(const BloomBits* bloom, const uint64_t* hashes, size_t first, size_t end,
+                       uint32_t* passed) noexcept nogil:
+    cdef BloomBits filter = bloom[0]
+    cdef size_t i, count = 0
+    for i in range(first, end):
+        if _may_contain(&filter, hashes[i]):
+            passed[count] = <uint32_t> i
+            count += 1
+    return count
 
 
 cdef void bloom_add(uint8_t* bits, uint64_t bit_count, uint32_t hash_count, uint64_t key_hash) noexcept nogil:
-    cdef uint32_t probe = <uint32_t> key_hash, step = <uint32_t> (key_hash >> 32), i
-    cdef uint64_t bit
+    cdef uint32_t probe = <uint32_t> key_hash, step = <uint32_t> (key_hash >> 32), i, bit
     for i in range(hash_count):
-        bit = probe % bit_count
+        bit = _bit_of(probe, bit_count)
         bits[bit >> 3] |= <uint8_t> (1 << (bit & 7))
         probe += step
 

@@ -2,13 +2,14 @@
 
 A CFileReader is immutable after prepare_*() and shared by threads.
 """
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from kudu_storage._native.cfile.binary_block cimport PlainBlock
 from kudu_storage._native.cfile.block_cache cimport BlockCache, CachedBlock
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer
 from kudu_storage._native.cfile.block cimport Dictionary, ValueShape
 from kudu_storage._native.cfile.index cimport BlockPointer, FlatIndex
+from kudu_storage._native.encoding.cursor cimport Slice
 
 cdef enum:                      # kinds for CFileReader.fail(), which takes -errno too
     FAIL_CHECKSUM = 1
@@ -16,6 +17,16 @@ cdef enum:                      # kinds for CFileReader.fail(), which takes -err
     FAIL_TRUNCATED = 3
     FAIL_LIMIT = 4
     FAIL_MEMORY = 5
+
+# The state of a caller that passes over small blocks in file order, again and again. It starts as zeros.
+cdef struct BlockRun:
+    ByteBuffer stored           # adjacent blocks that were read in one call
+    uint64_t file_id
+    uint64_t offset
+    uint32_t reads              # counts those calls
+    CachedBlock* held           # the last block, if it came from the cache
+
+cdef void run_release(BlockRun* run) noexcept nogil
 
 cdef class CFileReader:
     cdef int fd
@@ -49,6 +60,8 @@ cdef class CFileReader:
     cdef CachedBlock* fetch(self, BlockPointer pointer) except NULL nogil
     # Also says (unless NULL) that it was not in the cache.
     cdef CachedBlock* fetch_told(self, BlockPointer pointer, bint* from_disk) except NULL nogil
+    # The block's verified body, valid until the next call with `run`. A miss also reads the blocks up to offset `until`.
+    cdef int fetch_in_run(self, BlockPointer pointer, uint64_t until, BlockRun* run, Slice* body) except -1 nogil
     cdef int fail(self, int kind, uint64_t offset, const char* why) except -1 with gil
     cdef bytes _raw(self, uint64_t offset, uint64_t size)
     cdef int _read_header(self) except -1

@@ -20,7 +20,7 @@ from libc.string cimport memcpy, memset
 from kudu_storage._native.cfile.binary_block cimport plain_free, plain_open
 from kudu_storage._native.cfile.block_cache cimport cached_block_new, cached_block_release, next_file_id
 from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
-from kudu_storage._native.base.byte_buffer cimport buffer_append_fixed32, buffer_free
+from kudu_storage._native.base.byte_buffer cimport buffer_append_fixed32, buffer_free, buffer_reserve
 from kudu_storage._native.cfile.block cimport (
     ENCODING_BIT_SHUFFLE, ENCODING_DICT, ENCODING_PLAIN, ENCODING_PREFIX, ENCODING_RLE, BlockDecoder, decoder_free,
     decoder_init, decoder_open,
@@ -54,6 +54,10 @@ cdef enum:
     CHECKSUM_BYTES = 4
     FEATURE_CHECKSUMS = 1
     FEATURE_ARRAYS = 2
+    RUN_BYTES_MAX = 128 << 10
+    # One run in so many is cached. If the blocks that a caller cycles through outgrow the cache, caching all of them
+    # would evict each before its next use (bimodal insertion; Qureshi et al., ISCA 2007).
+    CACHED_RUN_INTERVAL = 8
 
 cdef bytes MAGIC = b"kuducfl2"
 cdef bytes MAGIC_V1 = b"kuducfil"
@@ -181,6 +185,47 @@ cdef class MeteredBlockCache(BlockCache):
     def stats(self):
         return {**BlockCache.stats(self), "inserts": kudu_load(&self.inserts),
                 "hits_caching": kudu_load(&self.hits_caching), "misses_caching": kudu_load(&self.misses_caching)}
+
+
+cdef void run_release(BlockRun* run) noexcept nogil:
+    buffer_free(&run.stored)
+    cached_block_release(run.held)
+    run.held = NULL
+
+
+cdef inline bint _run_holds(const BlockRun* run, CFileReader reader, BlockPointer pointer) noexcept nogil:
+    return run.file_id == reader.file_id and pointer.offset >= run.offset \
+        and pointer.offset - run.offset <= run.stored.size \
+        and pointer.size <= run.stored.size - (pointer.offset - run.offset)
+
+
+cdef void _read_run(BlockRun* run, CFileReader reader, uint64_t offset, uint64_t until) noexcept nogil:
+    """After a failure the run is empty."""
+    cdef size_t size = min(min(until, reader.length) - offset, <uint64_t> RUN_BYTES_MAX)
+    run.stored.size, run.file_id, run.offset = 0, reader.file_id, offset
+    run.reads += 1
+    if buffer_reserve(&run.stored, size) == 0:
+        run.stored.size = <size_t> max(0, pread_all(reader.fd, run.stored.data, size, reader.base + <int64_t> offset))
+
+
+cdef bint _take_from_run(const BlockRun* run, CFileReader reader, BlockPointer pointer, Slice* body) noexcept nogil:
+    """Returns False if the run lacks the block or its checksum does not match."""
+    global thread_miss_bytes
+    cdef size_t overhead = CHECKSUM_BYTES if reader.checksums else 0
+    cdef CachedBlock* block
+    if not _run_holds(run, reader, pointer) or pointer.size < overhead:
+        return False
+    body.data, body.size = run.stored.data + (pointer.offset - run.offset), pointer.size - overhead
+    if reader.checksums and crc32c_extend(0, body.data, body.size) != fixed32(body.data + body.size):
+        return False
+    thread_miss_bytes += pointer.size
+    if reader.cache is not None and run.reads % CACHED_RUN_INTERVAL == 0:
+        block = cached_block_new(reader.file_id, pointer.offset, body.size)
+        if block != NULL:
+            memcpy(block.data, body.data, body.size)
+            reader.cache.put(block)
+            cached_block_release(block)
+    return True
 
 
 cdef class CFileReader:
@@ -439,6 +484,24 @@ cdef class CFileReader:
         if self.cache is not None and not thread_spares_cache:
             self.cache.put(block)
         return block
+
+    cdef int fetch_in_run(self, BlockPointer pointer, uint64_t until, BlockRun* run, Slice* body) except -1 nogil:
+        global thread_hit_bytes
+        cached_block_release(run.held)
+        run.held = NULL
+        if self.codec == CODEC_NONE and pointer.offset < min(until, self.length):
+            if not _run_holds(run, self, pointer):
+                run.held = NULL if self.cache is None else self.cache.find(self.file_id, pointer.offset)
+                if run.held == NULL:
+                    _read_run(run, self, pointer.offset, until)
+                else:
+                    thread_hit_bytes += pointer.size
+            if run.held == NULL and _take_from_run(run, self, pointer, body):
+                return 0
+        if run.held == NULL:
+            run.held = self.fetch(pointer)      # It also words whatever went wrong above.
+        body.data, body.size = run.held.data, run.held.size
+        return 0
 
     # -- indexes -------------------------------------------------------------------------------------------------------
     cdef int _walk(self, BlockPointer pointer, FlatIndex* flat, int depth, uint64_t* budget) except -1 nogil:

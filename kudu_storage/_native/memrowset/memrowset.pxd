@@ -106,6 +106,7 @@ cdef class MemRowSet:
     cdef int32_t height                     # inner levels above the leaves
     cdef Leaf* first_leaf
     cdef Leaf* finger                       # where the last key went: writes come in runs
+    cdef bint finger_helps                  # the last two keys went there; else a test would only miss the CPU's cache
     cdef size_t tree_bytes
     cdef bint key_in_prefix
     cdef pthread_mutex_t mutex              # over the tree, once shared
@@ -123,6 +124,8 @@ cdef class MemRowSet:
 
     # All return 0, or -1: out of memory. find() never fails.
     cdef void find(self, const DecodedRow* row, Position* position) noexcept nogil
+    # Prefetches the leaf that a key with this prefix will probably be sought in. Only for the writer.
+    cdef void expect(self, uint64_t prefix) noexcept nogil
     cdef RowState state_at(self, const Position* position) noexcept nogil
     cdef int insert(self, Position* position, const DecodedRow* row, uint64_t timestamp) noexcept nogil
     cdef int insert_ghost(self, Position* position, const DecodedRow* row, uint64_t timestamp) noexcept nogil

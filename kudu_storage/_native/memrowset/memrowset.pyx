@@ -1,10 +1,11 @@
 """The MemRowSet: a tablet's in-memory rows, ordered by key. The layout and the invariants are in memrowset.pxd."""
 from libc.stdint cimport INT64_MAX
 from libc.stdlib cimport free, malloc, realloc
-from libc.string cimport memcmp, memcpy, memset
+from libc.string cimport memcmp, memcpy, memmove, memset
 
 from kudu_storage._native.base.arena cimport arena_alloc, arena_at, arena_free, arena_init
 from kudu_storage._native.base.atomics cimport kudu_load, kudu_store, store_release
+from kudu_storage._native.base.key_prefix cimport key_prefix
 from kudu_storage._native.base.posix cimport (
     pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_unlock,
 )
@@ -40,12 +41,27 @@ cdef inline int _compare(MemRowSet rows, const DecodedRow* row, uint64_t prefix,
     return -1 if row.key_size < size else 1
 
 
+cdef inline uint32_t _count_below(const uint64_t* prefixes, uint32_t count, uint64_t prefix) noexcept nogil:
+    """Return how many of the ascending prefixes are below `prefix`, by a search without unpredictable branches."""
+    cdef uint32_t low = 0, half
+    if count == 0:
+        return 0
+    while count > 1:
+        half = count >> 1
+        low += half & -<uint32_t> (prefixes[low + half - 1] < prefix)
+        count -= half
+    return low + (prefixes[low] < prefix)
+
+
 cdef inline void _search_leaf(MemRowSet rows, const DecodedRow* row, Leaf* leaf, Position* position) noexcept nogil:
     """First slot whose key is not below the row's."""
-    cdef uint32_t low = 0, high = leaf.count, middle
+    cdef uint32_t low = _count_below(leaf.prefixes, leaf.count, row.key_prefix), high = leaf.count, middle
     cdef int order
     position.leaf = leaf
     position.found = False
+    if low < high and (rows.key_in_prefix or leaf.prefixes[low] != row.key_prefix):
+        position.slot, position.found = low, leaf.prefixes[low] == row.key_prefix
+        return
     while low < high:
         middle = (low + high) >> 1
         order = _compare(rows, row, leaf.prefixes[middle], leaf.rows[middle])
@@ -62,7 +78,9 @@ cdef inline void _search_leaf(MemRowSet rows, const DecodedRow* row, Leaf* leaf,
 
 cdef inline uint32_t _search_inner(MemRowSet rows, const DecodedRow* row, Inner* node) noexcept nogil:
     """The child that holds or would hold the row's key."""
-    cdef uint32_t low = 1, high = node.count, middle
+    cdef uint32_t low = 1 + _count_below(node.prefixes + 1, node.count - 1, row.key_prefix), high = node.count, middle
+    if low < high and node.prefixes[low] != row.key_prefix:
+        return low - 1
     while low < high:
         middle = (low + high) >> 1
         if _compare(rows, row, node.prefixes[middle], node.rows[middle]) < 0:
@@ -124,11 +142,9 @@ cdef Inner* _new_inner(MemRowSet rows) noexcept nogil:
 
 
 cdef inline void _leaf_put(Leaf* leaf, uint32_t slot, uint64_t prefix, uint32_t ref) noexcept nogil:
-    cdef uint32_t i = leaf.count
-    while i > slot:
-        leaf.rows[i] = leaf.rows[i - 1]
-        leaf.prefixes[i] = leaf.prefixes[i - 1]
-        i -= 1
+    if slot < leaf.count:
+        memmove(leaf.rows + slot + 1, leaf.rows + slot, (leaf.count - slot) * sizeof(uint32_t))
+        memmove(leaf.prefixes + slot + 1, leaf.prefixes + slot, (leaf.count - slot) * sizeof(uint64_t))
     leaf.rows[slot] = ref
     leaf.prefixes[slot] = prefix
     leaf.count += 1
@@ -457,11 +473,23 @@ cdef class MemRowSet:
     # -- writes ----------------------------------------------------------------------------------------------------
     cdef void find(self, const DecodedRow* row, Position* position) noexcept nogil:
         position.has_path = False
-        if _finger_holds(self, row):
+        if self.finger_helps and _finger_holds(self, row):
             _search_leaf(self, row, self.finger, position)
         else:
             _descend(self, row, position)
+            self.finger_helps = position.leaf == self.finger
             self.finger = position.leaf
+
+    cdef void expect(self, uint64_t prefix) noexcept nogil:
+        cdef void* node = self.root
+        cdef const Inner* inner
+        cdef size_t line
+        cdef int32_t level
+        for level in range(self.height):
+            inner = <const Inner*> node
+            node = inner.children[_count_below(inner.prefixes + 1, inner.count - 1, prefix)]
+        for line in range(sizeof(Leaf) // CACHE_LINE_BYTES + 1):
+            prefetch(<const uint8_t*> node + line * CACHE_LINE_BYTES)
 
     cdef RowState state_at(self, const Position* position) noexcept nogil:
         cdef const RowHeader* row
@@ -553,18 +581,10 @@ cdef class MemRowSet:
 
 
 # -- cursors -----------------------------------------------------------------------------------------------------------
-cdef inline uint64_t _prefix_of(const uint8_t* key, size_t size) noexcept nogil:
-    cdef uint64_t prefix = 0
-    cdef size_t i
-    for i in range(8):
-        prefix = (prefix << 8) | (key[i] if i < size else 0)
-    return prefix
-
-
 cdef int _compare_bound(const RowCursor* cursor, const uint8_t* bound, size_t size, uint64_t prefix,
                         uint32_t ref) noexcept nogil:
     """Order of a bound, which may be longer or shorter than any key, against a row's key."""
-    cdef uint64_t bound_prefix = _prefix_of(bound, size)
+    cdef uint64_t bound_prefix = key_prefix(bound, size)
     cdef const RowHeader* header
     cdef int order
     if bound_prefix != prefix:

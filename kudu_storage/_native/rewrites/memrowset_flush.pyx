@@ -270,6 +270,8 @@ cdef class MissedChanges:
     cdef RowCursor cursor
     cdef ByteBuffer versions
     cdef ByteBuffer change
+    cdef bint has_changes               # False if all rows were only inserted, which spares a pass over them
+    cdef int64_t rows_left              # in that case
 
     def __cinit__(self, MemRowSet rows not None, RowLayout layout not None, Snapshot flushed not None,
                   Snapshot until not None, *, uint64_t history_mark=0):
@@ -278,6 +280,7 @@ cdef class MissedChanges:
         self.flushed = flushed
         self.until = until
         self.mark = history_mark
+        self.has_changes, self.rows_left = rows.version_count > 0, rows.row_count
         rows.start_cursor(&self.cursor, None, None)
 
     def __dealloc__(self):
@@ -291,6 +294,10 @@ cdef class MissedChanges:
         """
         cdef uint32_t row = 0
         cdef int outcome = 0
+        if not self.has_changes:
+            row = <uint32_t> min(<int64_t> row_count, self.rows_left)
+            self.rows_left -= row
+            return row
         with nogil:
             while row < row_count and cursor_at_row(&self.cursor):
                 outcome = _hand_over(self, <RowHeader*> arena_at(self.cursor.arena, self.cursor.rows[self.cursor.slot]),

@@ -5,6 +5,7 @@ from libc.string cimport memcpy, memset
 
 from kudu_storage._native.encoding.cursor cimport cursor_left, read_fixed64, read_slice
 from kudu_storage._native.base.bits cimport bit_is_set
+from kudu_storage._native.base.key_prefix cimport key_prefix, swap_bytes
 from kudu_storage._native.rows.layout cimport ColumnLayout
 
 cdef enum:
@@ -63,6 +64,12 @@ cdef inline bint _is_delete(int32_t op) noexcept nogil:
 cdef inline void _encode_integer(const uint8_t* cell, uint32_t width, uint8_t* out) noexcept nogil:
     """Big-endian with the sign bit flipped, so that memcmp order is numeric order."""
     cdef uint32_t i
+    cdef uint64_t value
+    if width == 8:              # One store, from which the prefix can be loaded without a stall.
+        memcpy(&value, cell, 8)
+        value = swap_bytes(value) ^ 0x80
+        memcpy(out, &value, 8)
+        return
     for i in range(width):
         out[i] = cell[width - 1 - i]
     out[0] ^= 0x80
@@ -84,7 +91,6 @@ cdef bint encode_key(const LayoutInfo* layout, DecodedRow* row) noexcept nogil:
     cdef size_t used = 0, needed
     cdef const uint8_t* cell
     cdef uint8_t* out
-    cdef uint64_t prefix = 0
     for i in range(layout.key_count):
         width = layout.columns[i].width
         cell = row.cells[i]
@@ -114,9 +120,7 @@ cdef bint encode_key(const LayoutInfo* layout, DecodedRow* row) noexcept nogil:
     out = row.key
     row.key_size = used
     memset(out + used, 0, 8)
-    for i in range(8):
-        prefix = (prefix << 8) | out[i]
-    row.key_prefix = prefix
+    row.key_prefix = key_prefix(out, used)
     return True
 
 

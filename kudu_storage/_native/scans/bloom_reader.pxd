@@ -1,9 +1,10 @@
 """Probes a bloom file for whether a key may be in its rowset. See bloom_reader.pyx."""
 from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from kudu_storage._native.cfile.block_cache cimport CachedBlock
-from kudu_storage._native.cfile.reader cimport CFileReader
+from kudu_storage._native.cfile.reader cimport BlockRun, CFileReader
+from kudu_storage._native.scans.sorted_keys cimport SortedKeys
 
 # The filter asked last, kept by a caller that asks for keys in order. Zeros at first; its owner releases `block`.
 cdef struct HeldBloom:
@@ -19,3 +20,6 @@ cdef class BloomReader:
     cdef readonly CFileReader reader
     # Reads a block if need be, and if `waits`; safe from several threads at once, each with a HeldBloom of its own.
     cdef int ask(self, const uint8_t* key, size_t size, uint64_t key_hash, HeldBloom* held, bint waits) except -1 nogil
+    # Writes the positions in [first, end) of the keys that may be in the rowset to `passed`, and returns how many they are.
+    cdef int64_t sift(self, const SortedKeys* batch, size_t first, size_t end, BlockRun* run,
+                      uint32_t* passed) except -1 nogil

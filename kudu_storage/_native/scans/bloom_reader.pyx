@@ -6,12 +6,21 @@ from libc.stdint cimport int64_t, uint32_t
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
 from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_release
-from kudu_storage._native.cfile.bloom cimport BloomBits, bloom_may_contain, bloom_open, city_hash64
-from kudu_storage._native.cfile.index cimport BlockPointer, flat_pointer
+from kudu_storage._native.cfile.bloom cimport BloomBits, bloom_may_contain, bloom_open, bloom_sift, city_hash64
+from kudu_storage._native.cfile.index cimport BlockPointer, FlatIndex, flat_at_or_before, flat_key, flat_pointer
 from kudu_storage._native.cfile.reader cimport FAIL_FORMAT
+from kudu_storage._native.encoding.cursor cimport Slice
+from kudu_storage._native.scans.sorted_keys cimport keys_end
 from kudu_storage._native.scans.unpacked_block cimport flat_at_or_before_again, is_cached
 
 from kudu_storage.errors import BadFormat
+
+
+cdef inline int _open_filter(CFileReader reader, int64_t index, Slice body, BloomBits* bloom) except -1 nogil:
+    if bloom_open(bloom, body.data, body.size):
+        return reader.fail(FAIL_FORMAT, flat_pointer(&reader.values, <uint32_t> index).offset,
+                           b"a bloom block's header is malformed")
+    return 0
 
 
 cdef class BloomReader:
@@ -35,10 +44,39 @@ cdef class BloomReader:
             block = self.reader.fetch(pointer)
             cached_block_release(held.block)
             held.block, held.index = block, index
-        if bloom_open(&bloom, held.block.data, held.block.size):
-            return self.reader.fail(FAIL_FORMAT, flat_pointer(&self.reader.values, <uint32_t> index).offset,
-                                    b"a bloom block's header is malformed")
+        _open_filter(self.reader, index, Slice(held.block.data, held.block.size), &bloom)
         return BLOOM_MAYBE if bloom_may_contain(&bloom, key_hash) else BLOOM_NO
+
+    cdef int64_t sift(self, const SortedKeys* batch, size_t first, size_t end, BlockRun* run,
+                      uint32_t* passed) except -1 nogil:
+        cdef const FlatIndex* filters = &self.reader.values
+        cdef int64_t index = -1, last
+        cdef size_t count = 0, following
+        cdef uint64_t until = 0
+        cdef BlockPointer pointer
+        cdef BloomBits bloom
+        cdef Slice body, bound
+        if first == end:
+            return 0
+        last = flat_at_or_before(filters, batch.keys[end - 1].data, batch.keys[end - 1].size)
+        if last >= 0 and <int64_t> (end - first) > last - flat_at_or_before(filters, batch.keys[first].data,
+                                                                            batch.keys[first].size):
+            # With a key for each filter, most filters are needed, and reading the others too saves system calls.
+            pointer = flat_pointer(filters, <uint32_t> last)
+            until = pointer.offset + pointer.size
+        while first < end:
+            index = flat_at_or_before_again(filters, batch.keys[first].data, batch.keys[first].size,
+                                            min(index + 1, <int64_t> filters.count - 1))
+            following = end
+            if index + 1 < filters.count:
+                bound.data = flat_key(filters, <uint32_t> (index + 1), &bound.size)
+                following = keys_end(batch, first + 1, end, bound.data, bound.size, False)
+            if index >= 0:
+                self.reader.fetch_in_run(flat_pointer(filters, <uint32_t> index), until, run, &body)
+                _open_filter(self.reader, index, body, &bloom)
+                count += bloom_sift(&bloom, batch.hashes, first, following, passed + count)
+            first = following
+        return <int64_t> count
 
     def probe(self, bytes key not None):
         """Whether an encoded key may be in the file's rowset."""
