@@ -31,7 +31,7 @@ from consensus.server.base import ServerBase
 from consensus.server.flags import Flags
 from consensus.server.replica_flags import tablet_options
 from consensus.tablet.replicated import ReplicatedTablet
-from consensus.tablet.shared import Shared, TabletOptions
+from consensus.tablet.shared import TabletOptions
 from consensus.tablet_copy.client import CopyOptions
 from consensus.tablet_copy.service import SourceOptions, TabletCopyService
 from consensus.tablet_manager.backoff import is_transient
@@ -129,8 +129,7 @@ class CatalogManager:
         await asyncio.to_thread(self.keys.open)
         files = ReplicaFiles(base.roots, base.tenant.blocks, disk=base.disk)
         found = await asyncio.to_thread(self._find, files)
-        shared = Shared(base.roots, base.endpoint, base.clock, base.scheduler, cache_bytes=base.cache_bytes,
-                        options=_catalog_options(base.flags), disk=base.disk)
+        shared = base.share(_catalog_options(base.flags))
         base.flags.watch(lambda: shared.set_options(_catalog_options(base.flags)))
         parts.callback(shared.close)
         executor = ThreadPoolExecutor(2, "catalog")

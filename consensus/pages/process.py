@@ -15,7 +15,7 @@ from consensus.pages.site import Page, Query, Row, Sections, Site, paced
 from consensus.server.base import VERSION
 from consensus.server.flags import text_of
 from consensus.server.generic import printable
-from consensus.server.memory import resident_bytes
+from consensus.server.process_memory import resident_bytes
 from consensus.transport.addresses import join_address
 from kudu_storage.common.durations import Durations
 from kudu_storage.fs.files.space import disk_space

@@ -3,15 +3,16 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
+from collections.abc import Callable
 from operator import itemgetter
 
 from consensus.pages.anchors import anchor_rows, segment_rows
+from consensus.pages.memory import memory_sections
 from consensus.pages.metrics import summary
 from consensus.pages.replica_view import ReplicaView, address_of, stages_of
 from consensus.pages.schemas import column_rows, key_text, partition_text
 from consensus.pages.site import Page, Query, Row, Sections, Site, id_in, paced
 from consensus.raft.configuration import Config
-from consensus.server.memory import resident_bytes
 from consensus.tablet_manager.manager import TabletManager
 from kudu_storage.errors import KuduStorageError, NotFound
 from kudu_storage.lifecycle.maintained import MaintainedTablet
@@ -23,7 +24,9 @@ from kudu_storage.tablet.maintenance.policies import possible_actions
 class ReplicaPages:
     """The pages about a tablet manager's replicas. has_sizes: the server keeps the replicas' sizes up to date."""
 
-    def __init__(self, site: Site, manager: TabletManager, *, has_sizes: bool = True) -> None:
+    def __init__(self, site: Site, manager: TabletManager, *, has_sizes: bool = True,
+                 scanner_bytes: Callable[[], int] = int) -> None:
+        self._scanner_bytes = scanner_bytes
         self._has_sizes = has_sizes
         self._site, self._shared, self._manager = site, manager.host.shared, manager
 
@@ -39,7 +42,7 @@ class ReplicaPages:
             Page("log-anchors", "Log anchors", self._anchors, is_of_tablet=True, notes={
                 "anchors": f"The first anchor determines how much of the WAL is retained. {held}",
                 "logs": f"The lowest anchor of each tablet's WAL. {held}"}),
-            Page("memz", "Memory", self._memory)]
+            Page("memz", "Memory", self._memory, {"parts": "They add up to the resident size of the process."})]
 
     def all(self) -> list[ReplicaView]:
         views = self._site.ask_each(lambda: self._manager.replicas, self._view_of)
@@ -78,19 +81,7 @@ class ReplicaPages:
         return {"replicas": sorted(map(_replica_row, paced(self.all())), key=itemgetter("table_name", "tablet_id"))}
 
     def _memory(self, _: Query) -> Sections:
-        rows: list[Row] = []
-        for seen in paced(self.all()):
-            if seen.tablet is not None:
-                log = seen.tablet.store.log.writer.state
-                rows.append({**seen.names, "unflushed_bytes": seen.tablet.rows.memory_bytes,
-                             "log_cache_bytes": log["cache_bytes"], "log_queue_bytes": log["queued_bytes"]})
-        scheduler = self._shared.scheduler
-        cache = self._shared.cache.stats()
-        return {"process": {"resident_bytes": resident_bytes(),
-                            **{name: sum(row[name] for row in rows) for name in ("unflushed_bytes", "log_cache_bytes")},
-                            "unflushed_limit_bytes": scheduler.memory_budget_bytes, "takes_writes": scheduler.has_room},
-                "block_cache": {"used_bytes": cache.pop("bytes"), "limit_bytes": cache.pop("capacity_bytes"), **cache},
-                "replicas": sorted(rows, key=itemgetter("unflushed_bytes"), reverse=True)}
+        return memory_sections(self._site, self._shared, self.all(), self._scanner_bytes())
 
     # -- one of them ---------------------------------------------------------------------------------------------------
     def _tablet(self, query: Query) -> Sections:

@@ -23,10 +23,12 @@ from consensus.server.directories import open_directories
 from consensus.server.fault_flags import negotiation_faults
 from consensus.server.flags import Flags
 from consensus.server.generic import GenericService, clock_service
+from consensus.server.memory import MemoryLimit
 from consensus.server.security_flags import mentions_tls, security_options, unenforced_access_flags
 from consensus.server.space import SpaceMonitor
 from consensus.server.traces import Traces
 from consensus.server.web import WebPort
+from consensus.tablet.shared import Shared, TabletOptions
 from consensus.transport.addresses import check_callable, is_wildcard, join_address
 from consensus.transport.krpc import Endpoint, TransportOptions
 from consensus.transport.peers import SERVER_QUEUE_BYTES_MAX, default_options
@@ -46,7 +48,7 @@ from kudu_storage.rpc.services import Service
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy
 from kudu_storage.tablet.maintenance.op_scores import MaintenancePolicy
 from kudu_storage.tablet.maintenance.policies import Policy
-from kudu_storage.tablet.scheduler import Scheduler, default_budget_bytes
+from kudu_storage.tablet.scheduler import Scheduler
 
 VERSION: Final = f"kudu-storage {__version__}"
 # One connection carries the calls of all tablets that two servers share.
@@ -55,7 +57,6 @@ _UPDATE_TIMEOUT_S: Final = 30.0     # Kudu's --consensus_rpc_timeout_ms
 _GRACE_S: Final = 1.0               # for responses in flight when the server stops
 _IDLE_S_MIN: Final = 0.1            # Kudu looks for idle connections at this interval
 _WEB_PORT_ABOVE: Final = 1000       # Kudu's pages are at 8050 and 8051, its RPC at 7050 and 7051
-_NO_LIMIT: Final = 1 << 62
 _log = logging.getLogger(__name__)
 
 
@@ -78,11 +79,9 @@ class ServerBase:
         flags.watch(self._tune_negotiation)
         self.access = self._access_lists()
         self.clock = HybridClock(elapsed_us=elapsed_us)
-        limit = flags["memory_limit_hard_bytes"]
-        self.cache_bytes: int = min(flags["block_cache_capacity_mb"] * MIB, limit // 4 if limit > 0 else _NO_LIMIT)
-        self._default_budget_bytes = default_budget_bytes()
         self.scheduler = Scheduler(thread_count=flags["maintenance_manager_num_threads"],
                                    interval_s=flags["maintenance_manager_polling_interval_ms"] / 1000)
+        self.memory = MemoryLimit(flags, self.scheduler)
         self.space = SpaceMonitor(flags, self.roots.wal_root)
         self.space.watch(self._tune_scheduler)
         flags.watch(self._tune_scheduler)
@@ -107,15 +106,14 @@ class ServerBase:
         self.keyring.terms.faults = negotiation_faults(self.flags)
 
     def _tune_scheduler(self) -> None:
-        flags, limit = self.flags, self.flags["memory_limit_hard_bytes"]
+        flags = self.flags
         log_bytes_max = min(flags["log_target_replay_size_mb"] * MIB, self.space.log_bytes_max)
         compaction = CompactionPolicy(min(CompactionPolicy().budget_bytes, self.space.merge_bytes_max))
         self.scheduler.policy = Policy(MaintenancePolicy(
             log_bytes_max=log_bytes_max, flush_after_s=flags["flush_threshold_secs"],
             flush_bytes=max(1, flags["flush_threshold_mb"] * MIB)), compaction,
             merges=flags["enable_rowset_compaction"], enabled=flags["enable_maintenance_manager"])
-        self.scheduler.memory_budget_bytes = (max(MIB, limit - self.cache_bytes) if limit > 0
-                                              else _NO_LIMIT if limit < 0 else self._default_budget_bytes)
+        self.scheduler.wake()
 
     async def open(self, copier: TabletCopier) -> None:
         """Load the credentials, lock the directories and create the endpoint. Raises as Keyring.open() and
@@ -124,6 +122,8 @@ class ServerBase:
         for warning in flags.warnings:
             _log.warning("%s", warning)
         self.loop = asyncio.get_running_loop()
+        self.memory.start()
+        self._opened.callback(self.memory.close)
         await self._open_keyring()
         self.uuid, self.tenant = await asyncio.to_thread(open_directories, self.roots, flags["block_manager"],
                                                          flags["umask"], self.disk)
@@ -155,6 +155,13 @@ class ServerBase:
                    GetStatus=Callers.USERS, ServerClock=Callers.USERS)
         self.serve(clock_service(), Callers.SERVERS)
 
+    def share(self, options: TabletOptions) -> Shared:
+        """Create what the server's tablets share, within the memory limit. Call it once, after open()."""
+        shared = Shared(self.roots, self.endpoint, self.clock, self.scheduler, cache_bytes=self.memory.cache_bytes,
+                        options=options, disk=self.disk, memory=self.memory.gate)
+        self.memory.govern_tablets(shared)
+        return shared
+
     def serve(self, service: Service, callers: Callers, **exceptions: Callers) -> None:
         """Add or replace a service for `callers`. `exceptions` overrides that for single methods."""
         registry, guarded = self.endpoint.registry, self.access.guarded(service, callers, **exceptions)
@@ -179,6 +186,7 @@ class ServerBase:
                                  advice="--rpc_bind_addresses=HOST:PORT with an address of this machine and a free "
                                         "port; port 0 picks a free one") from error
         self.flags.watch(lambda: server.limit_frames(self.flags["rpc_max_message_size"]), ["rpc_max_message_size"])
+        self.memory.govern_requests(server.large_frames)
         self.bound = server.addresses
         self.advertised = self.advertised or await asyncio.to_thread(_callable, self.bound)
         self._opened.push_async_callback(self.web.close)

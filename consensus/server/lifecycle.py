@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack
 from typing import Any, Self
 
 from consensus.server.base import ServerBase
+from consensus.server.process_memory import ProcessMemory
 from consensus.transport.addresses import join_address
 from kudu_storage.errors import InvalidArgument
 
@@ -42,6 +43,14 @@ class Server(ABC):
     def pages_url(self) -> str | None:
         """The URL of the server's web pages, or None if it serves none. Available after `start()`."""
         return self._base.web.url
+
+    def own_process(self) -> None:
+        """Declare that the process runs nothing but this server, as it does under the `run` commands.
+
+        The memory limit then covers the whole process, and the server tunes malloc. Call it before `start()`, and
+        before the process starts a thread.
+        """
+        self._base.memory.process = ProcessMemory()
 
     def pages(self) -> Any:
         """Return the web pages and metrics as an ASGI app, which another app can mount.

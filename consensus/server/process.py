@@ -39,6 +39,7 @@ _log = logging.getLogger(__name__)
 def run_until_signal(server: Server, flags: Flags, name: str) -> None:
     """Run a server in the main thread until a signal. `name` names the log file. Raises the server's fatal error."""
     os.umask(parse_umask(flags["umask"]))
+    server.own_process()
     with _logging(flags, name):
         _raise_open_files_limit()
         gc.freeze()     # modules stay for good, so full collections need not look at them

@@ -23,8 +23,10 @@ from kudu_storage.rpc.core.inbound_call cimport Request
 
 cdef object Proposal, append_proposals, request_key, LATER
 from collections import deque
+from functools import partial
 
 from consensus.tablet import responses
+from consensus.tablet.memory_gate import LARGE_WRITE_BYTES
 from consensus.transport.codes import TabletRefusal
 from kudu_storage.errors import BadFormat, KuduStorageError, ProposalsFull
 from kudu_storage.replicated import STALE, Proposal, append_proposals, request_key
@@ -34,6 +36,7 @@ cdef enum:
     CLIENT_ID_BYTES_MAX = 256
     COMMIT_WAIT = 2             # kudu.ExternalConsistencyMode
 
+cdef Py_ssize_t LARGE_BYTES = LARGE_WRITE_BYTES
 # How long a write without a request id waits for a group that cannot commit it.
 UNDECIDED_S = 60.0
 
@@ -128,6 +131,8 @@ cdef class ProposerBase:
             return 0
         if self.shared.space_shortage is not None:
             raise responses.throttled(f"rejecting write request: {self.shared.space_shortage}")
+        if (self.scheduler.is_full or request.size_bytes >= LARGE_BYTES) and self.waits_for_memory(write, request):
+            return 0
         unfit = self._admission.check(write)
         if unfit is not None:
             raise responses.unfit(unfit)
@@ -154,11 +159,18 @@ cdef class ProposerBase:
         _respond(request, response, consistency)
         return True
 
-    cdef int check_request(self, write, int consistency) except -1:
-        """Make the checks that do not depend on the tablet's rows."""
-        if self.scheduler.is_full:
+    cdef bint waits_for_memory(self, write, Request request) except -1:
+        """Whether the write is held until there is memory for it (memory_gate.G1). Raises if it is rejected."""
+        gate = self.shared.memory
+        if gate.admit_write(request):
+            return False
+        if not gate.hold_write(request, partial(self.write, write, request)):
             self.memory_rejections += 1
             raise responses.throttled("rejecting write request: soft memory limit exceeded")
+        return True
+
+    cdef int check_request(self, write, int consistency) except -1:
+        """Make the checks that do not depend on the tablet's rows."""
         propagated = write.propagated_timestamp
         if propagated:
             if not self.clock.believes(propagated):

@@ -17,7 +17,7 @@ class LogCaches:
 
     def __init__(self, bytes_max: int) -> None:
         self.used_bytes = 0
-        self._bytes_max = bytes_max
+        self.bytes_max = bytes_max
         self._sizes: dict[Log, int] = {}
 
     def evict(self, log: Log, index: int) -> None:
@@ -26,7 +26,7 @@ class LogCaches:
         size = log.writer.state["cache_bytes"]
         self.used_bytes += size - self._sizes.get(log, 0)
         self._sizes[log] = size
-        while self.used_bytes > self._bytes_max:
+        while self.used_bytes > self.bytes_max:
             self.empty(max(self._sizes, key=self._sizes.__getitem__))
 
     def empty(self, log: Log) -> None:

@@ -10,6 +10,7 @@ from consensus.raft.timing import TABLET_TIMING, Timing
 from consensus.replica.clock import LoopClock, SystemRandom
 from consensus.tablet.apply_pool import ApplyPool
 from consensus.tablet.log_caches import LogCaches
+from consensus.tablet.memory_gate import MemoryGate
 from consensus.tablet.slow_log import SyncLatency
 from consensus.transport import Endpoint
 from kudu_storage.common.hybrid_clock import HybridClock
@@ -54,12 +55,14 @@ class Shared:
     """
 
     def __init__(self, roots: ServerRoots, endpoint: Endpoint, clock: HybridClock, scheduler: Scheduler, *,
-                 cache_bytes: int, options: TabletOptions, disk: Disk | None = None) -> None:
+                 cache_bytes: int, options: TabletOptions, disk: Disk | None = None,
+                 memory: MemoryGate | None = None) -> None:
         self.loop = asyncio.get_running_loop()
         self.roots = roots
         self.endpoint = endpoint
         self.clock = clock
         self.scheduler = scheduler
+        self.memory = memory or MemoryGate(scheduler)
         self.options = options
         self.option_watchers: set[Callable[[], None]] = set()       # one for each running replica
         self.space_shortage: str | None = None      # which disk is down to its reserve; leaders refuse writes meanwhile

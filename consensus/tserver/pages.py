@@ -31,7 +31,7 @@ class TabletServerPages:
         self._manager, self._scans, self._heartbeaters = manager, scans, heartbeaters
         self._site = Site("Tablet server", base)
         self._process = ProcessPages(self._site)
-        self._replicas = ReplicaPages(self._site, manager)
+        self._replicas = ReplicaPages(self._site, manager, scanner_bytes=lambda: scans.memory_bytes)
         self._metrics = ReplicaMetrics(manager.host.shared.cache)
         self._tablet_entities = TabletEntities()
 

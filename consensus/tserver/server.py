@@ -23,7 +23,6 @@ from consensus.server.common_flags import addresses_of
 from consensus.server.flags import Flags
 from consensus.server.lifecycle import Server
 from consensus.server.replica_flags import tablet_options
-from consensus.tablet.shared import Shared
 from consensus.tablet_copy.client import CopyOptions
 from consensus.tablet_copy.service import SourceOptions, TabletCopyService
 from consensus.tablet_manager.files import MASTERS_TABLET, ReplicaFiles
@@ -154,8 +153,7 @@ class TabletServer(Server):
         if MASTERS_TABLET in found:
             raise InvalidArgument("this directory belongs to a master", path=str(base.roots.wal_root),
                                   advice="a tablet server's directory, or a new one")
-        shared = Shared(base.roots, base.endpoint, base.clock, base.scheduler, cache_bytes=base.cache_bytes,
-                        options=tablet_options(flags), disk=base.disk)
+        shared = base.share(tablet_options(flags))
         flags.watch(lambda: shared.set_options(tablet_options(flags)))
         self._parts.callback(shared.close)
         opens_max = flags["num_tablets_to_open_simultaneously"] or min(8, max(2, len(os.sched_getaffinity(0))))
@@ -169,7 +167,7 @@ class TabletServer(Server):
     def _add_services(self) -> None:
         base, manager = self._base, self.manager
         base.endpoint.service.why_absent = manager.why_absent
-        self._scans = ScanService(manager.running, base.clock, scan_options(self.flags))
+        self._scans = ScanService(manager.running, base.clock, scan_options(self.flags), base.memory.gate)
         self.flags.watch(lambda: self._scans.set_options(scan_options(self.flags)))
         self._parts.push_async_callback(self._scans.close)
         options = SourceOptions(idle_s=self.flags["tablet_copy_idle_timeout_sec"], sessions_max=_SESSIONS_MAX)

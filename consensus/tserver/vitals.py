@@ -12,7 +12,7 @@ from typing import Final
 from weakref import WeakKeyDictionary
 
 from consensus.server.base import ServerBase
-from consensus.server.memory import resident_bytes
+from consensus.server.process_memory import resident_bytes
 from consensus.tablet.replicated import ReplicatedTablet
 from consensus.tablet_manager.manager import TabletManager
 from consensus.transport.vitals import Lag, Vitals

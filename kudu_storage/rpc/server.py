@@ -32,6 +32,7 @@ from kudu_storage.rpc.core.framing import Buffer, encode_error, parse_request
 from kudu_storage.rpc.core.inbound_call import Serving
 from kudu_storage.rpc.core.stream import Outgoing
 from kudu_storage.rpc.core.values import ServerState as State
+from kudu_storage.rpc.large_frames import LargeFrames
 from kudu_storage.rpc.link import Link, SocketLink, address_text, os_text
 from kudu_storage.rpc.negotiation import CONNECTION_HEADER, Identity, ServerNegotiation, Work, is_trusted
 from kudu_storage.rpc.negotiation import State as NegotiationState
@@ -64,6 +65,7 @@ class ServerConnection(Serving):
         self.user = self.identity.user
         self._tasks: set[asyncio.Task[None]] = set()
         self._resuming = False
+        self._has_large_frame = False
         self._unsent_before = 0     # bytes of unsent responses at the last check for idleness
         self._timer: asyncio.TimerHandle | None = None
 
@@ -76,6 +78,15 @@ class ServerConnection(Serving):
     def is_confidential(self) -> bool:
         """Whether secrets may be sent to the peer."""
         return self._negotiation.is_confidential
+
+    @property
+    def is_closed(self) -> bool:
+        return self.state is State.CLOSED
+
+    @property
+    def buffer_bytes(self) -> int:
+        """The memory of the requests that are being received or handled, and of the unsent responses."""
+        return self._reader.capacity_bytes + self._pending_bytes + self.unsent_bytes
 
     def check(self) -> None:
         """Assert the connection's invariants. Tests call this after each step."""
@@ -123,6 +134,7 @@ class ServerConnection(Serving):
             self._timer.cancel()
         _log.debug("connection from %s ended: %s", self.peer_text, self.error or "closed")
         if self._server is not None:
+            self._large_frame_ended()
             self._server.forget(self)
         callbacks, self.end_callbacks = self.end_callbacks, []
         for callback in callbacks:
@@ -298,6 +310,18 @@ class ServerConnection(Serving):
                             f"{self.options.frame_bytes_max}")
 
     # -- backpressure --------------------------------------------------------------------------------------------------
+    def _large_frame_is_partial(self, size_bytes: int) -> None:
+        if not self._has_large_frame and self._server is not None:
+            self._has_large_frame = True
+            self._server.large_frames.begin(self, size_bytes, self._resume)
+            if self._server.large_frames.is_waiting(self):
+                self._pause()
+
+    def _large_frame_ended(self) -> None:
+        self._has_large_frame = False
+        if self._server is not None:
+            self._server.large_frames.end(self)
+
     def _pause(self) -> None:
         assert self._link is not None
         if not self._paused:
@@ -312,6 +336,7 @@ class ServerConnection(Serving):
 
     def _may_receive(self) -> bool:
         return (self._link is not None and self.state is not State.CLOSED
+                and not (self._server is not None and self._server.large_frames.is_waiting(self))
                 and self._pending_bytes <= self.options.pending_bytes_max
                 and self._link.queued_bytes <= self.options.send_bytes_max)
 
@@ -371,6 +396,7 @@ class Server:
         self.accepted_count = 0                         # connections
         self.overflow_count = self.expired_count = 0    # RPCs rejected by V1 and by V5
         self._loop = asyncio.get_running_loop()
+        self.large_frames = LargeFrames(self._loop)
         self._listening: list[socket.socket] = []
         self._stopping = False
         self._quiet_until = 0.0

@@ -66,6 +66,10 @@ class Peer(Protocol):
         """The peer's address as host:port."""
 
     @property
+    def is_closed(self) -> bool:
+        """Whether the connection has ended."""
+
+    @property
     def unsent_bytes(self) -> int:
         """The bytes of responses that the peer has not read yet. A service with large responses checks this first."""
 

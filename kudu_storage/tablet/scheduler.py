@@ -365,6 +365,11 @@ class Scheduler:
         return self._budget_bytes // max(len(self._members), 1)
 
     @property
+    def is_short(self) -> bool:
+        """Whether memory was so short at the last count that flushes come first."""
+        return self._memory is not None and self._memory.is_short
+
+    @property
     def has_room(self) -> bool:
         return not self.is_full
 
@@ -433,7 +438,7 @@ class Scheduler:
         with uninterrupted, self._condition:
             self._stopped = True
             self._wake()
-            threads = [t for t in (*self._threads, self._flusher) if t is not None and t is not threading.current_thread()]
+            threads = [t for t in (*self._threads, self._flusher) if t and t is not threading.current_thread()]
             me = threading.get_ident()
             self._condition.wait_for(lambda: not any(r.thread != me for r in self._running))
         for thread in threads:
@@ -612,7 +617,7 @@ class Scheduler:
                     self._clock.wait(self._condition, self._interval_s)
 
     def _is_flush_blocked(self) -> bool:
-        return (self._memory is not None and self._memory.is_short
+        return (self.is_short
                 and sum(running.action.kind not in _FLUSHES for running in self._running) >= self._thread_count)
 
     def _try(self, run: Callable[[], Action | None]) -> Action | None:

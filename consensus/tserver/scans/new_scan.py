@@ -4,6 +4,7 @@ The checks are in Kudu's order (tserver/tablet_service.cc), so a request with tw
 """
 from __future__ import annotations
 
+from itertools import accumulate
 from typing import Final
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
@@ -12,6 +13,7 @@ from consensus.tserver.scans.projections import asked_columns
 from consensus.tserver.scans.refusals import bad_spec, invalid
 from consensus.tserver.scans.selections import VALUE_BYTES, selection_of
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
+from kudu_storage.common.limits import KIB
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
 from kudu_storage.tablet.scans.served_scan import Batch, Form, ReadPoint, Selection, ServedScan, only_batch
@@ -20,6 +22,8 @@ READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = 1, 2, 3       # kudu.ReadMode
 UNORDERED, ORDERED = 1, 2                                       # kudu.OrderMode
 PADDED, COLUMNAR = 1, 2                                         # kudu.tserver.RowFormatFlags
 _ANCIENT: Final = "is earlier than the ancient history mark"    # backup tools look for these words
+# What a scan holds of each column of a rowset: a block as stored, the same decoded, and its part of a batch.
+_COLUMN_BYTES: Final = 512 * KIB
 
 
 class NewScan:
@@ -45,6 +49,20 @@ class NewScan:
         """The memory that the scan's predicate values and keys use, beyond their size in the request."""
         predicates, keys = self._selection.predicates, self._selection.keys or ()
         return VALUE_BYTES * (sum([len(predicate.cells) for predicate in predicates]) + len(keys)) + sum(map(len, keys))
+
+    def expected_bytes(self, batch_bytes: int) -> int:
+        """Estimate the memory that the scan will hold. A scan of a list of keys holds none between its batches."""
+        selection, view = self._selection, self.tablet.rows.view
+        if selection.keys is not None:
+            return 0
+        column_count, store_count = len(self._columns.messages) + len(selection.predicates), 1
+        if self._ordered:       # the merge reads all rowsets that overlap at a key
+            lower, upper = selection.lower or b"", selection.upper
+            ends = sorted(end for rowset in view.rowsets
+                          if rowset.max_key >= lower and (upper is None or rowset.min_key < upper)
+                          for end in ((rowset.min_key, -1), (rowset.max_key, 1)))
+            store_count -= min(accumulate(step for _, step in ends), default=0)
+        return 2 * batch_bytes + store_count * max(column_count, 1) * _COLUMN_BYTES
 
     def pick_timestamp(self, clock: HybridClock) -> int | None:
         """Return the timestamp to read at, which the tablet may have to wait for, or None for the latest rows."""

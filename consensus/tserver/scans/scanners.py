@@ -6,6 +6,8 @@
  S3  A worker releases an abandoned scan, since the last reader of a store frees its memory and its blocks.
  S4  A scan that has started outlives its replica: it opens its files before the replica is closed, and the block store
      keeps a deleted block readable for as long as it is open.
+ S5  A scanner whose client has disconnected expires early if a new scan finds no memory. So a client that was killed
+     does not keep others out for --scanner_ttl_ms.
 """
 from __future__ import annotations
 
@@ -17,6 +19,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final, NamedTuple, TypeVar
 
+from consensus.tablet.memory_gate import MemoryGate, ScanGrant
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from consensus.tserver.scans.options import ScanOptions
 from consensus.tserver.scans.ports import Readable
@@ -27,9 +30,11 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import CorruptionError, KuduStorageError
 from kudu_storage.rpc import CallRefused, RpcCode
+from kudu_storage.rpc.services import Peer
 from kudu_storage.tablet.scans.served_scan import Batch, ServedScan
 
 FINISHED_SCANS_MAX: Final = 100
+RECONNECT_S: Final = 2.0        # that a client has to come back (S5)
 _Result = TypeVar("_Result")
 
 
@@ -71,6 +76,8 @@ class Scanner:
     call_seq_id: int = 0                            # of the next call
     idle_since: float | None = None                 # by the loop's clock; None: a call is being served
     charged_bytes: int = 0
+    grant: ScanGrant | None = None                  # of the server's memory
+    peer: Peer | None = None                        # the connection of its latest call
     has_waited: bool = False                        # for its snapshot
     ended: bool = False
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -102,8 +109,9 @@ def expired(scanner_id: bytes) -> TabletRefusal:
 class Scanners:
     """The open scanners of one server. `finished` has the scans that ended last, the latest first."""
 
-    def __init__(self, options: ScanOptions) -> None:
+    def __init__(self, options: ScanOptions, memory: MemoryGate | None = None) -> None:
         self._loop = asyncio.get_running_loop()
+        self._memory = memory
         self._options = options
         self._workers = Workers(options.scanner_max_threads)
         self._open: dict[bytes, Scanner] = {}
@@ -132,7 +140,7 @@ class Scanners:
     def has_memory(self) -> bool:
         return self.charged_bytes < self._options.scanner_memory_limit_mb * MIB
 
-    def add(self, tablet: Readable, user: str, request_bytes: int) -> Scanner:
+    def add(self, tablet: Readable, peer: Peer, request_bytes: int) -> Scanner:
         """Register a new scanner. Raises CallRefused if a limit is reached (S2)."""
         if self._closed:
             raise busy("the server is stopping")
@@ -142,20 +150,42 @@ class Scanners:
             raise busy(f"scanner memory limit reached: open scanners hold {self.charged_bytes // MIB} MiB, "
                        f"--scanner_memory_limit_mb is {self._options.scanner_memory_limit_mb}")
         self._last_id += 1
-        scanner = Scanner(b"%032x" % self._last_id, user, tablet, request_bytes, self._loop.time())
+        scanner = Scanner(b"%032x" % self._last_id, peer.user, tablet, request_bytes, self._loop.time(), peer=peer)
         self._open[scanner.id] = scanner
         return scanner
 
-    def find(self, scanner_id: bytes, user: str) -> Scanner | None:
+    def find(self, scanner_id: bytes, peer: Peer) -> Scanner | None:
         """Return the scanner, or None. Raises CallRefused if it belongs to another user."""
         scanner = self._open.get(scanner_id)
-        if scanner is not None and scanner.user != user:
-            raise CallRefused(f"Not authorized: scanner {scanner_id.decode()} does not belong to user {user}",
+        if scanner is None:
+            return None
+        if scanner.user != peer.user:
+            raise CallRefused(f"Not authorized: scanner {scanner_id.decode()} does not belong to user {peer.user}",
                               code=RpcCode.FATAL_UNAUTHORIZED)
+        scanner.peer = peer
         return scanner
+
+    async def admit(self, scanner: Scanner, expected_bytes: Callable[[], int], timeout_s: float) -> None:
+        """Wait until the server has memory for a new scan. Raises CallRefused if it has none in time (S2)."""
+        if self._memory is None or self._memory.process is None or not (size_bytes := expected_bytes()):
+            return
+        if (grant := await self._memory.admit_scan(size_bytes, timeout_s)) is None:
+            self._end_abandoned()
+            raise busy(f"rejecting scan request: it needs about {size_bytes / MIB:.1f} MiB of memory, which "
+                       "--memory_limit_hard_bytes does not leave now")
+        if scanner.ended:
+            self._memory.scan_ended(grant)
+        else:
+            scanner.grant = grant
+
+    def batch_bytes(self, wanted_bytes: int) -> int:
+        """Return the size of a batch, which is smaller than wanted if many scanners share the server's memory."""
+        return wanted_bytes if self._memory is None else self._memory.batch_bytes(wanted_bytes, len(self._open))
 
     def charge(self, scanner: Scanner, held_bytes: int) -> None:
         """Record how much memory the scanner holds now, in addition to its request."""
+        if self._memory is not None and scanner.grant is not None:
+            self._memory.scan_started(scanner.grant)
         if not scanner.ended:
             self.charged_bytes += scanner.request_bytes + held_bytes - scanner.charged_bytes
             scanner.charged_bytes = scanner.request_bytes + held_bytes
@@ -183,6 +213,8 @@ class Scanners:
             self.finished.appendleft(FinishedScan(scanner.tablet.tablet_id, scanner.user, scanner.is_checksum, outcome,
                                                   scanner.row_count, scanner.began_at, self._loop.time()))
         self.charged_bytes -= scanner.charged_bytes
+        if self._memory is not None and scanner.grant is not None:
+            self._memory.scan_ended(scanner.grant)
         if scanner.ahead is not None:
             scanner.ahead.cancel()
         if scanner.scan is not None:        # S3
@@ -199,6 +231,11 @@ class Scanners:
         self._sweep = None
         if self._open:
             self._sweep_later()
+
+    def _end_abandoned(self) -> None:
+        before = self._loop.time() - RECONNECT_S
+        self._end_those(lambda scanner: scanner.idle_since is not None and scanner.idle_since <= before
+                        and scanner.peer is not None and scanner.peer.is_closed, Outcome.EXPIRED)
 
     def _end_those(self, is_meant: Callable[[Scanner], bool], outcome: Outcome = Outcome.FAILED) -> None:
         for scanner in list(filter(is_meant, self._open.values())):

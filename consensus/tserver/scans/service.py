@@ -18,6 +18,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from consensus.tablet.counts import ScanCounts
+from consensus.tablet.memory_gate import MemoryGate
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from consensus.tserver.scans.key_ranges import split_key_range
 from consensus.tserver.scans.new_scan import NewScan, must_catch_up
@@ -50,20 +51,21 @@ class ScanService:
 
     Args:
         running: Returns the running tablet with an id, or raises TabletRefusal.
+        memory: Admits new scans within the server's memory limit.
 
     Attributes:
         quiescing: New scans are rejected so that clients go to other servers. Open ones continue.
         rows_returned_count: The rows that all Scan RPCs have returned.
     """
 
-    def __init__(self, running: Callable[[str], Readable], clock: HybridClock, options: ScanOptions = _DEFAULTS
-                 ) -> None:
+    def __init__(self, running: Callable[[str], Readable], clock: HybridClock, options: ScanOptions = _DEFAULTS,
+                 memory: MemoryGate | None = None) -> None:
         self.quiescing = False
         self.rows_returned_count = 0
         self._running = running
         self._clock = clock
         self._options = options
-        self._scanners = Scanners(options)
+        self._scanners = Scanners(options, memory)
 
     def set_options(self, options: ScanOptions) -> None:
         """Change the options from the next RPC on, also for open scanners."""
@@ -177,7 +179,7 @@ class ScanService:
 
     async def _keep_alive(self, call: Request, request: pb.ScannerKeepAliveRequestPB,
                           response: pb.ScannerKeepAliveResponsePB) -> Sequence[Sidecar]:
-        scanner = self._scanners.find(request.scanner_id, call.peer.user)
+        scanner = self._scanners.find(request.scanner_id, call.peer)
         if scanner is None:
             raise expired(request.scanner_id)
         if scanner.idle_since is not None:
@@ -201,7 +203,7 @@ class ScanService:
         return tablet
 
     def _new_scanner(self, call: Request, tablet_id: bytes) -> Scanner:
-        return self._scanners.add(self._tablet(call, tablet_id), call.peer.user, len(call.message))
+        return self._scanners.add(self._tablet(call, tablet_id), call.peer, len(call.message))
 
     async def _begin(self, call: Request, request: pb.ScanRequestPB | pb.ChecksumRequestPB, asked: pb.NewScanRequestPB,
                      response: pb.ScanResponsePB | pb.ChecksumResponsePB, *, is_checksum: bool,
@@ -213,7 +215,7 @@ class ScanService:
         scanner.is_checksum, scanner.column_count = is_checksum, len(asked.projected_columns)
         try:
             self._scanners.charge(scanner, size_bytes)
-            at = await self._open(scanner, asked, call, new)
+            at = await self._open(scanner, asked, call, new, size_bytes)
             scanner.tablet.scan_counts.started += 1
             if size_bytes:
                 batch = await self._next_batch(scanner, request, size_bytes)
@@ -230,7 +232,7 @@ class ScanService:
         return batch
 
     async def _open(self, scanner: Scanner, asked: pb.NewScanRequestPB, call: Request,
-                    new: NewScan | None) -> int | None:
+                    new: NewScan | None, size_bytes: int) -> int | None:
         """Open the scanner's scan. Returns the snapshot's timestamp, or None for the latest rows."""
         tablet, is_small = scanner.tablet, len(call.message) <= _SMALL_REQUEST_BYTES
         if must_catch_up(asked, tablet):
@@ -247,6 +249,9 @@ class ScanService:
             await self._until_clean(tablet, at, call.deadline)
             steps.append(("safe", now()))
             scanner.has_waited = True
+        # Before the scan is opened, or it would hold the MemRowSets whose flush it waits for.
+        scanner.require_alive()
+        await self._scanners.admit(scanner, partial(new.expected_bytes, size_bytes), min(self._waits_s(call.deadline)))
         scanner.require_alive()
         scanner.scan = new.open(at) if is_small else await self._scanners.start(scanner, partial(new.open, at))
         return at
@@ -274,7 +279,7 @@ class ScanService:
                         is_checksum: bool) -> Batch:
         size_bytes = self._batch_bytes(request)
         only_closes = request.close_scanner and not size_bytes
-        scanner = self._scanners.find(scanner_id, call.peer.user)
+        scanner = self._scanners.find(scanner_id, call.peer)
         if scanner is not None and scanner.call_seq_id:     # no client knows it before its first response
             call.trace = (scanner.tablet.tablet_id, ())
             async with scanner.lock:
@@ -332,8 +337,8 @@ class ScanService:
 
     def _batch_bytes(self, request: pb.ScanRequestPB | pb.ChecksumRequestPB) -> int:
         if not request.HasField("batch_size_bytes"):
-            return self._options.scanner_default_batch_size_bytes
-        return min(int(request.batch_size_bytes), self._options.scanner_max_batch_size_bytes)
+            return self._scanners.batch_bytes(self._options.scanner_default_batch_size_bytes)
+        return self._scanners.batch_bytes(min(request.batch_size_bytes, self._options.scanner_max_batch_size_bytes))
 
 
 def _handler(name: str, serve: Callable[..., Awaitable[Sequence[Sidecar]]],

@@ -24,6 +24,13 @@ cdef object LATER = values.LATER
 cdef type Response = values.Response
 cdef object parse_request_id = message_class("kudu.rpc.RequestIdPB").FromString
 
+cdef enum:
+    LARGE_FRAME_BYTES = 512 << 10       # a reader has a buffer above this size only for one frame that has begun
+
+
+cdef inline Py_ssize_t _announced_bytes(const unsigned char* frame) noexcept:
+    return <Py_ssize_t> frame[0] << 24 | frame[1] << 16 | frame[2] << 8 | frame[3]
+
 
 # -- what a handler gets -----------------------------------------------------------------------------------------------
 cdef class Incoming:
@@ -187,7 +194,11 @@ cdef class Serving(Side):
             return False
         if self.state is OPEN:
             if not self._reader.has_frame():
+                if self._reader.capacity > LARGE_FRAME_BYTES:
+                    self._large_frame_is_partial(_announced_bytes(self._reader.base + self._reader.start))
                 return False
+            if self._reader.capacity > LARGE_FRAME_BYTES:
+                self._large_frame_ended()
             if self.together and not self._late:
                 found = self._reader.next_requests(self.together, self.calls_max - self.pending_calls)
                 if found is not None:

@@ -12,7 +12,7 @@ import socket
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from consensus.server import base
+from consensus.server import lifecycle, memory
 from kudu_storage.cli.plugged import ENTRY_POINTS
 
 _CPUS = {0, 1}
@@ -32,7 +32,8 @@ def install() -> None:
     os.sched_getaffinity = lambda _: _CPUS
     os.cpu_count = os.process_cpu_count = lambda: len(_CPUS)
     # Nor may anything else that the product asks the machine for.
-    base.default_budget_bytes = lambda: 1 << 30
+    memory.default_budget_bytes = memory.machine_bytes = lambda: 1 << 30
+    lifecycle.ProcessMemory = lambda: None
     platform.node = socket.gethostname
     # Each command looks its entry point up, which reads a file of every package that is installed.
     commands = importlib.metadata.entry_points(group=ENTRY_POINTS)

@@ -1,0 +1,63 @@
+"""The memory of the server's process, as the kernel and the allocators count it."""
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from kudu_storage._native.base import arena, heap
+
+_STATM: Final = "/proc/self/statm"
+_PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
+_CORES_PER_HEAP: Final = 4
+
+
+def resident_bytes() -> int:
+    """Return the resident set size. It waits for no disk, but needs a file descriptor, and so may raise OSError."""
+    return int(Path(_STATM).read_text().split()[1]) * _PAGE_BYTES
+
+
+class Usage(NamedTuple):
+    """The resident memory by allocator, in bytes."""
+
+    resident: int
+    code: int           # mapped from files: the interpreter and its libraries
+    objects: int        # Python's small objects
+    arenas: int         # the rows of MemRowSets and DeltaMemStores above 2 MiB, also if only scans hold them
+    spare: int          # chunks for the next such rows
+    allocated: int      # by malloc
+
+    @property
+    def slack(self) -> int:
+        """What remains: free memory in malloc's heaps, but also thread stacks and small stores."""
+        return max(0, self.resident - self.code - self.objects - self.arenas - self.spare - self.allocated)
+
+
+class ProcessMemory:
+    """Measures a process that runs only a server, and tunes its malloc. Create it before the first thread.
+
+    Any thread may call it. It keeps its file open, so that it also works when no descriptor is left.
+    """
+
+    def __init__(self) -> None:
+        # By default each thread gets a heap of its own, whose free memory no other thread can use.
+        heap.tune_malloc(max(1, len(os.sched_getaffinity(0)) // _CORES_PER_HEAP))
+        heap.trim_malloc()
+        self._statm = os.open(_STATM, os.O_RDONLY | os.O_CLOEXEC)
+        self._objects_at_start = 0
+        self._objects_at_start = self.usage().slack
+
+    def resident_bytes(self) -> int:
+        return self._pages()[0] * _PAGE_BYTES
+
+    def usage(self) -> Usage:
+        """Measure all allocators. This walks malloc's free lists, so the event loop must not call it."""
+        allocated = heap.malloc_bytes()
+        resident, code = self._pages()
+        return Usage(resident * _PAGE_BYTES, code * _PAGE_BYTES, self._objects_at_start + heap.python_growth_bytes(),
+                     arena.grown_bytes(), arena.spare_bytes(), allocated)
+
+    def _pages(self) -> tuple[int, int]:
+        """Return the number of resident pages, and how many of them are mapped from files."""
+        fields = os.pread(self._statm, 256, 0).split()
+        return int(fields[1]), int(fields[2])

@@ -1,0 +1,185 @@
+"""Admits a server's writes and new scans while there is memory for them. Runs on one loop's thread.
+
+G1  A write that finds no memory is held until a flush frees some, which takes less time than a client's backoff. It is
+    rejected once it has waited too long, or if too many are held.
+G2  A large write reserves memory until it is answered, and a new scan until it has its first batch. So requests that
+    arrive together are not all promised the same free memory. A write that cannot commit loses its reservation.
+G3  The first scan in the queue takes its memory from the budget of unflushed rows, which starts flushes.
+G4  Nothing is locked out by memory that no flush can free: rows keep a minimum budget, and so do scans.
+G2 to G4 apply only if the limit covers the process, which is when `process` is set.
+"""
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final, NamedTuple, Protocol
+
+from kudu_storage.common.limits import KIB, MIB
+from kudu_storage.rpc.services import Request
+from kudu_storage.tablet.scheduler import Scheduler
+
+HOLD_S: Final = 1.0
+POLL_S: Final = 0.01
+LARGE_WRITE_BYTES: Final = 64 * KIB
+_RESERVATION_S: Final = 2.0
+_WRITE_GROWTH: Final = 2            # a request becomes a log entry and rows
+_HELD_BYTES_MIN: Final = 8 * MIB
+_SCANS_BYTES_MIN: Final = 32 * MIB  # G4
+_BATCH_BYTES_MIN: Final = 256 * KIB
+
+
+class Process(Protocol):
+    """A process whose memory is limited."""
+
+    @property
+    def limit_bytes(self) -> int: ...
+
+    def free_bytes(self) -> int:
+        """Measure how much the process may still allocate. It is negative if the process is too large."""
+
+
+class _Held(NamedTuple):
+    retry: Callable[[], None]
+    size_bytes: int
+    until: float
+
+
+class _Reserved(NamedTuple):
+    request: Request
+    until: float
+
+
+@dataclass(slots=True)
+class ScanGrant:
+    """The memory that a scan was admitted with, and how much of that it has yet to allocate."""
+
+    size_bytes: int
+    reserved_bytes: int
+
+
+class MemoryGate:
+    """One for each server.
+
+    Attributes:
+        scan_bytes: What new scans have reserved or wait for (G2, G3). Any thread may read it.
+    """
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self.process: Process | None = None
+        self.scan_bytes = 0
+        self._scheduler = scheduler
+        self._held: deque[_Held] = deque()
+        self._held_bytes = 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._writes: deque[_Reserved] = deque()
+        self._write_bytes = 0
+        self._granted_bytes = 0
+        self._scan_queue = asyncio.Lock()
+
+    # -- writes --------------------------------------------------------------------------------------------------------
+    def admit_write(self, request: Request) -> bool:
+        """Return whether there is memory for a write. It need not be called for a small one while the scheduler is not
+        full."""
+        if self.process is None or request.size_bytes < LARGE_WRITE_BYTES:
+            return not self._scheduler.is_full
+        self._scheduler.recount()
+        if not self._has_room():
+            return False
+        self._writes.append(_Reserved(request, asyncio.get_running_loop().time() + _RESERVATION_S))
+        self._write_bytes += _WRITE_GROWTH * request.size_bytes
+        return True
+
+    def hold_write(self, request: Request, retry: Callable[[], None]) -> bool:
+        """Call `retry` later for a write that was not admitted. Returns False if it must be rejected instead (G1)."""
+        loop = asyncio.get_running_loop()
+        hold_s = HOLD_S if request.deadline is None else min(HOLD_S, (request.deadline - request.received) / 2)
+        held_bytes_max = max(_HELD_BYTES_MIN, 0 if self.process is None else self.process.limit_bytes // 32)
+        if loop.time() >= request.received + hold_s or self._held_bytes >= held_bytes_max \
+                or (self._scheduler.is_full and not self._scheduler.policy.enabled):
+            return False
+        self._held.append(_Held(retry, request.size_bytes, request.received + hold_s))
+        self._held_bytes += request.size_bytes
+        self._timer = self._timer or loop.call_later(POLL_S, self._retry_held)
+        return True
+
+    def forget_answered(self) -> None:
+        """End the reservations of writes that are answered or stuck (G2), and let go of their requests."""
+        now, writes = asyncio.get_running_loop().time(), self._writes
+        self._writes = deque(write for write in writes if not write.request.answered and write.until > now)
+        self._write_bytes = _WRITE_GROWTH * sum(write.request.size_bytes for write in self._writes)
+
+    def _has_room(self) -> bool:
+        self.forget_answered()
+        return not self._scheduler.is_full \
+            and self._scheduler.used_bytes + self._write_bytes < self._scheduler.memory_budget_bytes
+
+    def _retry_held(self) -> None:
+        loop, self._timer = asyncio.get_running_loop(), None
+        if self.process is not None:
+            self._scheduler.recount()
+        for _ in range(len(self._held)):
+            if self._held[0].until > loop.time() and not self._has_room():
+                break
+            held = self._held.popleft()
+            self._held_bytes -= held.size_bytes
+            held.retry()
+        if self._held:
+            self._timer = self._timer or loop.call_later(POLL_S, self._retry_held)
+
+    # -- scans ---------------------------------------------------------------------------------------------------------
+    async def admit_scan(self, size_bytes: int, timeout_s: float) -> ScanGrant | None:
+        """Wait for memory for a scan that is expected to hold `size_bytes`. Returns None if there was none in time."""
+        if not self._scan_fits(size_bytes):
+            try:
+                async with asyncio.timeout(timeout_s), self._scan_queue:
+                    await self._wait_for_scan(size_bytes)
+            except TimeoutError:
+                if not self._is_within(_SCANS_BYTES_MIN, size_bytes):
+                    return None
+        self.scan_bytes += size_bytes
+        self._granted_bytes += size_bytes
+        return ScanGrant(size_bytes, size_bytes)
+
+    def scan_started(self, grant: ScanGrant) -> None:
+        """End the reservation of a scan that has allocated its memory (G2). Idempotent."""
+        self.scan_bytes -= grant.reserved_bytes
+        grant.reserved_bytes = 0
+
+    def scan_ended(self, grant: ScanGrant) -> None:
+        self.scan_started(grant)
+        self._granted_bytes -= grant.size_bytes
+
+    def batch_bytes(self, wanted_bytes: int, scanner_count: int) -> int:
+        """Return the size of a scan's next batch. Each scanner has up to two, and all share a sixteenth of the limit.
+        """
+        if self.process is None:
+            return wanted_bytes
+        return min(wanted_bytes, max(_BATCH_BYTES_MIN, self.process.limit_bytes // 32 // max(scanner_count, 1)))
+
+    async def _wait_for_scan(self, size_bytes: int) -> None:
+        while not self._scan_fits(size_bytes):
+            wanted_bytes = size_bytes if self._is_within_share(size_bytes) else 0
+            self.scan_bytes += wanted_bytes
+            try:
+                self._scheduler.recount()
+                await asyncio.sleep(POLL_S)
+                if not self._scheduler.is_short and self._is_within(_SCANS_BYTES_MIN, size_bytes):
+                    return      # no flush is going to free more
+            finally:
+                self.scan_bytes -= wanted_bytes
+
+    def _scan_fits(self, size_bytes: int) -> bool:
+        if self.process is None or size_bytes + self._granted_bytes <= self.process.limit_bytes // 32:
+            return True
+        return (self._is_within_share(size_bytes)
+                and size_bytes + self.scan_bytes + self._write_bytes <= self.process.free_bytes())
+
+    def _is_within_share(self, size_bytes: int) -> bool:
+        """Scanners leave half of the limit to everything else."""
+        return self.process is None or self._is_within(self.process.limit_bytes // 2, size_bytes)
+
+    def _is_within(self, bytes_max: int, size_bytes: int) -> bool:
+        """Return whether all scans stay within `bytes_max` with a new one. A single scan may have any size (G4)."""
+        return not self._granted_bytes or self._granted_bytes + size_bytes <= bytes_max
