@@ -1,8 +1,8 @@
 # cython: boundscheck=True, nonecheck=True
 """The native base of TabletMachine (machine.py), which applies each committed batch to a tablet's rows.
 
-Hooks that the subclass provides: _wait_for_memory() when memory is full, _apply_alone() for an operation that cannot be
-part of a batch, and _report_memory() to report memory use. machine.M1 to machine.M3 hold here.
+Hooks that the subclass provides: _has_backlog() and _wait_for_memory() when memory is full, _apply_alone() for an
+operation that cannot be part of a batch, and _report_memory() to report memory use. machine.M1 to machine.M3 hold here.
 Runs on one loop's thread, except for the method that says otherwise.
 """
 from libc.stdint cimport int64_t
@@ -67,7 +67,7 @@ cdef class MachineBase:
     def _apply_next(self):
         if self._closed:
             return
-        if self.scheduler.is_full and not self.member.is_leader:
+        if self.scheduler.is_full and (not self.member.is_leader or self._has_backlog(self.member)):
             self._wait_for_memory()
             return
         if self.is_stopped:

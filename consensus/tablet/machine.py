@@ -4,6 +4,7 @@ M1  One batch is applied at a time, so operations are applied in order. Rows nee
     operation is decided when it is applied, identically on every replica.
 M2  Nothing is prepared before an operation is committed, so one that is replaced leaves no trace (R16).
 M3  While memory is at its limit a follower applies nothing. It keeps acknowledging, since its log has the operations.
+    A new leader applies that backlog at the same pace, if the limit covers the process.
 The per-batch code is in _machine.pyx. Runs on one loop's thread, except for the two methods that say otherwise.
 """
 from __future__ import annotations
@@ -12,6 +13,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from consensus.replica.member import Member
 from consensus.tablet._machine import MachineBase
 from consensus.tablet._proposer import Stages
 from consensus.tablet.clean_time import CleanTime
@@ -61,6 +63,12 @@ class TabletMachine(MachineBase):
         self._store.kept.require_space()
 
     # -- rare cases of applying ----------------------------------------------------------------------------------------
+    def _has_backlog(self, leader: Member) -> bool:
+        """Return whether a leader has operations of earlier terms left, for which it can await flushes (M3)."""
+        lead, shared = leader.raft.state.leadership, self._shared
+        return (lead is not None and self.applied + 1 < lead.first_index and shared.memory.process is not None
+                and shared.scheduler.policy.enabled)
+
     def _wait_for_memory(self) -> None:
         """Empty the log cache and retry later: a follower applies nothing while memory is at its budget (M3)."""
         self.memory_wait_count += 1

@@ -88,9 +88,10 @@ class RowsToRead:
 
 
 def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCache,
-                 observe: Observe | None = None) -> RecoveredRows:
+                 observe: Observe | None = None, *, pending_bytes_max: int = _PENDING_BYTES_MAX) -> RecoveredRows:
     """Rebuild a tablet's rows from its rowsets and the rest of its log, so that writing can continue.
 
+    Beyond `pending_bytes_max`, pending operations come without their requests.
     Raises the error of the first problem that intact, unmodified files cannot have.
     """
     metadata = load_metadata(files)
@@ -98,7 +99,7 @@ def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCa
     with find_log(files.log_dir) as log:
         report.take_log(log.passed_over, log.problems)
         read = read_replica(log, metadata.superblock, _open_rowsets(metadata.superblock, blocks, cache), report,
-                            pending_bytes_max=_PENDING_BYTES_MAX, observe=observe)
+                            pending_bytes_max=pending_bytes_max, observe=observe)
         if read is not None:
             check_completeness(read)
     return _recovered(_sound(read, report, files), report)

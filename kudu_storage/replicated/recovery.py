@@ -10,19 +10,22 @@ import contextlib
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Final
 
 from kudu_storage._native.applying.write_results import ResultScan, WriteResults
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.wal.operations import look
 from kudu_storage._native.wal.segment import BatchChunk
-from kudu_storage.errors import DiskError, MissingSegment, NoSpace
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import DiskError, InternalError, MissingSegment, NoSpace
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata
 from kudu_storage.fs.files.layout import RECOVERY_SUFFIX, TabletFiles
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.lifecycle.recovery import apply_pending, rows_of
+from kudu_storage.lifecycle.recovery import ALTER_SCHEMA_OP, WRITE_OP, apply_pending, rows_of
 from kudu_storage.protos import pb
-from kudu_storage.replay.recovered_rows import no_rows, recover_rows
+from kudu_storage.replay.recovered_rows import PendingOperation, no_rows, recover_rows
 from kudu_storage.replay.rowsets_on_disk import is_flushed, newest_flushed
 from kudu_storage.replicated.log_start import finish_collection
 from kudu_storage.replicated.results_file import read_results
@@ -35,6 +38,9 @@ from kudu_storage.wal.log_batches import entry_bytes
 from kudu_storage.wal.log_scan import LogScan
 from kudu_storage.wal.reader import list_segments
 from kudu_storage.wal.tools.entries import COMMIT
+
+# A follower that was short of memory may have logged far more operations than it has applied.
+PENDING_BYTES_MAX: Final = 4 * MIB
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,13 +101,14 @@ def recover_replica(files: TabletFiles, superblock: Superblock, metadata: Tablet
         answers.add_batch(commits[-1])
 
     is_new = not log.last.index and not is_flushed(superblock)
-    recovered = no_rows(superblock) if is_new else recover_rows(files, blocks, cache, observe)
+    recovered = no_rows(superblock) if is_new else recover_rows(files, blocks, cache, observe,
+                                                                pending_bytes_max=PENDING_BYTES_MAX)
     rows = rows_of(superblock, recovered, metadata, log.first_index, history_seconds=history_seconds, limits=limits,
                    is_numbered=True, clock=clock)
     lost_until = newest_flushed(recovered.rowsets) if recovered.has_lost_commits else 0
     commits: list[bytes] = []
     version = apply_pending(
-        rows, [operation for operation in recovered.pending if operation.index <= scan.commit_index],
+        rows, [_with_request(operation, log) for operation in recovered.pending if operation.index <= scan.commit_index],
         recovered.replayed_version, superblock, metadata, log_commit,
         found_until=scan.commit_index if lost_until else 0, cell_bytes_max=limits.cell_bytes,
         key_bytes_max=limits.key_bytes)
@@ -115,6 +122,20 @@ def recover_replica(files: TabletFiles, superblock: Superblock, metadata: Tablet
             metadata.commit(SuperblockChange(auto_counter=rows.auto_counter))
     clean_time = recovered.clean_timestamp + 1 if recovered.clean_timestamp else 0
     return RecoveredReplica(rows, scan, results, _alterations(answers, metadata), version, lost_until, clean_time)
+
+
+def _with_request(operation: PendingOperation, log: Log) -> PendingOperation:
+    """Return the operation with its request, which is read again if replay did not keep it."""
+    index = operation.index
+    if operation.request is not None or operation.op_type not in (WRITE_OP, ALTER_SCHEMA_OP):
+        return operation
+    for part in log.read_batches(index, index, 1):
+        begin, end, _ = look(part, index, index, 0)
+        for entry in pb.LogEntryBatchPB.FromString(bytes(memoryview(part)[begin:end])).entry:
+            if (found := entry.replicate).id.index == index:
+                request = found.write_request if operation.op_type == WRITE_OP else found.alter_schema_request
+                return operation._replace(request=request.SerializeToString())
+    raise InternalError(f"operation {index} was replayed, but is not in the log")
 
 
 def _alterations(answers: ResultScan, metadata: TabletMetadata) -> list[tuple[int, int]]:
