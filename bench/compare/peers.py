@@ -371,6 +371,16 @@ def versions() -> dict[str, str]:
 
 def make_batches(pool: list[bytes], calls: int, batch: int, first: int = 0) -> Iterator[list[bytes]]:
     """Fresh entries: an 8-byte counter and one of the pool's payloads (a power of two). The driver of all programs."""
-    pack, tails, mask = struct.Struct("<Q").pack, [payload[8:] for payload in pool], len(pool) - 1
+    return _batches([payload[8:] for payload in pool], calls, batch, first)
+
+
+def make_producers(pool: list[bytes], count: int) -> list[Iterator[list[bytes]]]:
+    """For each producer, calls of one entry without end. As in C, they share one pool, which is made before."""
+    tails = [payload[8:] for payload in pool]
+    return [_batches(tails, 1 << 40, 1, number << 40) for number in range(count)]
+
+
+def _batches(tails: list[bytes], calls: int, batch: int, first: int) -> Iterator[list[bytes]]:
+    pack, mask = struct.Struct("<Q").pack, len(tails) - 1
     for start in range(first, first + calls * batch, batch):
         yield [pack(number) + tails[number & mask] for number in range(start, start + batch)]

@@ -19,12 +19,12 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from peers import PEERS, KuduLog, Peer, make_batches
+from peers import PEERS, KuduLog, Peer, make_batches, make_producers
 
 WARM_UP_CALLS_MAX = 32
 
@@ -85,11 +85,12 @@ def durable(spec: Spec) -> Result:
 def _with_threads(spec: Spec) -> tuple[Result, list[float]]:
     peer, pool, samples = open_peer(spec), read_pool(spec), []
     peer.each(make_batches(pool, 4, 1))
+    producers = make_producers(pool, spec["producers"])
     clock = Clock()
     until = clock.wall + spec["seconds"]
 
-    def produce(first: int) -> None:
-        for entries in make_batches(pool, 1 << 40, 1, first):
+    def produce(calls: Iterator[list[bytes]]) -> None:
+        for entries in calls:
             started = time.perf_counter()
             if started >= until:
                 return
@@ -97,9 +98,9 @@ def _with_threads(spec: Spec) -> tuple[Result, list[float]]:
             samples.append(time.perf_counter() - started)
 
     if spec["producers"] == 1:
-        produce(0)
+        produce(producers[0])
     else:
-        threads = [threading.Thread(target=produce, args=(i << 40,)) for i in range(spec["producers"])]
+        threads = [threading.Thread(target=produce, args=(calls,)) for calls in producers]
         for thread in threads:
             thread.start()
         for thread in threads:
@@ -119,18 +120,19 @@ async def _with_tasks(spec: Spec) -> tuple[Result, list[float]]:
 
     commit: Callable[[list[bytes]], Any] = peer.log.append_many if isinstance(peer, KuduLog) else submit
     await commit(pool[:1])
+    producers = make_producers(pool, spec["producers"])
     clock = Clock()
     until = clock.wall + spec["seconds"]
 
-    async def produce(first: int) -> None:
-        for entries in make_batches(pool, 1 << 40, 1, first):
+    async def produce(calls: Iterator[list[bytes]]) -> None:
+        for entries in calls:
             started = time.perf_counter()
             if started >= until:
                 return
             await commit(entries)
             samples.append(time.perf_counter() - started)
 
-    await asyncio.gather(*(produce(i << 40) for i in range(spec["producers"])))
+    await asyncio.gather(*map(produce, producers))
     result = clock.result(len(samples))
     threads.shutdown()
     peer.close()
