@@ -34,10 +34,10 @@ class ScanPass:
         self._rows: Iterator[tuple[Any, ...]] = iter(())        # the rest of the batch that rows() is handing out
         self._is_closed = False
 
-    def open(self) -> None:
-        """Open the first scanner on a server."""
+    def open(self, *, is_read_whole: bool = False) -> None:
+        """Open the first scanner on a server. With `is_read_whole`, a scan of one response also ends in that step."""
         try:
-            self._client.run(self.scan.open())
+            self._client.run(self._open_and_receive() if is_read_whole else self.scan.open())
         finally:
             self._keep_alive_thread.update(self.scan, self)
 
@@ -95,6 +95,11 @@ class ScanPass:
         if self._is_closed:
             raise scanner_closed()
         return bool(self._fetched)
+
+    async def _open_and_receive(self) -> None:
+        await self.scan.open()
+        while self.scan.has_all_responses and (block := await self.scan.next_batch()) is not None:
+            self._fetched.append(block)
 
     async def _receive(self) -> None:
         """Store the batch before returning, so that it is not lost if Ctrl-C interrupts the caller."""

@@ -262,17 +262,17 @@ class Scanner(BaseScanner["Table"]):
             scan_pass.keep_alive()
         return self
 
-    def _open_pass(self, spec: ScanSpec) -> ScanPass:
+    def _open_pass(self, spec: ScanSpec, is_read_whole: bool) -> ScanPass:
         client = self.table.client
         scan_pass = ScanPass(client, TableScan(client.cluster, self.table.info, spec, tablets=self._tablets))
-        scan_pass.open()
+        scan_pass.open(is_read_whole=is_read_whole)
         self._passes.add(scan_pass)
         if spec.read_mode == AT_SNAPSHOT:
             self._spec = replace(self._spec, snapshot=scan_pass.scan.snapshot)
         return scan_pass
 
-    def _restart(self) -> ScanPass:
-        self._cursor = cursor = self._open_pass(self._spec)
+    def _restart(self, is_read_whole: bool = False) -> ScanPass:
+        self._cursor = cursor = self._open_pass(self._spec, is_read_whole)
         self._scan, self._claimed = cursor.scan, None
         self._was_read_in_parts = self._is_divided = self._is_closed = False
         return cursor
@@ -296,15 +296,15 @@ class Scanner(BaseScanner["Table"]):
                                          advice="open() it again, which starts from the first row; to read in chunks, "
                                                 "call iter() once and take them from that iterator")
 
-    def _unread(self) -> ScanPass:
+    def _unread(self, is_read_whole: bool = False) -> ScanPass:
         """The cursor, or a new one if the last was read as a whole. The caller holds `_turn`."""
         self._require_rows_unread()
-        return self._restart() if self._cursor is None or self._is_at_end else self._cursor
+        return self._restart(is_read_whole) if self._cursor is None or self._is_at_end else self._cursor
 
     def _claim(self) -> ScanPass:
         """The remaining rows, for the caller alone (U2)."""
         with self._turn:
-            scan_pass = self._unread()
+            scan_pass = self._unread(is_read_whole=True)
             self._cursor, self._claimed = None, scan_pass.scan
             return scan_pass
 
@@ -364,7 +364,7 @@ class Scanner(BaseScanner["Table"]):
         with self._turn:
             if self._is_closed:
                 raise scanner_closed()
-            scan_pass = self._open_pass(self._counting_spec)
+            scan_pass = self._open_pass(self._counting_spec, is_read_whole=True)
             if self._cursor is None:
                 self._scan = scan_pass.scan
         return sum(len(block) for block in scan_pass.blocks(may_pause=False))

@@ -7,6 +7,7 @@ predicates on a prefix of the range columns.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cached_property
 from itertools import product
 from typing import Final
 
@@ -26,26 +27,29 @@ class Pruner:
         self._partitions = partitions
         self._values = _values_by_column(partitions.schema, predicates)
         self._impossible = any(predicate.kind == "in" and not predicate.cells for predicate in predicates)
-        self._lower, self._upper = _range_bounds(partitions, predicates)
-        self._buckets: dict[HashDimension, frozenset[int] | None] = {}
+        self._predicates = predicates
+        self._dimensions: tuple[HashDimension, ...] = ()        # of the last partition; its neighbours share them
+        self._buckets: list[frozenset[int] | None] = []         # that can match in each of these; None: all can
 
     def may_match(self, partition: Partition) -> bool:
         """Return whether this partition may have a row that satisfies all predicates."""
         if self._impossible:
             return False
-        if self._upper is not None and partition.range_start and partition.range_start >= self._upper:
-            return False
-        if self._lower is not None and partition.range_end and partition.range_end <= self._lower:
-            return False
-        dimensions = self._partitions.dimensions_at(partition.range_start)
-        return all(bucket in possible for dimension, bucket in zip(dimensions, partition.hash_buckets, strict=True)
-                   if (possible := self._buckets_of(dimension)) is not None)
+        start, end = partition.range_start, partition.range_end
+        if start or end:
+            lower, upper = self._range
+            if (upper is not None and start and start >= upper) or (lower is not None and end and end <= lower):
+                return False
+        if (dimensions := self._partitions.dimensions_at(start)) != self._dimensions:
+            self._dimensions, self._buckets = dimensions, [self._possible(dimension) for dimension in dimensions]
+        for possible, bucket in zip(self._buckets, partition.hash_buckets, strict=True):
+            if possible is not None and bucket not in possible:
+                return False
+        return True
 
-    def _buckets_of(self, dimension: HashDimension) -> frozenset[int] | None:
-        """Return the hash buckets that can match, or None if all can."""
-        if dimension not in self._buckets:
-            self._buckets[dimension] = self._possible(dimension)
-        return self._buckets[dimension]
+    @cached_property
+    def _range(self) -> tuple[bytes | None, bytes | None]:
+        return _range_bounds(self._partitions, self._predicates)
 
     def _possible(self, dimension: HashDimension) -> frozenset[int] | None:
         values = [self._values.get(column) for column in dimension.columns]

@@ -10,6 +10,7 @@ from kudu_storage._native.cfile.rle cimport RunWriter
 cdef struct BlockEncoder:
     ValueShape shape
     size_t block_bytes          # when a block is full
+    size_t dictionary_bytes     # when the dictionary is; at first the same
     uint64_t cell_count         # nulls included
     uint64_t value_count
     ByteBuffer fixed            # fixed values, or codewords (u32)

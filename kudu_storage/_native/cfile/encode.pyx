@@ -1,8 +1,8 @@
 """Encodes values into data blocks, in a column file's encoding. Pure.
 
 When a block is full follows Kudu's rules, so that files come out as large as its own: BIT_SHUFFLE by number of values,
-all others when what they would take passes the target size. A dictionary that passes it ends its block at once, and the
-blocks behind are plain.
+all others when what they would take passes the target size. A dictionary that passes its own ends its block at once,
+and the blocks behind are plain.
 """
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy, memset
@@ -30,7 +30,7 @@ cdef enum:
 cdef int encoder_init(BlockEncoder* encoder, const ValueShape* shape, size_t block_bytes) noexcept nogil:
     memset(encoder, 0, sizeof(BlockEncoder))
     encoder.shape = shape[0]
-    encoder.block_bytes = block_bytes
+    encoder.block_bytes = encoder.dictionary_bytes = block_bytes
     if shape.encoding == ENCODING_DICT:
         encoder.mode = DICT_CODES
         encoder.slots = <uint32_t*> calloc(SLOTS_FIRST, sizeof(uint32_t))
@@ -68,7 +68,7 @@ cdef void encoder_reset(BlockEncoder* encoder) noexcept nogil:
 
 
 cdef inline bint dictionary_full(const BlockEncoder* encoder) noexcept nogil:
-    return encoder.dictionary.size_estimate > encoder.block_bytes
+    return encoder.dictionary.size_estimate > encoder.dictionary_bytes
 
 
 cdef bint encoder_full(const BlockEncoder* encoder) noexcept nogil:

@@ -87,7 +87,7 @@ cdef inline size_t ordered_varint_size(uint8_t first) noexcept nogil:
 cdef class CFileWriter:
     def __cinit__(self, BlockSink sink not None, column_type, *, bint nullable=False, int encoding=ENCODING_AUTO,
                   int compression=0, block_bytes=0, bint positional_index=True, bint value_index=False,
-                  bint shorten_keys=True, bint delta_keys=False, bint key_metadata=False):
+                  bint shorten_keys=True, bint delta_keys=False, bint key_metadata=False, size_t dictionary_bytes=0):
         if not isinstance(column_type, ColumnType) or compression not in (0, CODEC_NONE, CODEC_SNAPPY, CODEC_LZ4,
                                                                           CODEC_ZLIB):
             raise InvalidArgument(f"cannot write a column file of type {column_type!r} with codec "
@@ -115,6 +115,8 @@ cdef class CFileWriter:
         # Tables made elsewhere, or before there was a bound, may ask for more than servers read.
         if encoder_init(&self.encoder, &self.shape, min(max(block_bytes, BLOCK_BYTES_MIN), BLOCK_BYTES_TARGET_MAX)):
             raise MemoryError
+        if dictionary_bytes:
+            self.encoder.dictionary_bytes = min(dictionary_bytes, <size_t> BLOCK_BYTES_TARGET_MAX)
         self._write_header()
 
     def __dealloc__(self):

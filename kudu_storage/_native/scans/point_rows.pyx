@@ -66,6 +66,7 @@ cdef class StoredRows:
         self.idle = None
         if finder is None:
             finder = KeyFinder(*self.finder_arguments)
+        finder.was_found = False        # or the bloom filter is skipped, and a block of keys read in vain
         row = finder.find_at_once(key, size, key_hash)
         if row == KEY_WAITS and waits:
             with nogil:

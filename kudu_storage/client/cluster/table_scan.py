@@ -73,6 +73,11 @@ class TableScan:
         """Whether servers may have scanners for it. Any thread may ask."""
         return any(scan.holds_scanner for scan in self._reading.copy())
 
+    @property
+    def has_all_responses(self) -> bool:
+        """Whether an open scan has received all its rows, so that next_batch() need not wait for a server."""
+        return not self._waiting and not self.holds_scanners
+
     async def open(self) -> None:
         """Find the tablets, and open the first scanner, which determines `snapshot` and `server`."""
         if self._waiting is None:

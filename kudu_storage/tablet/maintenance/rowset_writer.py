@@ -23,6 +23,7 @@ from kudu_storage._native.rewrites.memrowset_flush import FlushScan
 from kudu_storage._native.rewrites.rowset_sink import StoreSink, append_rows, key_at
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage.common.limits import KIB
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.blocks import BlockTransaction
@@ -119,14 +120,22 @@ class DeltaWriter:
 
 
 # -- base data ---------------------------------------------------------------------------------------------------------
+# The sizes for a column that sets no block size. Kudu has 256 KiB for all three, but a read of one row must fetch and
+# verify a whole block of each column, and an insert a block of keys for each false positive of a bloom filter.
+_BLOCK_BYTES: Final = 64 * KIB
+_KEY_BLOCK_BYTES: Final = 32 * KIB
+_DICTIONARY_BYTES: Final = 256 * KIB
+
+
 def column_writer(transaction: BlockTransaction, column: ColumnSchema, *, only_key: bool) -> tuple[int, CFileWriter]:
     """Start a column's file in a new block, and return (block id, writer). `only_key` means that it is the entire key.
     """
-    block = transaction.create_block()
+    block, chosen_bytes = transaction.create_block(), max(0, column.cfile_block_size)
     return block.id, CFileWriter(
         StoreSink(block), column.type, nullable=column.nullable, encoding=column.encoding,
-        compression=column.compression, block_bytes=max(0, column.cfile_block_size), value_index=only_key,
-        key_metadata=only_key)
+        compression=column.compression, value_index=only_key, key_metadata=only_key,
+        block_bytes=chosen_bytes or (_KEY_BLOCK_BYTES if only_key else _BLOCK_BYTES),
+        dictionary_bytes=chosen_bytes or _DICTIONARY_BYTES)
 
 
 class RowSetWriter:
