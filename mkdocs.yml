@@ -54,7 +54,7 @@ nav:
   - quickstart.md
   - Use a cluster: [client.md, changes.md, lookups.md, sql.md, sql_command.md, row_files.md, cluster.md, testing.md, spark.md, engines.md]
   - Embed: [embedding.md, protocols.md, log.md, replica.md, rpc.md]
-  - Operate: [operations.md, backup.md, tserver.md, master.md, rebalancing.md, repair.md, monitoring.md, metrics.md, security.md, scaling.md, commands.md, replay.md, tablet_copy.md]
+  - Operate: [operations.md, backup.md, tserver.md, master.md, memory.md, rebalancing.md, repair.md, monitoring.md, metrics.md, security.md, scaling.md, commands.md, replay.md, tablet_copy.md]
   - Reference:
       - reference/client.md
       - reference/aio.md

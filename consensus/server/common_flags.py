@@ -88,12 +88,12 @@ COMMON_FLAGS: Final = (
     Flag("server_dump_info_format", "json", "Format of the file at --server_dump_info_path: json or pb.",
          choices=("json", "pb")),
     Flag("memory_limit_hard_bytes", 0,
-         "Memory limit for unflushed rows and the block cache together, in bytes. If 0, unflushed rows may use half "
-         "of the machine's memory, not counting the block cache. -1 means no limit.", least=-1, most=1 << 62,
-         accepts=INT64, runtime=True),
+         "Memory limit of the server's process, in bytes. 0 means 80% of the memory of the machine or of its control "
+         "group, and -1 means no limit. A limit below 128 MiB covers only unflushed rows and the block cache.",
+         least=-1, most=1 << 62, accepts=INT64, runtime=True),
     Flag("block_cache_capacity_mb", 512,
-         "Capacity of the block cache, in MiB. It is capped at a quarter of --memory_limit_hard_bytes, if that is "
-         "positive.", least=1, accepts=NOT_NEGATIVE_64),
+         "Capacity of the block cache, in MiB. It is capped at a quarter of the memory limit.",
+         least=1, accepts=NOT_NEGATIVE_64),
     Flag("maintenance_manager_num_threads", 1,
          "Number of maintenance manager threads, which run flushes and compactions.", least=1, most=256,
          accepts=POSITIVE),

@@ -23,8 +23,9 @@ REPLICA_FLAGS: Final = (
     Flag("log_cache_size_limit_mb", 16,
          "Size limit of each tablet's log cache, which keeps recent operations in memory for replication, in MiB.",
          least=1, most=1024, accepts=NOT_NEGATIVE),
-    Flag("global_log_cache_size_limit_mb", 1024, "Size limit of the log caches of all tablets together, in MiB.",
-         least=1, accepts=NOT_NEGATIVE),
+    Flag("global_log_cache_size_limit_mb", 1024,
+         "Size limit of the log caches of all tablets together, in MiB. It is capped at a sixteenth of the process's "
+         "memory limit.", least=1, accepts=NOT_NEGATIVE),
     Flag("log_max_segments_to_retain", 80,
          "Maximum number of WAL segments that a tablet retains so that lagging peers can catch up.", least=1,
          accepts=INT32, runtime=True),

@@ -11,7 +11,7 @@ from kudu_storage.replicated.log_applier import LogApplier
 from kudu_storage.replicated.store import ReplicaStore
 
 class MachineBase:
-    """Applies committed batches. A subclass provides _wait_for_memory(), _report_memory() and _apply_alone()."""
+    """Applies committed batches. A subclass provides the hooks that _machine.pyx lists."""
 
     applied: int
     clean: CleanTime

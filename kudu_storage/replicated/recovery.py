@@ -107,9 +107,9 @@ def recover_replica(files: TabletFiles, superblock: Superblock, metadata: Tablet
                    is_numbered=True, clock=clock)
     lost_until = newest_flushed(recovered.rowsets) if recovered.has_lost_commits else 0
     commits: list[bytes] = []
+    committed = [_with_request(pending, log) for pending in recovered.pending if pending.index <= scan.commit_index]
     version = apply_pending(
-        rows, [_with_request(operation, log) for operation in recovered.pending if operation.index <= scan.commit_index],
-        recovered.replayed_version, superblock, metadata, log_commit,
+        rows, committed, recovered.replayed_version, superblock, metadata, log_commit,
         found_until=scan.commit_index if lost_until else 0, cell_bytes_max=limits.cell_bytes,
         key_bytes_max=limits.key_bytes)
     log.set_schema(rows.schema, rows.view.schema_version)

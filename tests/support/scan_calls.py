@@ -158,7 +158,7 @@ class Served:
 
 
 @contextlib.asynccontextmanager
-async def serving(*tablets: Tablet, **options: int) -> AsyncIterator[tuple[Served, Caller]]:
+async def serving(*tablets: Tablet, memory: Any = None, **options: int) -> AsyncIterator[tuple[Served, Caller]]:
     """An exception that a handler did not mean to raise fails the test."""
     def running(tablet_id: str) -> EmbeddedReadable:
         if tablet_id not in readable:
@@ -169,7 +169,7 @@ async def serving(*tablets: Tablet, **options: int) -> AsyncIterator[tuple[Serve
     asyncio.get_running_loop().set_exception_handler(lambda _, context: bugs.append(context))
     readable = {tablet.tablet_id: EmbeddedReadable(tablet) for tablet in tablets}
     options.setdefault("scanner_time_budget_ms", 60_000)        # else a slow machine makes shorter answers
-    service = ScanService(running, HybridClock(), ScanOptions(**options))
+    service = ScanService(running, HybridClock(), ScanOptions(**options), memory)
     server = Server(ServiceRegistry([Service(SERVICE, service.handlers())]))
     address = "{}:{}".format(*await server.start("127.0.0.1"))
     try:

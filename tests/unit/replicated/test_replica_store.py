@@ -11,7 +11,8 @@ from write_requests import SCHEMA, alter_request, inserts, request_id, wider, wr
 
 from kudu_storage.common.row_codec import RowOp
 from kudu_storage.protos import message_class
-from kudu_storage.replicated import STALE
+from kudu_storage.replay import recovered_rows
+from kudu_storage.replicated import STALE, recovery
 
 WIDE = wider(SCHEMA, "n")
 
@@ -100,6 +101,28 @@ def test_operations_before_a_commit_that_came_out_of_turn_are_applied_at_the_sta
         follower.open()
         assert follower.rows() == [(1, "x"), (2, "x")]
         assert [follower.store.results.find(b"c", key) is not None for key in (1, 2, 3)] == [True, True, False]
+
+
+def test_a_backlog_is_not_loaded_at_the_start_except_before_a_commit(follower, monkeypatch):
+    loaded = []
+
+    def recover_rows(*arguments, **options):
+        recovered = recovered_rows.recover_rows(*arguments, **options)
+        loaded.extend(operation.request for operation in recovered.pending)
+        return recovered
+
+    monkeypatch.setattr(recovery, "PENDING_BYTES_MAX", 0)
+    monkeypatch.setattr(recovery, "recover_rows", recover_rows)
+    follower.append(inserts((1, "x")))
+    follower.append(alter_request(WIDE, 1))
+    for key in 3, 4:
+        follower.append(inserts((key, "x", key), schema=WIDE))
+    follower.store.log.append_commit(message_class("kudu.consensus.CommitMsg")(
+        op_type=3, commited_op_id={"term": 1, "index": 3}, result={"ops": [{"mutated_stores": [{"mrs_id": 0}]}]}))
+    follower.open()
+    assert loaded == [None] * 4 and follower.rows() == [(1, "x", None), (3, "x", 3)]
+    follower.apply()
+    assert follower.rows()[2:] == [(4, "x", 4)]
 
 
 def test_operations_that_were_flushed_and_lost_from_the_log_are_not_applied_twice(follower, tmp_path):

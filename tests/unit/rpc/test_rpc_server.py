@@ -50,6 +50,7 @@ from kudu_storage.rpc.core.framing import (
     parse_error,
     parse_response,
 )
+from kudu_storage.rpc.large_frames import TURN_S
 from kudu_storage.rpc.link import LINGER_S
 from kudu_storage.rpc.server import State
 
@@ -747,5 +748,34 @@ def test_timeout_is_told_to_the_server_as_a_deadline() -> None:
         held.requests[0].respond(b"too late")
         await turns()
         await client.close()
+
+    run(main())
+
+
+def test_large_requests_are_received_in_turns_and_a_stalled_sender_loses_its_turn() -> None:
+    async def main() -> None:
+        loop, held = asyncio.get_running_loop(), Held()
+        server = Server(ServiceRegistry([Service(SERVICE, {"Hold": held})]))
+        server.large_frames.bytes_max = MIB
+        frame = b"".join(encode_request(1, method("Hold"), bytes(MIB)))
+        (slow, first), (other, second) = [await raw_client(server) for _ in range(2)]
+        for waited_s in 0, TURN_S:
+            began, held.requests = loop.time(), []
+            await loop.sock_sendall(slow.sock, frame[:-1])
+            sending = asyncio.ensure_future(loop.sock_sendall(other.sock, frame))
+            await until(lambda: server.large_frames.is_waiting(second))
+            if waited_s:
+                await sending
+                await until(lambda: len(held.requests) == 1)
+            await loop.sock_sendall(slow.sock, frame[-1:])
+            await sending
+            await until(lambda: len(held.requests) == 2)
+            assert [request.peer for request in held.requests] == ([second, first] if waited_s else [first, second])
+            assert loop.time() - began == pytest.approx(waited_s, abs=0.1)
+            for request in held.requests:
+                request.respond(b"")
+        await server.stop(0)
+        slow.close()
+        other.close()
 
     run(main())

@@ -447,6 +447,19 @@ def test_several_threads_share_the_work_and_never_a_rowset(clock: ManualClock) -
     assert all(len(held.tablet.ran) == 1 for held in helds)
 
 
+def test_under_memory_pressure_a_flush_does_not_wait_for_a_merge(threaded: Scheduler) -> None:
+    merging = Held(tablet(rowsets=[rowset(1, 0, 100), rowset(2, 0, 100)], tablet_id=OTHER))
+    threaded.register(merging.tablet)
+    assert merging.begun.wait(WAIT_S)
+    filling = Held(tablet(rows_in_memory(700 * MIB)))
+    threaded.register(filling.tablet)
+    threaded.weighed(filling.tablet, 700 * MIB, 0)
+    assert filling.begun.wait(WAIT_S)
+    assert [running["action"]["kind"] for running in threaded.stats()["running"]] == ["merge", "flush_memrowset"]
+    filling.go.set()
+    merging.go.set()
+
+
 def test_a_child_process_has_neither_threads_nor_tablets_and_can_have_its_own(threaded: Scheduler) -> None:
     held = Held()
     threaded.register(held.tablet)

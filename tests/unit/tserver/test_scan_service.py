@@ -11,11 +11,12 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from effort import tries
-from scan_calls import SERVICE, EmbeddedReadable, following, serving
+from scan_calls import SERVICE, EmbeddedReadable, calling, following, serving
 from scanned_table import (
     AT_SNAPSHOT,
     DELETED,
@@ -29,10 +30,13 @@ from scanned_table import (
     random_scan,
     write,
 )
+from waiting import until
 
 import kudu_storage.client as client
 from consensus.local.tables import schema_of
-from consensus.tserver.scans import ScanOptions
+from consensus.tablet.memory_gate import MemoryGate
+from consensus.tserver.scans import ScanOptions, scanners
+from consensus.tserver.scans import new_scan as new_scan_module
 from consensus.tserver.scans.new_scan import NewScan
 from consensus.tserver.scans.selections import (
     BOUND_BYTES_MAX,
@@ -52,6 +56,7 @@ from kudu_storage.errors import BadChecksum, InvalidArgument, RemoteError, Serve
 from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.tablet.scans import served_scan
+from kudu_storage.tablet.scheduler import Scheduler
 
 ROWS = 9000
 ALL = [(row, f"row {row}") for row in range(ROWS)]
@@ -356,6 +361,28 @@ def test_at_a_limit_new_scans_are_refused_and_open_ones_make_room(tablet: Tablet
     asyncio.run(main())
     with pytest.raises(InvalidArgument, match=f"--{limit}"):
         ScanOptions(**{limit: 0})
+
+
+def test_without_memory_a_scan_is_refused_until_a_disconnected_client_has_lost_its_scanner(tablet, monkeypatch):
+    monkeypatch.setattr(scanners, "RECONNECT_S", 0)
+    monkeypatch.setattr(new_scan_module, "_COLUMN_BYTES", 1 << 25)
+    gate = MemoryGate(Scheduler())
+    gate.process = SimpleNamespace(limit_bytes=1 << 28, free_bytes=lambda: 1 << 28)
+
+    async def main() -> None:
+        async with serving(tablet, memory=gate, scanner_max_wait_ms=20) as (served, caller):
+            request = scan_of(tablet, 0, **BY_KEY)
+            async with calling(served.address) as other:
+                await other.ask("Scan", request)
+                with pytest.raises(ServerTooBusy, match="--memory_limit_hard_bytes"):
+                    await caller.ask("Scan", request)
+                [scanner] = served.service.open_scanners()
+            await until(lambda: scanner.peer.is_closed)
+            with pytest.raises(ServerTooBusy):
+                await caller.ask("Scan", request)
+            assert (await caller.scan(request)).rows == ALL and gate.scan_bytes == 0
+
+    asyncio.run(main())
 
 
 def test_requests_above_a_limit_are_told_the_limit(tablet: Tablet) -> None:

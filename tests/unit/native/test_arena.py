@@ -1,0 +1,45 @@
+"""The chunks of arenas: they are counted, recycled on request, and otherwise returned to the kernel."""
+from __future__ import annotations
+
+import gc
+import struct
+
+from delta_rows import SCHEMA
+from memrows import MemRows
+
+from kudu_storage._native.base import arena
+from kudu_storage.common.limits import MIB
+from kudu_storage.common.row_codec import RowOp
+
+
+def filled():
+    """Rows in three chunks."""
+    rows = MemRows(SCHEMA)
+    for key in range(100):
+        rows.apply(RowOp.INSERT, {0: struct.pack("<i", key), 1: None, 2: bytes(50_000), 3: bytes(2)}, key + 1)
+    return rows
+
+
+def test_freed_chunks_are_kept_only_on_request_and_then_reused():
+    def change():
+        gc.collect()
+        return (arena.grown_bytes() - before) // MIB, arena.spare_bytes() // MIB
+
+    gc.collect()
+    arena.drop_spare_chunks()
+    before = arena.grown_bytes()
+    filled()
+    assert change() == (0, 0)
+    arena.recycle_chunks(6 * MIB)
+    try:
+        rows = [filled(), filled()]
+        assert change() == (12, 0)
+        rows.clear()
+        assert change() == (0, 6)
+        rows.append(filled())
+        assert change() == (6, 2)       # a first chunk is always a fresh one
+        arena.drop_spare_chunks(1)
+        assert change() == (6, 0)
+    finally:
+        arena.recycle_chunks(0)
+        arena.drop_spare_chunks()

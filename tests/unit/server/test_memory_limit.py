@@ -1,0 +1,185 @@
+"""How a server divides its memory limit, and admits writes and scans. The process is a stand-in, and time is virtual."""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from types import SimpleNamespace
+
+import pytest
+from maintained import FakeTablet, ManualClock, rows_in_memory, tablet
+from virtual_time import run
+
+from consensus.server import memory
+from consensus.server.common_flags import COMMON_FLAGS
+from consensus.server.flags import Flags
+from consensus.server.process_memory import Usage
+from consensus.tablet.memory_gate import HOLD_S
+from kudu_storage.common.limits import MIB
+from kudu_storage.tablet import scheduler as scheduler_module
+from kudu_storage.tablet.scheduler import Scheduler
+
+LIMIT = 1000 * MIB
+TARGET = 930 * MIB
+CACHE = 100 * MIB
+
+
+class Server:
+    """Its process consists of its rows and `other_bytes`. Nothing flushes."""
+
+    def __init__(self, limit=LIMIT, *, owns_process=True):
+        self.other_bytes = 50 * MIB
+        self.scheduler = Scheduler(clock=ManualClock())
+        self.scheduler._start_threads = lambda: None
+        self.tablet = FakeTablet(tablet(rows_in_memory()))
+        self.scheduler.register(self.tablet)
+        self.rows_bytes = 0
+        self.flags = Flags(COMMON_FLAGS, (), {"memory_limit_hard_bytes": limit, "block_cache_capacity_mb": 100})
+        self.limit = memory.MemoryLimit(self.flags, self.scheduler)
+        self.limit.process = self if owns_process else None
+        self.gate = self.limit.gate
+
+    def resident_bytes(self):
+        return self.rows_bytes + self.other_bytes
+
+    def usage(self):
+        return Usage(self.resident_bytes(), 0, 0, 0, 0, self.resident_bytes())
+
+    def has(self, rows_bytes):
+        self.rows_bytes = rows_bytes
+        self.scheduler.weighed(self.tablet, rows_bytes, 0)
+
+
+@pytest.fixture(autouse=True)
+def untouched_allocators(monkeypatch):
+    monkeypatch.setattr(memory, "arena", SimpleNamespace(spare_bytes=int, drop_spare_chunks=int, recycle_chunks=int))
+    monkeypatch.setattr(memory, "buffer_pool", SimpleNamespace(limit_kept=int))
+    monkeypatch.setattr(memory.MemoryLimit, "_run", lambda *_: asyncio.sleep(0))
+
+
+@contextlib.asynccontextmanager
+async def started(*arguments, **options):
+    server = Server(*arguments, **options)
+    server.limit.start()
+    await asyncio.sleep(0)
+    yield server
+    server.limit.close()
+
+
+def write(size_bytes, timeout_s=None):
+    now = asyncio.get_running_loop().time()
+    return SimpleNamespace(size_bytes=size_bytes, received=now, answered=False,
+                           deadline=None if timeout_s is None else now + timeout_s)
+
+
+async def is_admitted(gate, request):
+    """As a tablet's leader treats a write."""
+    while not gate.admit_write(request):
+        retry = asyncio.Event()
+        if not gate.hold_write(request, retry.set):
+            return False
+        await retry.wait()
+    return True
+
+
+def test_rows_get_what_the_rest_of_the_process_leaves_and_never_nothing():
+    async def main():
+        async with started() as server:
+            server.has(300 * MIB)
+            assert server.scheduler.memory_budget_bytes == TARGET - CACHE - 50 * MIB
+            server.other_bytes = 600 * MIB
+            assert not server.gate.admit_write(write(MIB))
+            server.other_bytes = 2 * LIMIT
+            server.has(MIB)
+            assert server.scheduler.memory_budget_bytes == LIMIT // 16 and server.gate.admit_write(write(MIB))
+
+    run(main())
+
+
+@pytest.mark.parametrize(("limit", "owns_process", "budget"), [
+    (LIMIT, False, LIMIT - CACHE), (16 * MIB, True, 12 * MIB), (-1, True, 1 << 62)])
+def test_a_limit_that_cannot_cover_the_process_is_for_rows_and_the_cache(limit, owns_process, budget):
+    async def main():
+        async with started(limit, owns_process=owns_process) as server:
+            server.other_bytes = 2 * LIMIT
+            server.has(MIB)
+            assert (server.limit.limit_bytes, server.scheduler.memory_budget_bytes) == (0, budget)
+            assert await server.gate.admit_scan(LIMIT, 0) and await server.gate.admit_scan(LIMIT, 0)
+
+    run(main())
+
+
+@pytest.mark.parametrize(("line", "file"), [("0::/a/b", "a/memory.max"),
+                                            ("4:memory:/a/b", "memory/a/memory.limit_in_bytes")])
+def test_without_the_flag_the_limit_follows_the_control_group(tmp_path, monkeypatch, line, file):
+    (tmp_path / "cgroup").write_text(f"{line}\n")
+    (tmp_path / file).parent.mkdir(parents=True)
+    (tmp_path / file).write_text(f"{400 * MIB}\n")
+    monkeypatch.setattr(scheduler_module, "_OWN_GROUPS", tmp_path / "cgroup")
+    monkeypatch.setattr(scheduler_module, "_GROUPS_ROOT", tmp_path)
+
+    async def main():
+        async with started(0) as server:
+            assert (server.limit.limit_bytes, server.limit.cache_bytes) == (320 * MIB, 80 * MIB)
+
+    run(main())
+
+
+def test_a_write_is_held_until_a_flush_and_rejected_if_none_comes():
+    async def main():
+        loop = asyncio.get_running_loop()
+        async with started() as server:
+            server.has(LIMIT)
+            for timeout_s, held_s in (None, HOLD_S), (0.2, 0.1):
+                request = write(100, timeout_s)
+                assert not await is_admitted(server.gate, request)
+                assert loop.time() - request.received == pytest.approx(held_s, abs=0.02)
+            loop.call_later(0.3, server.has, 0)
+            held = [is_admitted(server.gate, write(16 * MIB)) for _ in range(3)]
+            assert await asyncio.gather(*held) == [True, True, False]       # a thirty-second of the limit is held
+
+    run(main())
+
+
+def test_writes_that_arrive_together_are_not_promised_the_same_memory():
+    async def main():
+        async with started() as server:
+            server.has(server.scheduler.memory_budget_bytes - 30 * MIB)
+            first, stuck, last = (write(10 * MIB) for _ in range(3))
+            assert [server.gate.admit_write(one) for one in (first, stuck, last)] == [True, True, False]
+            first.answered = True
+            assert server.gate.admit_write(last) and not server.gate.admit_write(write(MIB))
+            await asyncio.sleep(3)
+            assert server.gate.admit_write(write(MIB))
+
+    run(main())
+
+
+def test_a_scan_takes_memory_from_the_rows_and_waits_for_their_flush():
+    async def main():
+        async with started() as server:
+            server.has(400 * MIB)
+            first = await server.gate.admit_scan(300 * MIB, 0)
+            waiting = asyncio.ensure_future(server.gate.admit_scan(150 * MIB, 1))
+            await asyncio.sleep(0.5)
+            assert not waiting.done() and server.scheduler.is_full
+            server.has(0)
+            second = await waiting
+            assert await server.gate.admit_scan(100 * MIB, 1) is None       # scanners get half of the limit
+            server.gate.scan_ended(first)
+            server.gate.scan_ended(second)
+            assert server.gate.scan_bytes == 0
+
+    run(main())
+
+
+def test_memory_that_no_flush_frees_does_not_lock_scans_out():
+    async def main():
+        async with started() as server:
+            server.other_bytes = 2 * LIMIT
+            for rows_bytes in 0, LIMIT:
+                server.has(rows_bytes)
+                only = await server.gate.admit_scan(LIMIT, 1)
+                assert only is not None and await server.gate.admit_scan(MIB, 1) is None
+                server.gate.scan_ended(only)
+
+    run(main())
