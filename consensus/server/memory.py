@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from typing import TYPE_CHECKING, Final
 
 from consensus.server.flags import Flags
@@ -144,14 +145,17 @@ class MemoryLimit:
             is_tight = bool(self.limit_bytes) and sizes[0] * MIB + self.gate.scan_bytes > self.limit_bytes // 2
             if is_tight:
                 self._scheduler.recount()
-            if not is_idle and (began := now()) >= trim_at:
+            if not is_idle and now() >= trim_at:
                 with contextlib.suppress(RuntimeError, MemoryError):        # no thread can be started just now
-                    await asyncio.to_thread(self._trim, process)
-                trim_at = now() + max(_TRIM_INTERVAL_S, min((now() - began) / _TRIM_TIME_SHARE, _IDLE_INTERVAL_S))
+                    took_s = await asyncio.to_thread(self._trim, process)
+                    trim_at = now() + max(_TRIM_INTERVAL_S, took_s / _TRIM_TIME_SHARE)
             await asyncio.sleep(_BUSY_INTERVAL_S if is_tight and not is_idle else _IDLE_INTERVAL_S)
 
-    def _trim(self, process: ProcessMemory) -> None:
-        """Trim malloc's heaps if too much of them is free. Runs in an executor."""
+    def _trim(self, process: ProcessMemory) -> float:
+        """Trim malloc's heaps if too much of them is free, and return the CPU time that it took. Runs in an executor.
+        """
+        began = time.thread_time()
         usage, limit = process.usage(), self.limit_bytes or _NO_LIMIT
         if usage.slack > min(limit // 16, _SLACK_BYTES_MAX) or usage.resident > limit:
             heap.trim_malloc()
+        return time.thread_time() - began

@@ -55,7 +55,7 @@ class NewScan:
         selection, view = self._selection, self.tablet.rows.view
         if selection.keys is not None:
             return 0
-        column_count, store_count = len(self._columns.messages) + len(selection.predicates), 1
+        column_count, store_count = len(self._columns.messages) + len(selection.predicates), min(len(view.flushed), 1)
         if self._ordered:       # the merge reads all rowsets that overlap at a key
             lower, upper = selection.lower or b"", selection.upper
             ends = sorted(end for rowset in view.rowsets

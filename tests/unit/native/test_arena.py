@@ -16,7 +16,7 @@ def filled():
     """Rows in three chunks."""
     rows = MemRows(SCHEMA)
     for key in range(100):
-        rows.apply(RowOp.INSERT, {0: struct.pack("<i", key), 1: None, 2: bytes(50_000), 3: bytes(2)}, key + 1)
+        rows.write(key + 1, (RowOp.INSERT, {0: struct.pack("<i", key), 1: None, 2: bytes(50_000), 3: bytes(2)}))
     return rows
 
 
