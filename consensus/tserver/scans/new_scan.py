@@ -121,7 +121,8 @@ class NewScan:
         if self._since is not None or point.view.layout is not self._layout:
             return None
         projection = self._columns.projection(point.view.layout, ordered=self._ordered, is_diff=False)
-        return only_batch(point, projection, self._selection, self._form, size_bytes)
+        return only_batch(point, projection, self._selection, self._form, size_bytes,
+                          reads_resident=self._message.cache_blocks)
 
     def _read_point(self, at: int | None) -> ReadPoint:
         try:

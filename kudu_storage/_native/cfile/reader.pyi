@@ -17,6 +17,15 @@ def thread_reads() -> tuple[int, int]:
 def set_thread_caching(on: bool) -> None:
     """Whether blocks that the calling thread reads are put into the cache, as they are at first."""
 
+def set_thread_allowance(size_bytes: int) -> None:
+    """Keep the calling thread from waiting for blocks, or with 0 let it wait again.
+
+    It may then fetch less than `size_bytes` of blocks, from the block cache or the kernel's page cache. Any other fetch
+    raises BlockingIOError. Opening a file still waits.
+    """
+
+def thread_has_allowance() -> bool: ...
+
 class CFileReader:
     """One column file, read-only; safe to share between threads (each takes a cursor of its own)."""
 

@@ -48,6 +48,20 @@ from kudu_storage.errors import (
 cdef extern from "<unistd.h>" nogil:
     Py_ssize_t pread(int fd, void* data, size_t size, int64_t offset)
 
+cdef extern from * nogil:
+    """
+    #include <sys/syscall.h>
+    #include <sys/uio.h>
+    #include <unistd.h>
+    /* preadv2() with RWF_NOWAIT, for which the C libraries of old distributions have no declarations. */
+    static inline int64_t pread_resident(int fd, void* data, size_t size, int64_t offset) {
+        struct iovec part = {data, size};
+        return syscall(SYS_preadv2, (long) fd, &part, 1L, (long) offset, 0L, 8L);
+    }
+    """
+    # Reads only what the kernel has cached. Returns -1 if that is nothing, or if the file system cannot tell.
+    int64_t pread_resident(int fd, void* data, size_t size, int64_t offset)
+
 cdef enum:
     MAGIC_BYTES = 8
     LENGTH_BYTES = 4
@@ -153,10 +167,12 @@ cdef extern from * nogil:
     """
     static __thread uint64_t thread_hit_bytes, thread_miss_bytes;
     static __thread int thread_spares_cache;
+    static __thread uint64_t thread_allowance_bytes;
     """
     uint64_t thread_hit_bytes
     uint64_t thread_miss_bytes
     bint thread_spares_cache
+    uint64_t thread_allowance_bytes     # 0: the thread may wait for the disk
 
 
 def thread_reads():
@@ -166,6 +182,19 @@ def thread_reads():
 def set_thread_caching(bint on):
     global thread_spares_cache
     thread_spares_cache = not on
+
+
+def set_thread_allowance(uint64_t size_bytes):
+    global thread_allowance_bytes
+    thread_allowance_bytes = size_bytes
+
+
+def thread_has_allowance():
+    return thread_allowance_bytes != 0
+
+
+cdef int _would_block() except -1 with gil:
+    raise BlockingIOError()
 
 
 cdef class MeteredBlockCache(BlockCache):
@@ -413,7 +442,7 @@ cdef class CFileReader:
         return self.fetch_told(pointer, NULL)
 
     cdef CachedBlock* fetch_told(self, BlockPointer pointer, bint* from_disk) except NULL nogil:
-        global thread_hit_bytes, thread_miss_bytes
+        global thread_allowance_bytes, thread_hit_bytes, thread_miss_bytes
         cdef CachedBlock* block
         cdef CachedBlock* body
         cdef size_t overhead = CHECKSUM_BYTES if self.checksums else 0
@@ -425,6 +454,10 @@ cdef class CFileReader:
         if pointer.offset > self.length or pointer.size > self.length - pointer.offset:
             self.fail(FAIL_FORMAT, pointer.offset, b"a block pointer points outside the column file")
             return NULL
+        if thread_allowance_bytes:
+            if pointer.size >= thread_allowance_bytes:
+                _would_block()
+            thread_allowance_bytes -= pointer.size
         if self.cache is not None:
             block = self.cache.find(self.file_id, pointer.offset)
             if block != NULL:
@@ -442,9 +475,15 @@ cdef class CFileReader:
         if block == NULL:
             self.fail(FAIL_MEMORY, pointer.offset, b"not enough memory for a block")
             return NULL
-        got = pread_all(self.fd, block.data, pointer.size, self.base + <int64_t> pointer.offset)
+        if thread_allowance_bytes:
+            got = pread_resident(self.fd, block.data, pointer.size, self.base + <int64_t> pointer.offset)
+            kudu_add(&_bytes_read, max(got, 0))
+        else:
+            got = pread_all(self.fd, block.data, pointer.size, self.base + <int64_t> pointer.offset)
         if got != <int64_t> pointer.size:
             cached_block_release(block)
+            if thread_allowance_bytes:      # a thread that may wait finds out whether it is an error
+                _would_block()
             self.fail(<int> got if got < 0 else FAIL_TRUNCATED, pointer.offset, b"a column file is truncated")
             return NULL
         block.size = pointer.size - overhead

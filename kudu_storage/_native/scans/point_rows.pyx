@@ -4,6 +4,8 @@
      docs/internals/tablet.V1 to docs/internals/tablet.V5.
  P2  No thread waits for the disk with the GIL: where a block is not in memory, it is let go of.
  P3  What a call uses is its own: a finder is taken from `idle` and put back, so that two threads never share one.
+ P4  A caller that may not wait gets blocks from the block cache. If its thread has an allowance (set_thread_allowance()), it
+     also gets those that the kernel has cached.
 """
 from kudu_storage._native.cfile.block_cache cimport cached_block_release
 from kudu_storage._native.cfile.index cimport BlockPointer, flat_pointer
@@ -20,6 +22,7 @@ from kudu_storage._native.scans.unpacked_block cimport (
     block_of_row, unpacked_cell, unpacked_find, unpacked_of, unpacked_open,
 )
 
+from kudu_storage._native.cfile.reader import thread_has_allowance
 from kudu_storage.errors import BadFormat, CorruptionError
 
 
@@ -71,6 +74,8 @@ cdef class StoredRows:
         if row == KEY_WAITS and waits:
             with nogil:
                 row = finder.find(key, size, key_hash)
+        elif row == KEY_WAITS and thread_has_allowance():
+            row = finder.find(key, size, key_hash)
         self.idle = finder
         if row == KEY_WAITS:
             raise BlockingIOError()
@@ -111,7 +116,7 @@ cdef class StoredRows:
         owner.unpacked = unpacked_find(file, offset)
         if owner.unpacked == NULL or row - unpacked_of(owner.unpacked).first_row >= unpacked_of(owner.unpacked).row_count:
             cell_owner_release(owner)
-            if not waits:
+            if not waits and not thread_has_allowance():
                 raise BlockingIOError()
             return self._read_cell(file, row, cell, owner)
         unpacked_cell(unpacked_of(owner.unpacked), &file.dictionary, row - unpacked_of(owner.unpacked).first_row, cell)
@@ -135,8 +140,11 @@ cdef class StoredRows:
         cdef BlockPointer pointer = flat_pointer(&file.positions, <unsigned int> index)
         cdef ColumnCursor cursor = ColumnCursor(file)
         cdef ColumnBuffers* column
-        with nogil:
+        if thread_has_allowance():
             owner.unpacked = unpacked_open(cursor, pointer, index)
+        else:
+            with nogil:
+                owner.unpacked = unpacked_open(cursor, pointer, index)
         if owner.unpacked != NULL:
             unpacked_cell(unpacked_of(owner.unpacked), &file.dictionary, row - unpacked_of(owner.unpacked).first_row, cell)
             return 0

@@ -27,6 +27,7 @@ from kudu_storage._native.scans.unpacked_block cimport unpacked_offset
 
 from array import array
 
+from kudu_storage._native.cfile.reader import thread_has_allowance
 from kudu_storage.errors import InternalError
 
 
@@ -212,7 +213,7 @@ cdef class DeltaFinder:
         cdef const Delta* deltas
         cdef size_t low = 0, high, middle, count
         if block == NULL:
-            if not waits:
+            if not waits and not thread_has_allowance():
                 raise BlockingIOError()
             block = _keep(self.reader, offset, self.file.decode(ColumnCursor(self.reader), leaf))
         deltas = _deltas_of(block)

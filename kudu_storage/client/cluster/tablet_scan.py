@@ -23,6 +23,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -357,8 +358,7 @@ class TabletScan:
         """Fill the request, and return the feature flags that the server must support."""
         spec, flags = self.spec, []
         new.tablet_id = self.tablet.id.encode()
-        for column in spec.columns:
-            replace(column, id=None, is_key=False, comment="").to_pb(new.projected_columns.add())
+        new.MergeFromString(_projection(spec.columns))
         for predicate in spec.predicates:
             position = self._table.schema.find(predicate.column)
             assert position is not None
@@ -455,6 +455,15 @@ class TabletScan:
         if self._scanner and self.server is not None:
             self._send(self.server, None)
         return block_of(self.spec.columns, told, answer.sidecars)
+
+
+@lru_cache(64)
+def _projection(columns: Schema) -> bytes:
+    """Return a serialized NewScanRequestPB with only these projected columns. Filling them is slow beside a lookup."""
+    new = pb.NewScanRequestPB()
+    for column in columns:
+        replace(column, id=None, is_key=False, comment="").to_pb(new.projected_columns.add())
+    return bytes(new.SerializePartialToString())
 
 
 def scan_closed() -> ClusterError:

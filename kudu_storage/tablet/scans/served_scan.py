@@ -1,6 +1,6 @@
 """A scan that a tablet server runs for a client: one batch per Scan RPC, with its resource metrics.
 
-V1  Creating one reads no file and takes no lock, and neither does at_once(). next() does blocking I/O.
+V1  Neither creating one nor at_once() waits for a disk or takes a lock. next() does blocking I/O.
 V2  It holds the stores of one view until its last batch, regardless of concurrent flushes, compactions or alters.
 V3  A scan of a list of keys is served by point reads, and so is a short range whose blocks are cached. That caches what
     at_once() needs, so later scans of neighbouring keys need no thread.
@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final, Literal, NamedTuple
 
-from kudu_storage._native.cfile.reader import set_thread_caching, thread_reads
+from kudu_storage._native.cfile.reader import set_thread_allowance, set_thread_caching, thread_reads
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.kudu_columnar import ColumnarEncoder
 from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder
@@ -54,6 +54,10 @@ DELETED: Final = "\0deleted"
 # Memory that a scan holds between batches for each column of a rowset: one decoded block of Kudu's default size.
 _CURSOR_BYTES: Final = 256 * KIB
 _CELL_BYTES_MAX: Final = 17     # that a cell adds to a response beyond its value: a slice and its NULL bit
+# A scan that may not wait, and has at most so many keys, reads this many bytes of blocks if the kernel has them cached.
+# That takes less time than handing it to a thread.
+_RESIDENT_KEYS_MAX: Final = 4
+RESIDENT_BYTES_MAX = 1024 * KIB
 _READERS_MAX: Final = 1024      # that are kept: making one takes longer than reading a row
 
 
@@ -162,7 +166,7 @@ def _short_range(point: ReadPoint, projection: Projection, selection: Selection)
 
 
 def _few_rows(point: ReadPoint, projection: Projection, selection: Selection, reader: BlockReader,
-              waits: bool) -> list[ColumnBlock] | None:
+              waits: bool, reads_resident: bool) -> list[ColumnBlock] | None:
     try:
         if (keys := selection.keys) is None:
             if (short := _short_range(point, projection, selection)) is None:
@@ -170,20 +174,25 @@ def _few_rows(point: ReadPoint, projection: Projection, selection: Selection, re
             return short.read(point.view, point.snapshot, reader, _layout(reader), waits=waits)
         if len(keys) > ROWS_MAX:
             return None
+        if reads_resident and len(keys) <= _RESIDENT_KEYS_MAX:
+            set_thread_allowance(RESIDENT_BYTES_MAX)
         block, end = reader.find(point.view.keyed, point.snapshot, keys)
     except BlockingIOError:
         return None
+    finally:
+        set_thread_allowance(0)
     return [block] if end == len(keys) else None
 
 
 def only_batch(point: ReadPoint, projection: Projection, selection: Selection, form: Form, size_bytes: int, *,
-               waits: bool = False) -> Batch | None:
+               waits: bool = False, reads_resident: bool = False) -> Batch | None:
     """Serve a scan of a few rows in one response of at most `size_bytes`, or return None.
 
-    Without `waits`, it reads only MemRowSets and cached blocks. Raises as ServedScan.next() does.
+    Without `waits`, it reads only MemRowSets and cached blocks, and with `reads_resident` also the blocks of a few keys
+    that are in the kernel's page cache. Raises as ServedScan.next() does.
     """
-    reader = _reader(point.view.layout, projection, waits)
-    if reader is None or (blocks := _few_rows(point, projection, selection, reader, waits)) is None:
+    reader, reads = _reader(point.view.layout, projection, waits), thread_reads()
+    if reader is None or (blocks := _few_rows(point, projection, selection, reader, waits, reads_resident)) is None:
         return None
     encoder, row_count = _encoder(reader, projection, form, threading.get_ident()), sum(map(len, blocks))
     # An encoder takes room for all that it may be given.
@@ -196,7 +205,8 @@ def only_batch(point: ReadPoint, projection: Projection, selection: Selection, f
         encoded: Any = encoder.take()
     rows = ColumnarAnswer(*encoded) if form == "columnar" else RowwiseAnswer(*encoded)
     last_key = _key_of(projection, blocks[0], row_count - 1) if row_count and projection.key_places else None
-    return Batch(False, rows, last_key)
+    hit_bytes, miss_bytes = thread_reads()
+    return Batch(False, rows, last_key, cache_hit_bytes=hit_bytes - reads[0], cache_miss_bytes=miss_bytes - reads[1])
 
 
 def _key_of(projection: Projection, block: ColumnBlock, row: int) -> bytes:

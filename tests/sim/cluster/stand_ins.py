@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from consensus.server import lifecycle, memory
 from kudu_storage.cli.plugged import ENTRY_POINTS
+from kudu_storage.tablet.scans import served_scan
 
 _CPUS = {0, 1}
 _EXPONENT = 65537
@@ -34,6 +35,7 @@ def install() -> None:
     # Nor may anything else that the product asks the machine for.
     memory.default_budget_bytes = memory.machine_bytes = lambda: 1 << 30
     lifecycle.ProcessMemory = lambda: None
+    served_scan.RESIDENT_BYTES_MAX = 0      # what the kernel has cached
     platform.node = socket.gethostname
     # Each command looks its entry point up, which reads a file of every package that is installed.
     commands = importlib.metadata.entry_points(group=ENTRY_POINTS)

@@ -1,0 +1,81 @@
+"""Reads by key whose blocks are in the kernel's page cache, but not in the block cache."""
+import os
+import struct
+from pathlib import Path
+
+import pytest
+from scan_calls import serving
+from scanned_table import new_scan, write
+from waiting import in_loop
+
+import kudu_storage.client as client
+from kudu_storage import Tablet
+from kudu_storage._native.cfile.reader import thread_has_allowance, thread_reads
+from kudu_storage.tablet.scans import served_scan
+
+ROWS = [(row, f"row {row}") for row in range(2000)]
+CHANGED = [(row, "changed") for row in range(0, 2000, 300)]
+
+
+@pytest.fixture
+def tablet(tmp_path):
+    """Two overlapping rowsets with REDO files, and a block cache that holds nothing."""
+    builder = client.schema_builder()
+    builder.add_column("id", client.int64, nullable=False).primary_key()
+    builder.add_column("text", client.string)
+    with Tablet.create(tmp_path / "fs", builder.build(), durability="os", maintenance="manual",
+                       block_cache_size=1) as made:
+        for kind, rows in (("insert", ROWS[::2]), ("insert", ROWS[1::2]), ("update", CHANGED)):
+            write(made, kind, rows)
+            made.flush()
+        yield made
+
+
+def scan_of(tablet, row, **fields):
+    request = new_scan(tablet.tablet_id, tablet.schema, 0, **fields)
+    request.new_scan_request.column_predicates.add(column="id", equality={"value": struct.pack("<q", row)})
+    return request
+
+
+async def open_files(caller, tablet):
+    for row in (1000, 1001):
+        await caller.scan(scan_of(tablet, row))
+
+
+async def bytes_read_by_the_loop(caller, tablet, **fields):
+    await open_files(caller, tablet)
+    before = thread_reads()[1]
+    for row, text in [*CHANGED, *ROWS[1::250]]:
+        assert (await caller.scan(scan_of(tablet, row, **fields))).rows == [(row, text)]
+    assert not thread_has_allowance()
+    return thread_reads()[1] - before
+
+
+@in_loop
+async def test_the_event_loop_reads_blocks_that_the_kernel_has(tablet):
+    with next(Path(tablet.path).rglob("*.data")).open("rb") as file:
+        file.read(1)
+        try:
+            os.preadv(file.fileno(), [bytearray(1)], 0, os.RWF_NOWAIT)
+        except OSError as error:
+            pytest.skip(f"this file system cannot read without waiting: {error}")
+    async with serving(tablet) as (_, caller):
+        assert await bytes_read_by_the_loop(caller, tablet) > 0
+        assert await bytes_read_by_the_loop(caller, tablet, cache_blocks=False) == 0
+
+
+@in_loop
+async def test_a_worker_reads_what_exceeds_the_allowance(tablet, monkeypatch):
+    monkeypatch.setattr(served_scan, "RESIDENT_BYTES_MAX", 8)
+    async with serving(tablet) as (_, caller):
+        assert await bytes_read_by_the_loop(caller, tablet) == 0
+
+
+@in_loop
+async def test_a_short_read_is_left_to_a_worker_which_finds_the_cause(tablet):
+    async with serving(tablet) as (served, caller):
+        await open_files(caller, tablet)
+        for path in Path(tablet.path).rglob("*.data"):
+            os.truncate(path, 0)
+        assert await caller.verdict("Scan", scan_of(tablet, 7)) == "TABLET_FAILED CORRUPTION"
+        assert len(served.tablets[tablet.tablet_id].failures) == 1
