@@ -6,7 +6,8 @@ E1  Callbacks run in asyncio's order: those that were ready, those of descriptor
 E2  Follow-ups (_native/base/follow_ups.pyx) run after the callbacks of an iteration. So the writes of all connections
     form one batch for each tablet, and the RPCs of all tablets leave in one system call for each peer.
 E3  An iteration that takes longer than FOLLOW_UP_DELAY_S also runs them in between.
-It shares these attributes with asyncio: _ready, _stopping, _closed, and the selector's table of descriptors.
+It relies on these private parts of asyncio: a loop's _run_once(), _ready, _stopping and _closed, the fields of a Handle,
+and the selector's table of descriptors.
 Runs on one loop's thread.
 """
 cimport cython
@@ -18,6 +19,9 @@ from libc.stdint cimport int64_t, uint32_t
 
 from kudu_storage._native.base.follow_ups cimport begin_callback, run_follow_ups
 from kudu_storage._native.base.loop_time cimport loop_time
+
+cdef object AsyncioHandle
+from asyncio import Handle as AsyncioHandle
 
 cdef extern from "<sys/epoll.h>" nogil:
     enum:
@@ -65,15 +69,24 @@ cdef class Handle:
     def get_context(self):
         return self.context
 
-    cdef int run(self) except -1:
-        callback, args = self.callback, self.args       # it may cancel itself
-        if callback is not None:
-            PyContext_Enter(self.context)
-            try:
-                callback(*args)
-            finally:
-                PyContext_Exit(self.context)
+
+cdef int _run(handle) except -1:
+    """Call a handle's callback, unless it is cancelled."""
+    if type(handle) is Handle:
+        callback, args, context = (<Handle> handle).callback, (<Handle> handle).args, (<Handle> handle).context
+    elif type(handle) is AsyncioHandle:     # of a descriptor; its own _run() is Python code
+        callback, args, context = handle._callback, handle._args, handle._context
+    else:
+        if not handle._cancelled:
+            handle._run()
         return 0
+    if callback is not None:
+        PyContext_Enter(context)
+        try:
+            callback(*args)
+        finally:
+            PyContext_Exit(context)
+    return 0
 
 
 cdef Handle _new_handle(loop, callback, tuple args, context):
@@ -148,6 +161,9 @@ cdef class LoopBase:
     def __init__(self, selector):
         self.timers, self.keys, self.epoll_fd = TimerHeap(), selector._fd_to_key, selector.fileno()
 
+    def time(self):
+        return loop_time(None)
+
     def call_soon(self, callback, *args, context=None):
         handle = _new_handle(self, callback, args, context)
         self._ready.append(handle)
@@ -219,10 +235,7 @@ cdef class LoopBase:
                 while count < count_max and (not count or loop_time(None) < end_s):
                     count += 1
                     handle = self._ready.popleft()
-                    if type(handle) is Handle:
-                        (<Handle> handle).run()
-                    elif not handle._cancelled:
-                        handle._run()
+                    _run(handle)
             finally:
                 if is_outermost:
                     run_follow_ups(count)

@@ -33,6 +33,8 @@ _LOG_FILES_KEPT: Final = 9
 _OPEN_FILES_WANTED: Final = 8192        # a tablet takes a few, and so does each container of blocks
 # They wait for disks: votes of many tablets are synced side by side, however few cores there are.
 _EXECUTOR_THREADS: Final = 16
+# Each RPC in flight has about ten objects. With Python's default, a burst of RPCs starts collections that free nothing.
+_YOUNG_OBJECTS_MAX: Final = 5000
 _log = logging.getLogger(__name__)
 
 
@@ -43,6 +45,7 @@ def run_until_signal(server: Server, flags: Flags, name: str) -> None:
     with _logging(flags, name):
         _raise_open_files_limit()
         gc.freeze()     # modules stay for good, so full collections need not look at them
+        gc.set_threshold(_YOUNG_OBJECTS_MAX)
         with asyncio.Runner(loop_factory=ServerLoop) as runner:
             runner.run(_serve(server))
         _log.info("the server has stopped")

@@ -3,9 +3,9 @@ from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 
 cdef inline object own_time(loop):
-    """For loop_time(): None if the loop reads the system's clock, as asyncio's do; else its method."""
+    """For loop_time(): None if the loop reads the system's clock, as asyncio's and a server's do; else its method."""
     time = loop.time
-    return None if getattr(time, "__qualname__", None) == "BaseEventLoop.time" else time
+    return None if getattr(time, "__qualname__", None) in ("BaseEventLoop.time", "LoopBase.time") else time
 
 
 cdef inline double loop_time(time) except? -1:
