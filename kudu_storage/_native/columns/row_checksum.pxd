@@ -26,6 +26,11 @@ cdef inline void add(Gather* gather, const uint8_t* data, size_t size) noexcept 
         if size > GATHER_BYTES:
             gather.crc = crc32c_extend(gather.crc, data, size)
             return
-    if size:
-        memcpy(gather.bytes + gather.used, data, size)
-        gather.used += size
+    cdef size_t used = gather.used
+    if size == 8:       # a copy of constant size needs no call
+        memcpy(gather.bytes + used, data, 8)
+    elif size == 4:
+        memcpy(gather.bytes + used, data, 4)
+    elif size:
+        memcpy(gather.bytes + used, data, size)
+    gather.used = used + size

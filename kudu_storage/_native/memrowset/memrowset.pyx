@@ -55,10 +55,14 @@ cdef inline uint32_t _count_below(const uint64_t* prefixes, uint32_t count, uint
 
 cdef inline void _search_leaf(MemRowSet rows, const DecodedRow* row, Leaf* leaf, Position* position) noexcept nogil:
     """First slot whose key is not below the row's."""
-    cdef uint32_t low = _count_below(leaf.prefixes, leaf.count, row.key_prefix), high = leaf.count, middle
+    cdef uint32_t low, high = leaf.count, middle
     cdef int order
     position.leaf = leaf
     position.found = False
+    if high and leaf.prefixes[high - 1] < row.key_prefix:       # as with each of ascending keys
+        position.slot = high
+        return
+    low = _count_below(leaf.prefixes, high, row.key_prefix)
     if low < high and (rows.key_in_prefix or leaf.prefixes[low] != row.key_prefix):
         position.slot, position.found = low, leaf.prefixes[low] == row.key_prefix
         return
