@@ -18,6 +18,9 @@ P1  What a running action rewrites, or what failed recently, is listed in Withhe
     tablet remains eligible.
 P2  A merge of rowsets whose history is mostly ancient waits for undo_gc, which drops it unread (Kudu's
     --rowset_compaction_ancient_delta_max_ratio).
+P3  During a bulk load, large rowsets are merged only while the average height exceeds LOADING_HEIGHT_MAX. To keep the
+    height near 1 would rewrite the whole tablet again and again, with the CPU and the disk that the load needs. Kudu has
+    no such rule.
 """
 from __future__ import annotations
 
@@ -46,13 +49,18 @@ from kudu_storage.tablet.maintenance.op_scores import (
     flush_gain,
     store_to_flush,
 )
-from kudu_storage.tablet.maintenance.rowset_layout import RowSetFacts
+from kudu_storage.tablet.maintenance.rowset_layout import RowSetFacts, average_height
 
 # Kudu's --maintenance_op_multiplier and --max_priority_range.
 PRIORITY_FACTOR: Final = 1.1
 PRIORITY_MAX: Final = 5
 # Kudu's --rowset_compaction_ancient_delta_max_ratio.
 ANCIENT_SHARE_MAX: Final = 0.2
+# P3: the rate of inserts into one tablet that counts as a bulk load, the height that it may reach, and the mean size of
+# rowsets that are merged all the same, which is cheap and bounds their number.
+LOADING_BYTES_PER_S: Final = 1 << 20
+LOADING_HEIGHT_MAX: Final = 12
+SMALL_ROWSET_BYTES: Final = 4 << 20
 # At most one of each at a time in a tablet, whatever it works on.
 _ONE_AT_A_TIME: Final[frozenset[Kind]] = frozenset({"flush_memrowset", "merge", "log_gc", "undo_gc", "rowset_gc",
                                                     "block_gc"})
@@ -214,13 +222,24 @@ def _compactions(facts: TabletFacts, policy: Policy, withheld: Withheld) -> Iter
     if "merge" in withheld.kinds or not policy.merges:
         return
     free = tuple(r for r in facts.rowsets if withheld.takes("merge", r.id))
-    merge = _best_merge(free, policy.compaction)
+    merge = None if _load_comes_first(facts) else _best_merge(free, policy.compaction)
     if merge is not None and _ancient_share(facts, merge.rowset_ids) <= ANCIENT_SHARE_MAX:
         yield _option(facts, "merge", rowsets_text(merge.rowset_ids), rowset_ids=merge.rowset_ids, gain=merge.value)
     garbage, rowset_id = max(((garbage_bytes(d, facts.history_mark, facts.column_ids), d.rowset_id)
                               for d in facts.deltas if withheld.takes("merge", d.rowset_id)), default=(0, 0))
     if garbage:
         yield _option(facts, "merge", rowsets_text([rowset_id]), rowset_ids=[rowset_id], disk_bytes=garbage)
+
+
+def _load_comes_first(facts: TabletFacts) -> bool:
+    """Return whether merges wait for the end of a bulk load (P3)."""
+    is_loading = any(store.rowset_id is None and store.memory_bytes > LOADING_BYTES_PER_S * _age_s(facts, store)
+                     for store in facts.stores)
+    return is_loading and sum(r.data_bytes for r in facts.rowsets) > SMALL_ROWSET_BYTES * len(facts.rowsets) \
+        and _height(facts.rowsets) <= LOADING_HEIGHT_MAX
+
+
+_height = lru_cache(_REMEMBERED_LAYOUTS)(average_height)
 
 
 @lru_cache(_REMEMBERED_LAYOUTS)

@@ -87,7 +87,8 @@ def test_a_merge_reads_data_and_removes_all_files_of_its_rowsets() -> None:
 
 
 def test_a_merge_takes_along_what_is_in_its_rowsets_memory() -> None:
-    found = plan(tablet(ROWS, CHANGES, rowsets=[rowset(6, 0, 99), rowset(7, 0, 99)]), "merge")
+    trickle = rows_in_memory(MIB, 80 * MIB, 60, store_id=12, log_index=100)
+    found = plan(tablet(trickle, CHANGES, rowsets=[rowset(6, 0, 99), rowset(7, 0, 99)]), "merge")
     assert found.memory_bytes_freed == 3 * MIB
     assert [a.owner for a in found.anchors_freed] == ["store 7/3"]
     assert found.held_by is not None and (found.held_by.owner, found.log_bytes_freed) == ("memrowset 12", 0)
