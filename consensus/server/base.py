@@ -108,7 +108,8 @@ class ServerBase:
     def _tune_scheduler(self) -> None:
         flags = self.flags
         log_bytes_max = min(flags["log_target_replay_size_mb"] * MIB, self.space.log_bytes_max)
-        compaction = CompactionPolicy(min(CompactionPolicy().budget_bytes, self.space.merge_bytes_max))
+        compaction = CompactionPolicy(min(CompactionPolicy().budget_bytes, self.space.merge_bytes_max),
+                                      input_count_max=self.memory.merge_input_count_max)
         self.scheduler.policy = Policy(MaintenancePolicy(
             log_bytes_max=log_bytes_max, flush_after_s=flags["flush_threshold_secs"],
             flush_bytes=max(1, flags["flush_threshold_mb"] * MIB)), compaction,
@@ -124,6 +125,7 @@ class ServerBase:
         self.loop = asyncio.get_running_loop()
         self.memory.start()
         self._opened.callback(self.memory.close)
+        self._tune_scheduler()
         await self._open_keyring()
         self.uuid, self.tenant = await asyncio.to_thread(open_directories, self.roots, flags["block_manager"],
                                                          flags["umask"], self.disk)

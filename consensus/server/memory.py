@@ -29,7 +29,9 @@ if TYPE_CHECKING:
 
 PROCESS_BYTES_MIN: Final = 128 * MIB    # an idle server has about half of it
 _MACHINE_SHARE: Final = 0.8             # as in Kudu; the rest is for the kernel and its page cache
-_TARGET_SHARE: Final = 0.93             # the rest is for what grows between two measurements
+_MARGIN_SHARE: Final = 0.07             # for what grows faster than a flush frees memory
+_MARGIN_BYTES_MIN: Final = 16 * MIB
+_MERGE_INPUT_BYTES: Final = 2 * MIB     # a batch of a rowset, and the blocks of a few columns
 _SLACK_BYTES_MAX: Final = 64 * MIB
 _NO_LIMIT: Final = 1 << 62
 _BUSY_INTERVAL_S: Final = 0.02
@@ -53,12 +55,12 @@ class MemoryLimit:
         self.process: ProcessMemory | None = None
         self.limit_bytes = self.cache_bytes = 0
         self._flags, self._scheduler = flags, scheduler
+        self._machine_bytes, self._default_budget_bytes = machine_bytes(), default_budget_bytes()
         self._shared: Shared | None = None
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
         """Set the size of the block cache, and follow the flag from now on."""
-        self._machine_bytes, self._default_budget_bytes = machine_bytes(), default_budget_bytes()
         limit = self._process_limit() or self._flags["memory_limit_hard_bytes"]
         self.cache_bytes = min(self._flags["block_cache_capacity_mb"] * MIB, limit // 4 if limit > 0 else _NO_LIMIT)
         self._flags.watch(self._apply_flag, ["memory_limit_hard_bytes"])
@@ -89,12 +91,19 @@ class MemoryLimit:
         assert self.process is not None
         cached = 0 if self._shared is None else self._shared.cache.stats()["bytes"]
         spare = arena.spare_bytes()
-        free = int(self.limit_bytes * _TARGET_SHARE) - self.process.resident_bytes() - (self.cache_bytes - cached)
+        target = self.limit_bytes - max(int(self.limit_bytes * _MARGIN_SHARE), _MARGIN_BYTES_MIN)
+        free = target - self.process.resident_bytes() - (self.cache_bytes - cached)
         if spare and free < self.gate.scan_bytes:
             arena.drop_spare_chunks(self.gate.scan_bytes - free)
         return free + spare
 
     # -- shares --------------------------------------------------------------------------------------------------------
+    @property
+    def merge_input_count_max(self) -> int:
+        """The most rowsets that a compaction may read at once, in an eighth of the limit. 0: there is no limit."""
+        limit = self._process_limit()
+        return limit and max(4, limit // 8 // _MERGE_INPUT_BYTES)
+
     def _process_limit(self) -> int:
         limit: int = self._flags["memory_limit_hard_bytes"]
         if self.process is None:

@@ -8,6 +8,7 @@ from pathlib import Path
 from urllib.request import urlopen
 
 import pyarrow as pa
+import pytest
 
 import kudu_storage.client as kudu
 from consensus.local import LocalCluster
@@ -26,28 +27,49 @@ def peak_bytes(server):
     return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{server.pid}/status").read_text())[1]) << 10
 
 
-def test_a_server_takes_and_serves_more_rows_than_its_limit_within_it():
+@pytest.fixture(scope="module")
+def cluster():
+    flags = {"memory_limit_hard_bytes": LIMIT, "block_cache_capacity_mb": 8}
+    with LocalCluster(1, tserver_flags=flags, web=True) as started:
+        yield started
+
+
+def create(client, name):
+    client.create_table(name, kudu.schema_builder_from(batch(0), "id").build(),
+                        kudu.Partitioning().add_hash_partitions("id", 2), n_replicas=1)
+    return client.table(name)
+
+
+def test_a_server_takes_and_serves_more_rows_than_its_limit_within_it(cluster):
     def write(first):
         with cluster.connect() as own:
             for number in range(first, BATCH_COUNT, CLIENT_COUNT):
-                own.table("t").insert_arrow(batch(number), timeout=300)
+                own.table("large").insert_arrow(batch(number), timeout=300)
 
     def scan(_):
         with cluster.connect() as own:
-            scanner = own.table("t").scanner().set_fault_tolerant().set_timeout_ms(300_000)
+            scanner = own.table("large").scanner().set_fault_tolerant().set_timeout_ms(300_000)
             return sum(map(len, pa.RecordBatchReader.from_stream(scanner)))
 
-    flags = {"memory_limit_hard_bytes": LIMIT, "block_cache_capacity_mb": 8}
-    with LocalCluster(1, tserver_flags=flags, web=True) as cluster, cluster.connect() as client, \
-            ThreadPoolExecutor(CLIENT_COUNT) as pool:
-        server = cluster.tservers[0]
-        urlopen(f"{server.url}memz").close()        # the first request loads the web server
-        client.create_table("t", kudu.schema_builder_from(batch(0), "id").build(),
-                            kudu.Partitioning().add_hash_partitions("id", 2), n_replicas=1)
+    server = cluster.tservers[0]
+    urlopen(f"{server.url}memz").close()        # the first request loads the web server
+    with cluster.connect() as client, ThreadPoolExecutor(CLIENT_COUNT) as pool:
+        create(client, "large")
         list(pool.map(write, range(CLIENT_COUNT)))
-        with urlopen(f"{server.url}memz?format=json") as response:
-            page = json.load(response)
         assert list(pool.map(scan, range(2))) == [BATCH_ROWS * BATCH_COUNT] * 2
-        assert peak_bytes(server) <= 1.05 * LIMIT
+    assert peak_bytes(server) <= 1.05 * LIMIT
+    with urlopen(f"{server.url}memz?format=json") as response:
+        page = json.load(response)
     assert page["process"]["limit_bytes"] == LIMIT
     assert 0.9 <= sum(part["size_bytes"] for part in page["parts"]) / page["process"]["resident_bytes"] <= 1.1
+
+
+def test_a_scan_does_not_wait_for_a_scanner_that_only_its_own_end_would_free(cluster):
+    with cluster.connect() as client:
+        table = create(client, "small")
+        table.insert_arrow(batch(0))
+        cluster.set_flag(cluster.tservers[0], "scanner_max_count", 1)
+        try:
+            assert len(table.scanner().set_batch_size_bytes(1).to_arrow()) == BATCH_ROWS
+        finally:
+            cluster.set_flag(cluster.tservers[0], "scanner_max_count", 10_000)

@@ -33,6 +33,7 @@ class AskedColumns:
             check_defaults(column, TabletError.INVALID_SCHEMA)
         if (flaw := _flaw_of(self.messages)) is not None:
             raise invalid(TabletError.INVALID_SCHEMA, flaw)
+        self.has_strings = any(types.BY_NUMBER.get(column.type, _BOOL).is_binary for column in self.messages)
 
     def projection(self, layout: Any, *, ordered: bool, is_diff: bool) -> Projection:
         """Match the columns with the layout of the tablet's view. Raises TabletRefusal: MISMATCHED_SCHEMA."""

@@ -26,7 +26,7 @@ from kudu_storage.common.schema import Schema
 from kudu_storage.errors import Contradiction, InvalidArgument
 
 cdef enum:
-    BINARY_BYTES_MAX = 4 << 20          # of one block that is put together here
+    BINARY_BYTES_MAX = 1 << 20          # of one block that is put together here
     DIFF_ROWS_MIN = 1024                # of a diff scan's block that is handed on
     PREFIX_BYTES = 8
     PICKS_MAX = 128                     # that are copied together

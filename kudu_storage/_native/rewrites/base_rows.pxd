@@ -8,7 +8,7 @@ from kudu_storage._native.deltas.row_history cimport HistoryFault, RowHistory
 from kudu_storage._native.rows.layout cimport LayoutInfo, RowLayout
 
 cdef enum:
-    BATCH_BINARY_BYTES = 4 << 20            # a batch that is written ends when its byte strings take so much
+    BATCH_BINARY_BYTES = 1 << 20            # a batch that is written ends when its byte strings take so much
 
 cdef class BaseRows:
     """Rows of some columns, read from the first one to the last."""

@@ -5,6 +5,8 @@
  A3  Memory holds one batch for each tablet that is being read, however large the table is.
  A4  Only RPCs are read ahead. Waits and retries run within next_batch(), so a reader's pause uses up no timeout.
  A5  Tablets whose responses have arrived are read round-robin.
+ A6  A tablet whose server is too busy to open a scanner waits until another tablet is done. Retrying it at once could
+     wait for memory that this scan's other scanners hold.
 Runs on the event loop.
 """
 from __future__ import annotations
@@ -22,6 +24,7 @@ from kudu_storage.client.cluster.predicate_types import PredicateTypes
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, TabletScan, scan_closed
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
+from kudu_storage.errors import ServerTooBusy
 from kudu_storage.table.partition_pruner import Pruner
 
 if TYPE_CHECKING:
@@ -38,6 +41,12 @@ async def tablets_with_matches(cluster: Cluster, table: TableInfo, spec: ScanSpe
     found = await cluster.locations.map_of(table, Deadline(spec.timeout_s), newer_than=now - MAP_FRESH_S)
     pruner = Pruner(found.partition_schema, spec.predicates)
     return [tablet for tablet in found.tablets if pruner.may_match(tablet.partition)]
+
+
+def _was_too_busy_to_open(scan: TabletScan) -> bool:
+    call = scan.pending
+    return (scan.server is None and call is not None and call.done() and not call.cancelled()
+            and isinstance(call.exception(), ServerTooBusy))
 
 
 class TableScan:
@@ -57,6 +66,7 @@ class TableScan:
         self.snapshot = spec.snapshot
         self.cluster, self._table = cluster, table
         self._at_once = 1 if (spec.by_key and not interleaved) or spec.limit is not None else at_once
+        self._deferred_count = 0                        # by which fewer tablets are read at a time (A6)
         self._waiting: deque[Tablet] | None = None if tablets is None else deque(tablets)
         self.has_ended = False                          # next_batch() has returned None after the last row
         self._reading: list[TabletScan] = []            # the least recently read is first
@@ -128,19 +138,27 @@ class TableScan:
         if not self._is_open and (self._waiting is None or self.snapshot is None):
             await self.open()
         while self.spec.limit is None or self._rows < self.spec.limit:
-            await self._start_tablets(self._at_once)
+            await self._start_tablets(self._at_once - self._deferred_count)
             if self._is_closed:
                 raise scan_closed()
             if not self._reading:
                 break
             deadline = Deadline(self.spec.timeout_s)
             scan = await self._next_in_turn(deadline)
+            if len(self._reading) > 1 and _was_too_busy_to_open(scan):
+                assert self._waiting is not None
+                self._reading.remove(scan)
+                self._waiting.appendleft(scan.tablet)
+                self._deferred_count += 1
+                continue
             block = await scan.next_response(deadline)
             if self._is_closed:
                 raise scan_closed()
             self._reading.remove(scan)
             if not scan.is_over:
                 self._reading.append(scan)
+            elif self._deferred_count:
+                self._deferred_count -= 1
             if len(block):
                 self.server = scan.server
                 self._rows += len(block)

@@ -32,12 +32,13 @@ UNION_PENALTY: Final = 1.003
 @dataclass(frozen=True, slots=True)
 class CompactionPolicy:
     """The policy's parameters, in bytes. The budget is counted in units, because the exact solver's work grows with
-    their number.
+    their number. `input_count_max` limits the rowsets of one merge, each of which needs memory; 0 means no limit.
     """
 
     budget_bytes: int = 256 << 20
     target_rowset_bytes: int = 32 << 20
     unit_bytes: int = 1 << 20
+    input_count_max: int = 0
 
     def __post_init__(self) -> None:
         if min(self.budget_bytes, self.target_rowset_bytes, self.unit_bytes) <= 0:
@@ -48,7 +49,8 @@ class CompactionPolicy:
         return max(1, self.budget_bytes // self.unit_bytes)
 
     def units_of(self, rowset: RowSetFacts) -> int:
-        return max(1, rowset.data_bytes // self.unit_bytes)
+        least = self.budget_units // self.input_count_max if self.input_count_max else 0
+        return max(1, least, rowset.data_bytes // self.unit_bytes)
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 BATCH_ROWS = 8192
 # A batch grows from few rows to as many as hold so many bytes of byte strings: cells may be 64 MiB, a column's 2 GiB.
 _FEW_ROWS = 16
-_BATCH_BYTES = 16 * MIB
+_BATCH_BYTES = MIB
 _MIN_KEY, _MAX_KEY = "min_key", "max_key"
 # Stands for a batch of which no row was left, in scans whose caller has a time budget.
 PULSE = ColumnBlock.from_tuples(Schema(()), ())
