@@ -22,8 +22,9 @@ READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = 1, 2, 3       # kudu.ReadMode
 UNORDERED, ORDERED = 1, 2                                       # kudu.OrderMode
 PADDED, COLUMNAR = 1, 2                                         # kudu.tserver.RowFormatFlags
 _ANCIENT: Final = "is earlier than the ancient history mark"    # backup tools look for these words
-# What a scan holds of each column of a rowset: a block as stored, the same decoded, and its part of a batch.
-_COLUMN_BYTES: Final = 512 * KIB
+# What a scan holds of each column of a rowset: a block of its file, and its cells in a batch.
+_COLUMN_BYTES: Final = 320 * KIB
+_STRINGS_BYTES: Final = 1024 * KIB      # of all columns in a batch
 
 
 class NewScan:
@@ -55,14 +56,16 @@ class NewScan:
         selection, view = self._selection, self.tablet.rows.view
         if selection.keys is not None:
             return 0
-        column_count, store_count = len(self._columns.messages) + len(selection.predicates), min(len(view.flushed), 1)
+        rowset_count = min(len(view.flushed), 1)
         if self._ordered:       # the merge reads all rowsets that overlap at a key
             lower, upper = selection.lower or b"", selection.upper
             ends = sorted(end for rowset in view.rowsets
                           if rowset.max_key >= lower and (upper is None or rowset.min_key < upper)
                           for end in ((rowset.min_key, -1), (rowset.max_key, 1)))
-            store_count -= min(accumulate(step for _, step in ends), default=0)
-        return 2 * batch_bytes + store_count * max(column_count, 1) * _COLUMN_BYTES
+            rowset_count = -min(accumulate(step for _, step in ends), default=0)
+        columns_bytes = (len(self._columns.messages) + len(selection.predicates)) * _COLUMN_BYTES
+        strings_bytes = _STRINGS_BYTES if self._columns.has_strings else 0
+        return 2 * batch_bytes + strings_bytes + rowset_count * (columns_bytes + strings_bytes)
 
     def pick_timestamp(self, clock: HybridClock) -> int | None:
         """Return the timestamp to read at, which the tablet may have to wait for, or None for the latest rows."""
