@@ -20,6 +20,7 @@ from kudu_storage._native.deltas.change_list cimport (
 from kudu_storage._native.deltas.memstore cimport DeltaMemStore
 from kudu_storage._native.rows.mvcc cimport SnapshotInfo, snapshot_applied
 from kudu_storage._native.base.bits cimport bit_is_set
+from kudu_storage._native.base.prefetch cimport prefetch
 from kudu_storage._native.rows.layout cimport ColumnLayout, column_of_id
 
 from kudu_storage.common.schema import with_deleted_column
@@ -27,6 +28,7 @@ from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef enum:
     BATCH_ROWS_MAX = 1 << 24
+    PREFETCH_ENTRIES = 16       # the changes of a delta memory store are scattered
 
 # Consecutive deltas of one store that name rows of the batch.
 cdef struct Slice:
@@ -165,6 +167,7 @@ cdef int _apply_all(DeltaApplier self) noexcept nogil:
     cdef int32_t column
     while end < count:
         first = end
+        prefetch(entries[min(first + PREFETCH_ENTRIES, count - 1)].delta.change)
         while end < count and entries[end].delta.row == entries[first].delta.row:
             end += 1
         order_entries(entries + first, end - first)

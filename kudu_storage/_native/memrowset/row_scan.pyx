@@ -11,8 +11,8 @@ from libc.string cimport memcpy, memset
 from kudu_storage._native.base.arena cimport arena_at
 from kudu_storage._native.base.atomics cimport load_acquire
 from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
-    block_release, block_reserve_bytes,
+    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column,
+    block_init_unset, block_new, block_release, block_reserve_bytes,
 )
 from kudu_storage._native.memrowset.memrowset cimport (
     LAYOUT_GHOST, LEAF_CAPACITY, VERSION_DELETE, VERSION_REINSERT, VERSION_UPDATE, MemRowSet, RowCursor, RowHeader,
@@ -215,7 +215,7 @@ cdef int _init_columns(const LayoutInfo* layout, BlockBuffers* block) noexcept n
     cdef const ColumnLayout* info
     for i in range(layout.column_count):
         info = &layout.columns[i]
-        if block_init_column(block, i, KIND_FIXED if info.width else KIND_BINARY, info.width, info.nullable) < 0:
+        if block_init_unset(block, i, KIND_FIXED if info.width else KIND_BINARY, info.width, info.nullable) < 0:
             return -1
     return 0
 
@@ -314,7 +314,10 @@ cdef inline size_t _binary_bytes(const LayoutInfo* base, int32_t place, const ui
 
 cdef inline void _copy_cell(uint8_t* out, const uint8_t* cell, size_t size) noexcept nogil:
     """Most cells are short: two moves that may overlap cost less than a call of memcpy."""
-    if 16 <= size <= 32:
+    if 32 < size <= 64:
+        memcpy(out, cell, 32)
+        memcpy(out + size - 32, cell + size - 32, 32)
+    elif 16 <= size <= 32:
         memcpy(out, cell, 16)
         memcpy(out + size - 16, cell + size - 16, 16)
     elif 8 <= size < 16:
@@ -324,31 +327,43 @@ cdef inline void _copy_cell(uint8_t* out, const uint8_t* cell, size_t size) noex
         memcpy(out, cell, size)
 
 
+cdef inline void _emit_fixed(const uint8_t** stored, int32_t count, size_t cell, size_t width, uint8_t* out) noexcept nogil:
+    """To be inlined with a constant width."""
+    cdef int32_t n
+    for n in range(count):
+        memcpy(out + n * width, stored[n] + cell, width)
+
+
 cdef void _emit_column(const LayoutInfo* base, int32_t place, const uint8_t** stored, int32_t count,
                        ColumnBuffers* column, int64_t first) noexcept nogil:
-    """Into a column whose values are zeros, and that has room for the bytes of binary cells."""
+    """Into a column that has room for the bytes of binary cells."""
     cdef size_t width = column.width, cell = base.columns[place].row_offset, used = column.data_bytes
     cdef bint nullable = base.columns[place].nullable
-    cdef uint8_t* out = column.values if width else column.data
+    cdef uint8_t* out = column.values + first * width if width else column.data
+    cdef int32_t* ends
     cdef uint32_t[2] span               # of a binary cell: offset in its row, and size
-    cdef int64_t n
-    cdef const uint8_t* row
-    for n in range(first, first + count):
-        row = stored[n - first]
-        if nullable and bit_is_set(row, place):
-            _set_null(column, n)
-        elif width == 8:                # with a constant size memcpy is one instruction
-            memcpy(out + n * 8, row + cell, 8)
-        elif width == 4:
-            memcpy(out + n * 4, row + cell, 4)
-        elif width:
-            memcpy(out + n * width, row + cell, width)
+    cdef int32_t n
+    if width == 8:
+        _emit_fixed(stored, count, cell, 8, out)
+    elif width == 4:
+        _emit_fixed(stored, count, cell, 4, out)
+    elif width:
+        _emit_fixed(stored, count, cell, width, out)
+    if width:
+        for n in range(count if nullable else 0):
+            if bit_is_set(stored[n], place):
+                _set_null(column, first + n)
+                memset(out + n * width, 0, width)
+        return
+    ends = column.offsets + first + 1
+    for n in range(count):
+        if nullable and bit_is_set(stored[n], place):
+            _set_null(column, first + n)
         else:
-            memcpy(span, row + cell, 8)
-            _copy_cell(out + used, row + span[0], span[1])
+            memcpy(span, stored[n] + cell, 8)
+            _copy_cell(out + used, stored[n] + span[0], span[1])
             used += span[1]
-        if not width:
-            column.offsets[n + 1] = <int32_t> used
+        ends[n] = <int32_t> used
     column.data_bytes = used
 
 

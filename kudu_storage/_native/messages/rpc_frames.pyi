@@ -16,6 +16,12 @@ class Frame(NamedTuple):
     main: memoryview
 
 @final
+class PooledBytes:
+    """Uninitialized memory from the buffer pool, into which a large frame is received."""
+
+    def __new__(cls, size: int) -> PooledBytes: ...
+
+@final
 class FrameReader:
     """Splits received bytes into frames. The caller receives into `room()`, reports the count, and takes frames."""
 

@@ -6,7 +6,7 @@ A header that is not as writers write it (unknown or doubled fields, corruption)
 rpc/core/framing.py reads it by protobuf and names its fault. So nothing here may take a header that it would refuse.
 """
 cimport cython
-from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_CheckBuffer, PyObject_GetBuffer
+from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_FillInfo, PyBuffer_Release, PyObject_CheckBuffer, PyObject_GetBuffer
 from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_FromStringAndSize
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from cpython.memoryview cimport PyMemoryView_FromObject
@@ -14,6 +14,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport INT32_MAX, UINT32_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
+from kudu_storage._native.base.buffer_pool cimport pool_give, pool_take
 from kudu_storage._native.encoding.canonical_field cimport read_usual_field
 from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of, read_slice, read_varint
 from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_varint, varint_size
@@ -40,6 +41,7 @@ cdef enum:
     # fills it, and halves again.
     CHUNK_BYTES = 16 << 10
     CHUNK_BYTES_MAX = 256 << 10
+    POOLED_BYTES_MIN = 512 << 10
     # When less than this, or than the last frame, is left behind the last frame, the next bytes go to a new chunk.
     ROOM_BYTES_MIN = 4 << 10
     METHODS_MAX = 256               # names are remembered for so many methods, since peers choose them,
@@ -188,6 +190,23 @@ cdef object _fault_of(const uint8_t* frame):
 
 
 @cython.final
+cdef class PooledBytes:
+    """Memory for a large frame. malloc would return it to the kernel after each frame, and fault it in for the next."""
+    cdef uint8_t* data
+    cdef Py_ssize_t size
+
+    def __cinit__(self, size_t size):
+        self.data, self.size = pool_take(size, NULL), <Py_ssize_t> size
+        if self.data == NULL:
+            raise MemoryError()
+
+    def __dealloc__(self):
+        pool_give(self.data)
+
+    def __getbuffer__(self, Py_buffer* view, int flags):
+        PyBuffer_FillInfo(view, self, self.data, self.size, False, flags)
+
+
 cdef class FrameReader:
     """Splits received bytes into frames. See rpc_frames.pyi."""
 
@@ -261,6 +280,7 @@ cdef class FrameReader:
         """See that the frame of `size` bytes at `start` can go on to be received (framing.F1, framing.F2)."""
         cdef Py_ssize_t pending = self.end - self.start, room = self.capacity - self.end
         cdef bytearray buffer
+        cdef PooledBytes pooled
         cdef bint is_free
         if room and pending + room >= min(size, STEP_BYTES) \
                 and (pending or self.start == 0 or room >= max(<Py_ssize_t> ROOM_BYTES_MIN, self.last_bytes)):
@@ -270,7 +290,7 @@ cdef class FrameReader:
         elif self.chunk_bytes > max(self.chunk_bytes_min, 4 * self.last_bytes):
             self.chunk_bytes //= 2
         self.was_filled = False
-        if not pending and self.capacity == self.chunk_bytes:
+        if not pending and self.capacity == self.chunk_bytes and self.buffer is not None:
             self.view = None
             is_free = (<PyByteArrayObject*> self.buffer).ob_exports == 0
             self._use(self.buffer)
@@ -279,10 +299,16 @@ cdef class FrameReader:
                 return 0
         # It is not cleared: only what was received into it is read.
         # A peer that has sent one large frame gets room for the next at once, since each step copies what has arrived.
-        size = min(size, max(STEP_BYTES, 4 * pending, 2 * self.last_bytes))
-        buffer = PyByteArray_FromStringAndSize(NULL, max(size, self.chunk_bytes))
-        memcpy(PyByteArray_AS_STRING(buffer), self.base + self.start, <size_t> pending)
-        self._use(buffer)
+        size = max(min(size, max(STEP_BYTES, 4 * pending, 2 * self.last_bytes)), self.chunk_bytes)
+        if size < POOLED_BYTES_MIN:
+            buffer = PyByteArray_FromStringAndSize(NULL, size)
+            memcpy(PyByteArray_AS_STRING(buffer), self.base + self.start, <size_t> pending)
+            self._use(buffer)
+        else:
+            pooled = PooledBytes(size)
+            memcpy(pooled.data, self.base + self.start, <size_t> pending)
+            self.view = PyMemoryView_FromObject(pooled)
+            self.buffer, self.base, self.capacity = None, pooled.data, size
         self.start, self.end = 0, pending
         return 0
 

@@ -15,6 +15,8 @@ from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy, memset
 
+from kudu_storage._native.base.bits cimport bit_is_set
+from kudu_storage._native.cfile.block cimport column_reserve, decoder_mean_bytes
 from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_release
 from kudu_storage._native.cfile.bloom cimport city_hash64
 from kudu_storage._native.scans.bloom_reader cimport BLOOM_MAYBE, BLOOM_NO
@@ -38,6 +40,11 @@ from kudu_storage._native.deltas.change_list import CELL_SCHEMA
 from kudu_storage.common.schema import with_deleted_column
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, InvalidArgument
+
+cdef enum:
+    ROWS_PER_UPDATE = 16            # with updates further apart, reading the runs between them beats patching a copy
+    EXPECTED_BYTES_MAX = 16 << 20
+    BYTE_SUM_ROWS = 240             # a multiple of 16 whose sum fits in a byte
 
 
 # -- keys --------------------------------------------------------------------------------------------------------------
@@ -208,10 +215,10 @@ cdef int64_t _updated_count(DeltaApplier applier, int32_t column) noexcept nogil
 
 
 cdef int _put_update(ColumnBuffers* column, int64_t at, const CellUpdate* update) noexcept nogil:
-    """Write an updated cell into a column whose values are unset. Returns -1 if memory is short."""
-    if update.data == NULL:
-        column.validity[at >> 3] &= ~(<uint8_t> (1 << (at & 7)))
-        column.null_count += 1
+    """Write an updated cell: any of a fixed width, or the next binary one. Returns -1 if memory is short."""
+    if column.validity != NULL and bit_is_set(column.validity, <size_t> at) != (update.data != NULL):
+        column.validity[at >> 3] ^= <uint8_t> (1 << (at & 7))
+        column.null_count += 1 if update.data == NULL else -1
     if column.kind == KIND_BINARY:
         if update.data != NULL and block_append_bytes(column, update.data, update.size) < 0:
             return -1
@@ -223,12 +230,19 @@ cdef int _put_update(ColumnBuffers* column, int64_t at, const CellUpdate* update
     return 0
 
 
+cdef int _expect_cells(ColumnCursor cursor, int64_t row, ColumnBuffers* column, int64_t count) except -1 nogil:
+    """Make room for `count` binary cells like those around `row`: growing step by step would copy them once more."""
+    cursor.open_row(<uint64_t> row)
+    column_reserve(column, min(decoder_mean_bytes(&cursor.decoder) * <size_t> count, <size_t> EXPECTED_BYTES_MAX))
+    return 0
+
+
 cdef int64_t _count_of(const uint8_t* flags, int64_t count) noexcept nogil:
     """The sum of flags that are 0 or 1. Partial sums are bytes, which vectorize best."""
     cdef int64_t first = 0, end, i, total = 0
     cdef uint8_t part
     while first < count:
-        end = min(first + 240, count)
+        end = min(first + BYTE_SUM_ROWS, count)
         part = 0
         for i in range(first, end):
             part += flags[i]
@@ -332,6 +346,8 @@ cdef class RowSetReader:
                 update += 1
             stop = min(end, <int64_t> updates[update].row) if update < update_count else end
             if stop > row:
+                if to.kind == KIND_BINARY and to.data_bytes == 0:
+                    _expect_cells(<ColumnCursor> self.cursor_of[column], self.applier.first_row + row, to, out.row_capacity)
                 (<ColumnCursor> self.cursor_of[column]).read(<uint64_t> (self.applier.first_row + row),
                                                              <uint64_t> (stop - row), to, at)
             elif _put_update(to, at, &updates[update]) < 0:
@@ -347,9 +363,16 @@ cdef class RowSetReader:
         cdef BlockBuffers* base
         cdef const ColumnLayout* info = &self.applier.layout.info.columns[column]
         cdef int64_t updated = _updated_count(self.applier, column)
-        if self.applier.shown_count == self.applier.row_count and not updated:
-            return self._read_base(column, self.applier.first_row, self.applier.row_count, out, column)
-        if self.few_runs and self.cursor_of[column] != NULL:
+        cdef const CellUpdate* updates = <const CellUpdate*> self.applier.updates[column].data
+        cdef bint shows_all = self.applier.shown_count == self.applier.row_count
+        cdef int64_t i
+        if shows_all and (not updated or (info.width and updated < self.applier.row_count)):
+            self._read_base(column, self.applier.first_row, self.applier.row_count, out, column)
+            for i in range(updated):
+                _put_update(&out.columns[column], updates[i].row, &updates[i])
+            return 0
+        if self.cursor_of[column] != NULL \
+                and (self.few_runs or (shows_all and updated * ROWS_PER_UPDATE < self.applier.row_count)):
             return self._read_picked(column, out)
         base = block_new(1, self.applier.row_count)
         if base == NULL:

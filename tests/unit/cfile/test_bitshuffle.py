@@ -2,9 +2,11 @@
 from __future__ import annotations
 
 import random
+import struct
 from collections.abc import Iterator
 
 import cfiles
+import lz4.block
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -88,3 +90,39 @@ def test_a_header_that_lies_is_refused_or_harmless(field: int, value: int) -> No
     else:
         with pytest.raises(BadFormat):
             bitshuffle.decode(block)
+
+
+@pytest.mark.parametrize("width", WIDTHS)
+def test_single_elements_are_read_from_the_bit_rows(width: int) -> None:
+    count = 8192 // width + 21
+    data = random.Random(width).randbytes(count * width)
+    block = bitshuffle.encode(data, width)
+    for first in (*range(9), *range(count - 30, count - 2)):
+        assert bitshuffle.decode(block, first, 3) == data[first * width:(first + 3) * width]
+
+
+def one_chunk(compressed: bytes, size: int) -> bytes:
+    """A block of `size` one-byte elements."""
+    return struct.pack("<5I", 0, size, 24 + len(compressed), size, 1) + struct.pack(">I", len(compressed)) + compressed
+
+
+@pytest.mark.parametrize("mode", ["default", "high_compression"])
+def test_chunks_decompress_as_with_liblz4(mode: str) -> None:
+    rng = random.Random(1)
+    for period in (*range(1, 20), 31, 32, 33, 300):
+        rows = b"".join(rng.randbytes(rng.randrange(20)) + (rng.randbytes(period) * 400)[:period + length]
+                        for length in (4, 15, 16, 17, 19, 32, 33, 274, 300))
+        rows += bytes(-len(rows) % 8)
+        block = one_chunk(lz4.block.compress(rows, mode=mode, store_size=False), len(rows))
+        assert bitshuffle.decode(block) == b"".join(cfiles.shuffled(block)[0])
+
+
+@pytest.mark.parametrize("compressed", [
+    b"\x70abcdefg", b"\x90abcdefghi", b"\x80abcdefg", b"\xf0\xff", b"\x80abcdefgh\0", b"\x13a\0\0\0",
+    b"\x13a\2\0\0", b"\x14a\1\0\0", b"\x1fa\1\0\xff", b"\x13a\1\0",
+], ids=["short", "long", "cut literals", "cut length", "cut offset", "offset 0", "offset before the start",
+        "long match", "cut match length", "no last literals"])
+def test_a_chunk_that_is_not_valid_lz4_of_its_size_is_refused(compressed: bytes) -> None:
+    assert len(bitshuffle.decode(one_chunk(b"\x13a\1\0\0", 8))) == 8
+    with pytest.raises(BadFormat, match="does not decompress"):
+        bitshuffle.decode(one_chunk(compressed, 8))

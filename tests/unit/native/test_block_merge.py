@@ -1,6 +1,7 @@
 """Streams of blocks merged by primary key."""
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator, Sequence
 
 import pytest
@@ -59,6 +60,29 @@ def test_columns_only_needed_for_the_order_are_left_out(sources: list[list[Row]]
     rows = by_key([row for rows in sources for row in rows])
     assert [v for block in merged for v, in block.to_tuples()] == [row[2] for row in rows]
     assert merged.schema.names == ["v"]
+
+
+@pytest.mark.parametrize(("kind", "bits"), [("INT16", 16), ("INT64", 64)])
+@pytest.mark.parametrize("run_rows", [1, 3, 40])
+def test_many_sources_with_integer_keys_are_merged_row_by_row_and_in_runs(kind: str, bits: int, run_rows: int) -> None:
+    schema = Schema((column("k", kind, is_key=True, nullable=False), column("v", "STRING"), column("n", "INT32")))
+    rng, half = random.Random(run_rows), 1 << bits - 1
+    keys = sorted({-half, -1, 0, half - 1, *(rng.randrange(-half, half) for _ in range(1500))})
+    rows = [(key, rng.choice([None, "", str(key)]), rng.choice([None, key % 1000])) for key in keys]
+    sources: list[list[tuple[object, ...]]] = [[] for _ in range(13)]
+    for first in range(0, len(rows), run_rows):
+        rng.choice(sources[1:]).extend(rows[first:first + run_rows])
+    lower = [encoded_keys(next(in_blocks(schema, own, 1)), [0])[0] if own else None for own in sources]
+    merged = BlockMerge([in_blocks(schema, own, 70) for own in sources], schema, [0], 500, lower_keys=lower)
+    assert [row for block in merged for row in block.to_tuples()] == rows
+
+
+@pytest.mark.parametrize("key", [1, 3, 30, 59])
+def test_a_second_row_of_a_key_is_found_within_a_run(key: int) -> None:
+    schema = Schema((column("k", "INT64", is_key=True, nullable=False),))
+    sources = [[(100,)], [(row,) for row in range(60)], [(-1,), (200,)], [(key,)], [(300,)]]
+    with pytest.raises(Contradiction, match=f"key 80000000000000{key:02x} is live in two rowsets"):
+        list(BlockMerge([in_blocks(schema, own, 100) for own in sources], schema, [0], 500))
 
 
 def test_a_source_is_not_begun_before_its_turn() -> None:

@@ -118,8 +118,17 @@ def test_frame_of_one_mebibyte_is_received_into_memory_of_its_size() -> None:
     reader = FrameReader()
     data = b"".join(encode_response(1, [b"m" * MIB]))
     frames = list(reader.feed(data[:100])) + list(reader.feed(data[100:]))
-    assert isinstance(frames[0].main.obj, bytearray)
-    assert len(data) <= len(frames[0].main.obj) <= len(data) + (1 << 16)
+    assert len(data) <= memoryview(frames[0].main.obj).nbytes <= len(data) + (1 << 16)
+
+
+def test_a_large_frame_after_another_is_received_without_growing_and_leaves_the_first_intact() -> None:
+    reader = FrameReader()
+    first, second = (b"".join(encode_response(1, [letter * 3 * MIB])) for letter in (b"a", b"b"))
+    [kept] = reader.feed(first)
+    assert not list(reader.feed(second[:100]))
+    assert reader.capacity_bytes == len(second)
+    [frame] = reader.feed(second[100:])
+    assert (bytes(kept.main), bytes(frame.main)) == (b"a" * 3 * MIB, b"b" * 3 * MIB)
 
 
 @pytest.mark.parametrize(("name", "data"), [

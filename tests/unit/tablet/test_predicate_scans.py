@@ -5,6 +5,7 @@ The oracle compares cells in Python, one at a time; the whole scan it filters is
 """
 from __future__ import annotations
 
+import itertools
 import math
 import random
 import struct
@@ -325,6 +326,54 @@ def test_rows_that_an_earlier_test_refused_are_not_decoded_for_a_later_one(many_
                           [rowset.column(i) for i in range(4)], ROWS, tests, 1)
     assert reader.read(0, ROWS, [], []) is None
     assert reader.decoded_for_tests == ROWS + 2
+
+
+@pytest.mark.parametrize("kind", ["INT8", "INT16", "INT32", "INT64"])
+def test_integers_are_compared_without_being_decoded(tmp_path: Path, kind: str) -> None:
+    schema = Schema((WIDE_APART.columns[0], column("number", kind, id=1)))
+    width, rng = schema.columns[1].type.width_bytes, random.Random(1)
+    half = 1 << 8 * width - 1
+    edges = [-half, -half + 1, -1, 0, 1, rng.randrange(half), half - 1]
+    values = [rng.choice([*edges, rng.randrange(-half, half)]) for _ in range(1100)]
+
+    def cell(value: int) -> bytes:
+        return value.to_bytes(width, "little", signed=True)
+
+    tablet = MiniTablet(tmp_path / "t", schema)
+    for key, value in enumerate(values):
+        tablet.write("INSERT", {0: struct.pack("<i", key), 1: cell(value)})
+    tablet.flush()
+    [rowset] = stores_of(tablet)
+    for low, high in itertools.product(edges, repeat=2):
+        tests = ColumnTests(schema, [(1, "ge", (cell(low),)), (1, "le", (cell(high),))])
+        reader = RowSetReader(DeltaApplier(RowLayout(schema), Snapshot.everything()),
+                              [rowset.column(0), rowset.column(1)], len(values), tests, 1)
+        block = reader.read(3, len(values) - 3, [], [])
+        wanted = [(key,) for key in range(3, len(values)) if low <= values[key] <= high]
+        assert (block.to_tuples() if block else []) == wanted
+        assert reader.decoded_for_tests == 0
+    tablet.close()
+
+
+def test_sparse_updates_show_in_full_and_in_selective_scans(tmp_path: Path) -> None:
+    pyarrow = pytest.importorskip("pyarrow")
+    schema = Schema((WIDE_APART.columns[0], column("number", "INT64", id=1), *WIDE_APART.columns[2:]))
+    rows: list[list[bytes | None]] = [
+        [struct.pack("<i", key), *((number(key), b"text %d" % key) if key % 7 else (None, None)),
+         b"word %d" % (key // 8)] for key in range(600)]
+    tablet = MiniTablet(tmp_path / "t", schema)
+    for row in rows:
+        tablet.write("INSERT", dict(enumerate(row)))
+    tablet.flush()
+    for key in (0, 1, 14, 320, 322, 323, 327, 599):
+        rows[key][1:3] = (None, None) if key % 2 else (number(-key), b"new")
+        tablet.write("UPDATE", dict(enumerate(rows[key][:3])))
+    for predicates, wanted in (([], rows), ([Predicate("word", "eq", (b"word 40",))], rows[320:328])):
+        scan = TabletScan(stores_of(tablet), [], schema, Snapshot(tablet.now + 1), predicates=predicates)
+        assert list(rows_of(scan)) == [tuple(row) for row in wanted]
+        null_count = sum(row[1] is None for row in wanted)
+        assert [cells.null_count for cells in pyarrow.table(scan).columns] == [0, null_count, null_count, 0]
+    tablet.close()
 
 
 def test_a_key_range_reads_only_its_blocks(many_blocks: MiniTablet) -> None:

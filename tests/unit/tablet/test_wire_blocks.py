@@ -16,7 +16,13 @@ from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder, decode_row
 from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, LimitExceeded
 from kudu_storage.protos import message_class
-from kudu_storage.tablet.scans.wire_blocks import ColumnarAnswer, ColumnarAnswers, RowwiseAnswer, RowwiseAnswers
+from kudu_storage.tablet.scans.wire_blocks import (
+    ColumnarAnswer,
+    ColumnarAnswers,
+    RowwiseAnswer,
+    RowwiseAnswers,
+    SharedAnswers,
+)
 
 BIG = 1 << 30
 SMALL = Schema((column("id", "INT32", is_key=True, nullable=False), column("at", "UNIXTIME_MICROS"),
@@ -279,3 +285,26 @@ def test_columns_of_values_that_cannot_be_are_refused() -> None:
     encoder = ColumnarEncoder(nullable)
     encoder.add(block, 0, BIG)      # what stood under the NULL and in the spare bits is gone
     assert [bytes(part or b"") for part in encoder.take()[1][0]] == [b"\x01\x00", b"", b"\x01"]
+
+
+# -- sidecars that point into blocks -----------------------------------------------------------------------------------
+@pytest.mark.parametrize("size_bytes", [150_000, BIG])
+def test_shared_sidecars_have_the_bytes_of_copied_ones(size_bytes: int) -> None:
+    def blocks() -> Given:
+        return Given(SMALL, [
+            ColumnBlock.from_tuples(SMALL, [(row, None, None, False) if row == null else (row, row, f"text {row}", True)
+                                            for row in range(count)])
+            for count, null in ((3, 1), (4501, -1), (5, -1), (4500, 77), (4503, -1), (2, -1))])
+
+    shared = list(SharedAnswers(blocks(), places=range(4)).all(size_bytes))     # they alone keep their blocks alive
+    copied = list(ColumnarAnswers(blocks()).all(size_bytes))
+    assert any(isinstance(sidecar, list) for response in shared for sidecar in response.sidecars)
+    for one, other in zip(shared, copied, strict=True):
+        assert (one.row_count, one.size_bytes) == (other.row_count, other.size_bytes)
+        assert [b"".join(part) if isinstance(part, list) else part for part in one.sidecars] == other.sidecars
+
+
+def test_a_response_does_not_hold_a_block_of_which_it_sends_little() -> None:
+    block = ColumnBlock.from_tuples(SMALL, [(row, row, "a long text", True) for row in range(5000)])
+    assert isinstance(SharedAnswers(Given(SMALL, [block]), places=[0]).next().sidecars[0], memoryview)
+    assert isinstance(SharedAnswers(Given(SMALL, [block]), places=[0, 2]).next().sidecars[0], list)
