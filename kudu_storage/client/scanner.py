@@ -141,7 +141,7 @@ class ScanSettings(Generic[_Table]):
         return self._set(cache_blocks=bool(cache_blocks))
 
     def set_batch_size_bytes(self, batch_size: int) -> Self:
-        """Set the approximate size of each scan response, in bytes."""
+        """Set the approximate size of each scan response, in bytes. By default it grows from 1 MiB to 4 MiB."""
         return self._set(batch_bytes=min(max(int(batch_size), 1), BATCH_BYTES_MAX))
 
     def new_bound(self) -> PartialRow:

@@ -20,6 +20,7 @@ from kudu_storage._native.columns.block cimport (
     block_reserve_bytes,
 )
 from kudu_storage._native.base.bits cimport bit_is_set
+from kudu_storage._native.base.key_prefix cimport key_prefix
 from kudu_storage._native.base.prefetch cimport CACHE_LINE_BYTES, prefetch
 
 from kudu_storage.common.schema import Schema
@@ -130,18 +131,6 @@ cdef int _encode_keys(const BlockBuffers* block, const KeyColumn* columns, int32
     return 0
 
 
-cdef inline uint64_t _prefix_of(const uint8_t* key, size_t size) noexcept nogil:
-    cdef uint64_t prefix = 0
-    cdef size_t i
-    if size >= PREFIX_BYTES:
-        for i in range(PREFIX_BYTES):
-            prefix = prefix << 8 | key[i]
-        return prefix
-    for i in range(size):
-        prefix |= <uint64_t> key[i] << (56 - 8 * i)
-    return prefix
-
-
 cdef inline void _integer_prefixes(const uint8_t* values, size_t width, int64_t count, uint64_t* prefixes) noexcept nogil:
     cdef int64_t row
     cdef uint64_t value = 0
@@ -168,7 +157,7 @@ cdef int _read_keys(BlockMerge self, MergeSource* source) noexcept nogil:
     else:
         ends = <const size_t*> source.ends.data
         for row in range(source.row_count):
-            prefixes[row] = _prefix_of(source.keys.data + ends[row], ends[row + 1] - ends[row])
+            prefixes[row] = key_prefix(source.keys.data + ends[row], ends[row + 1] - ends[row])
     return 0
 
 
@@ -368,7 +357,7 @@ cdef class BlockMerge:
             memcpy(source.keys.data, <const char*> key, size)
         (<size_t*> source.ends.data)[0] = 0
         (<size_t*> source.ends.data)[1] = size
-        (<uint64_t*> source.prefixes.data)[0] = _prefix_of(source.keys.data, size)
+        (<uint64_t*> source.prefixes.data)[0] = key_prefix(source.keys.data, size)
         return 0
 
     def __dealloc__(self):

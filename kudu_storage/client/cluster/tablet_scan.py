@@ -58,7 +58,7 @@ _COLUMN_PREDICATES, _COLUMNAR_LAYOUT, _COLUMNAR_ROWS = 1, 5, 2
 _IS_DELETED: Final = 18     # kudu.DataType of a diff scan's virtual column
 BATCH_BYTES: Final = 1 << 20
 # A scan that needs more than one batch is likely a long one, and each RPC costs both sides as much as copying a MiB.
-LATER_BATCH_BYTES: Final = 2 << 20
+LATER_BATCH_BYTES: Final = 4 << 20
 BATCH_BYTES_MAX: Final = 8 << 20
 
 

@@ -5,16 +5,13 @@ V2  It holds the stores of one view until its last batch, regardless of concurre
 V3  A scan of a list of keys is served by point reads, and so is a short range whose blocks are cached. That caches what
     at_once() needs, so later scans of neighbouring keys need no thread.
 V4  A scan that point reads serve in one batch is never planned: it gets no cursors and no encoder of its own.
-V5  A scan stops adding blocks to the block cache once it has read a quarter of the cache's capacity from files. More
-    would evict what others need, and the scan's own blocks before it came by again. Repeated scans of a tablet that
-    fits still cache all of it.
+V5  A planned scan fills only a part of the block cache (cache_budget.py).
 
 Not thread-safe. May not touch: sockets, the log.
 """
 from __future__ import annotations
 
 import resource
-import sys
 import threading
 import time
 from bisect import bisect_left, bisect_right
@@ -35,9 +32,11 @@ from kudu_storage.common.keys import encode_key_cell
 from kudu_storage.common.limits import KIB
 from kudu_storage.common.schema import Schema
 from kudu_storage.table.predicates import Predicate, key_range
+from kudu_storage.tablet.scans.cache_budget import CacheBudget
 from kudu_storage.tablet.scans.short_range import ROWS_MAX, ShortRange
 from kudu_storage.tablet.scans.tablet_scan import TabletScan, open_rowset_files
 from kudu_storage.tablet.scans.wire_blocks import (
+    Blocks,
     Checksums,
     ColumnarAnswer,
     RowwiseAnswer,
@@ -257,7 +256,6 @@ class ServedScan:
         self._cache_blocks = cache_blocks
         self._answers: RowwiseAnswers | SharedAnswers | Checksums | None = None       # until it is planned (V4)
         self._stores_at_once = 0
-        self._cacheable_bytes = 0       # V5
         self._cursor_bytes = len(projection.names) * _CURSOR_BYTES if point.view.flushed else 0
 
     @property
@@ -282,7 +280,7 @@ class ServedScan:
         """
         began_ns = time.monotonic_ns()
         reads, usage = thread_reads(), resource.getrusage(resource.RUSAGE_THREAD)
-        set_thread_caching(self._cache_blocks and self._cacheable_bytes >= 0)
+        set_thread_caching(self._cache_blocks)
         try:
             batch = self._only_batch(size_bytes, waits=self._cache_blocks) \
                 or self._next_of_plan(size_bytes, rows_min, began_ns / 1e9 + budget_s)
@@ -291,7 +289,6 @@ class ServedScan:
         reads_now, usage_now = thread_reads(), resource.getrusage(resource.RUSAGE_THREAD)
         batch.began_ns = began_ns
         batch.cache_hit_bytes, batch.cache_miss_bytes = reads_now[0] - reads[0], reads_now[1] - reads[1]
-        self._cacheable_bytes -= batch.cache_miss_bytes
         batch.cpu_user_ns = int((usage_now.ru_utime - usage.ru_utime) * 1e9)
         batch.cpu_system_ns = int((usage_now.ru_stime - usage.ru_stime) * 1e9)
         return batch
@@ -307,14 +304,15 @@ class ServedScan:
     def _planned(self) -> RowwiseAnswers | SharedAnswers | Checksums:
         assert self._point is not None
         scan = _scan_of(self._point, self._projection, self._selection, self._cache_blocks)
-        if rowsets := self._point.view.rowsets:
-            self._cacheable_bytes = sys.maxsize if isinstance(scan, _KeyScan) else rowsets[0].cache_capacity_bytes // 4
         self._stores_at_once, places = scan.stores_at_once, self._projection.places
+        blocks: Blocks = scan
+        if (rowsets := self._point.view.rowsets) and not isinstance(scan, _KeyScan):
+            blocks = CacheBudget(scan, rowsets[0].cache_capacity_bytes)
         if self._form == "checksum":
-            return Checksums(scan, places)
+            return Checksums(blocks, places)
         if self._form == "columnar":
-            return SharedAnswers(scan, places=places)
-        return RowwiseAnswers(scan, places=places, pad_unixtime=self._form == "padded")
+            return SharedAnswers(blocks, places=places)
+        return RowwiseAnswers(blocks, places=places, pad_unixtime=self._form == "padded")
 
     def _next_of_plan(self, size_bytes: int, rows_min: int, deadline: float) -> Batch:
         if self._answers is None:

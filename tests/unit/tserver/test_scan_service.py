@@ -520,6 +520,25 @@ def test_a_damaged_file_fails_its_tablet_only(tablet: Tablet, own: Tablet, where
     asyncio.run(main())
 
 
+def test_a_scan_fills_a_quarter_of_the_cache_and_repeated_scans_fill_more(tmp_path: Path) -> None:
+    builder = client.schema_builder()
+    builder.add_column("id", client.int64, nullable=False).primary_key()
+    builder.add_column("text", client.string).encoding("plain").block_size(4096)
+
+    async def main(tablet: Tablet) -> None:
+        async with serving(tablet) as (_, caller):
+            scans = [(await caller.ask("Scan", scan_of(tablet, 1 << 20))).resource_metrics for _ in range(5)]
+            assert 100_000 < scans[1].cfile_cache_hit_bytes < 200_000
+            assert scans[1].cfile_cache_miss_bytes > scans[-1].cfile_cache_miss_bytes == 0
+
+    with Tablet.create(tmp_path / "t", builder.build(), durability="os", maintenance="manual",
+                       block_cache_size=400_000) as tablet:
+        for first in range(0, 600, 50):
+            write(tablet, "insert", [(row, "x" * 500) for row in range(first, first + 50)])
+            tablet.flush()
+        asyncio.run(main(tablet))
+
+
 def test_metrics_tell_that_only_scans_which_may_fill_the_cache_do(own: Tablet) -> None:
     async def main() -> None:
         async with serving(own) as (_, caller):
