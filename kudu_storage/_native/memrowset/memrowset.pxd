@@ -107,7 +107,6 @@ cdef class MemRowSet:
     cdef Leaf* first_leaf
     cdef Leaf* finger                       # where the last key went: writes come in runs
     cdef bint finger_helps                  # the last two keys went there; else a test would only miss the CPU's cache
-    cdef size_t tree_bytes
     cdef bint key_in_prefix
     cdef pthread_mutex_t mutex              # over the tree, once shared
     cdef bint has_mutex

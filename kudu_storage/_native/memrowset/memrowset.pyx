@@ -1,6 +1,6 @@
 """The MemRowSet: a tablet's in-memory rows, ordered by key. The layout and the invariants are in memrowset.pxd."""
 from libc.stdint cimport INT64_MAX
-from libc.stdlib cimport free, malloc, realloc
+from libc.stdlib cimport calloc, free, realloc
 from libc.string cimport memcmp, memcpy, memmove, memset
 
 from kudu_storage._native.base.arena cimport arena_alloc, arena_at, arena_free, arena_init
@@ -127,21 +127,25 @@ cdef inline bint _finger_holds(MemRowSet rows, const DecodedRow* row) noexcept n
 
 
 # -- tree growth -------------------------------------------------------------------------------------------------------
+cdef inline void* _new_node(MemRowSet rows, size_t size) noexcept nogil:
+    """Nodes lie in the arena, which may have huge pages, and which leaves no holes in malloc's heaps when it goes."""
+    cdef uint32_t ref = arena_alloc(&rows.arena, size)
+    return arena_at(&rows.arena, ref) if ref else NULL
+
+
 cdef Leaf* _new_leaf(MemRowSet rows) noexcept nogil:
-    cdef Leaf* leaf = <Leaf*> malloc(sizeof(Leaf))
+    cdef Leaf* leaf = <Leaf*> _new_node(rows, sizeof(Leaf))
     if leaf != NULL:
         leaf.next = NULL
         leaf.newest = 0
         leaf.count = 0
-        rows.tree_bytes += sizeof(Leaf)
     return leaf
 
 
 cdef Inner* _new_inner(MemRowSet rows) noexcept nogil:
-    cdef Inner* inner = <Inner*> malloc(sizeof(Inner))
+    cdef Inner* inner = <Inner*> _new_node(rows, sizeof(Inner))
     if inner != NULL:
         inner.count = 0
-        rows.tree_bytes += sizeof(Inner)
     return inner
 
 
@@ -367,28 +371,6 @@ cdef uint32_t _new_row(MemRowSet rows, const DecodedRow* row, uint64_t timestamp
     return ref
 
 
-cdef void _free_inner(void* node, int32_t height) noexcept nogil:
-    """Free the inner nodes; the leaves are freed along their chain."""
-    cdef Inner* inner = <Inner*> node
-    cdef uint32_t i
-    if height == 0 or node == NULL:
-        return
-    for i in range(inner.count):
-        _free_inner(inner.children[i], height - 1)
-    free(inner)
-
-
-cdef void _free_rows(MemRowSet rows) noexcept nogil:
-    cdef Leaf* leaf = rows.first_leaf
-    cdef Leaf* following
-    _free_inner(rows.root, rows.height)
-    while leaf != NULL:
-        following = leaf.next
-        free(leaf)
-        leaf = following
-    arena_free(&rows.arena)
-
-
 cdef class MemRowSet:
     """An empty MemRowSet. `add_layout` must be called once before rows are written."""
 
@@ -401,14 +383,15 @@ cdef class MemRowSet:
         self.has_mutex = True
         if arena_init(&self.arena) < 0:
             raise MemoryError()
-        self.first_leaf = _new_leaf(self)
+        self.first_leaf = <Leaf*> calloc(1, sizeof(Leaf))       # An empty MemRowSet takes no chunk of the arena.
         if self.first_leaf == NULL:
             raise MemoryError()
         self.root = self.first_leaf
 
     def __dealloc__(self):
-        with nogil:             # 3 ms for 100 MB: writers go on meanwhile
-            _free_rows(self)
+        with nogil:             # Unmapping takes milliseconds, and writers go on meanwhile.
+            arena_free(&self.arena)
+        free(self.first_leaf)
         free(self.infos)
         if self.has_mutex:
             pthread_mutex_destroy(&self.mutex)
@@ -472,7 +455,7 @@ cdef class MemRowSet:
     @property
     def memory_bytes(self):
         """Memory reserved for rows, versions and the tree."""
-        return self.arena.bytes_reserved + self.tree_bytes
+        return self.arena.bytes_reserved + sizeof(Leaf)
 
     # -- writes ----------------------------------------------------------------------------------------------------
     cdef void find(self, const DecodedRow* row, Position* position) noexcept nogil:

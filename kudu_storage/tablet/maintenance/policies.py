@@ -18,9 +18,9 @@ P1  What a running action rewrites, or what failed recently, is listed in Withhe
     tablet remains eligible.
 P2  A merge of rowsets whose history is mostly ancient waits for undo_gc, which drops it unread (Kudu's
     --rowset_compaction_ancient_delta_max_ratio).
-P3  During a bulk load, large rowsets are merged only while the average height exceeds LOADING_HEIGHT_MAX. To keep the
-    height near 1 would rewrite the whole tablet again and again, with the CPU and the disk that the load needs. Kudu has
-    no such rule.
+P3  During a bulk load, large rowsets are merged only while the average height exceeds LOADING_HEIGHT_MAX. To keep
+    the height near 1 would rewrite the whole tablet again and again, with the CPU and the disk that the load needs.
+    Kudu has no such rule.
 """
 from __future__ import annotations
 

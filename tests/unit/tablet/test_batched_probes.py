@@ -8,7 +8,7 @@ import pytest
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.errors import CorruptionError
+from kudu_storage.errors import TabletFailed
 
 KEYS = {
     "integers": lambda number: (number * 0x9E3779B97F4A7C15 % 2**64 - 2**63,),
@@ -29,10 +29,10 @@ def create(path, key, **options):
                          maintenance="manual", **options)
 
 
-@pytest.mark.parametrize(("kind", "cache"), zip(KEYS, ["64MiB", "0", "24KiB", "0"], strict=True))
+@pytest.mark.parametrize(("kind", "cache"), [*zip(KEYS, ["64MiB", "0", "24KiB", "0"], strict=True)])
 def test_rows_are_found_in_overlapping_rowsets(kind, cache, tmp_path):
     rng, key, model = random.Random(kind), KEYS[kind], {}
-    with create(tmp_path / "t", key, block_cache=cache) as tablet:
+    with create(tmp_path / "t", key, block_cache_size=cache) as tablet:
         for step in range(24):
             operation = "insert" if step < 3 else rng.choice(["insert", "upsert", "update", "delete"])
             low, count = rng.choice([0, 0, 9000]), 6000 if step < 3 else rng.choice([5, 60, 70, 3000])
@@ -59,12 +59,12 @@ def test_a_corrupt_bloom_filter_lets_no_duplicate_in(tmp_path):
     with create(tmp_path / "t", key) as tablet:
         tablet.insert_arrow(frame(keys, 0))
         tablet.flush()
-    header = b"\x02\0\0\0\x08\x0c"      # of a filter with twelve hash functions
+    header = b"\x02\0\0\0\x08\x0d"      # of a filter with thirteen hash functions
     (path,) = [path for path in (tmp_path / "t" / "data").glob("*.data") if path.read_bytes().count(header) > 3]
     data = bytearray(path.read_bytes())
     at = data.index(header, data.index(header) + 1) + 100
     data[at:at + 1000] = bytes(1000)
     path.write_bytes(data)
     tablet = Tablet.open(tmp_path / "t", durability="os", maintenance="manual")
-    with pytest.raises(CorruptionError, match=path.name), tablet:
+    with pytest.raises(TabletFailed, match=r"bloom filter.*checksum"), tablet:
         tablet.apply_arrow(frame([key(number) for number in range(10_000, 20_000)], 1), "insert")

@@ -161,7 +161,8 @@ def test_rowsets_dead_since_before_the_mark_go_as_a_whole() -> None:
 @pytest.mark.parametrize(("age_s", "height", "rowset_bytes", "merges"), [
     (10, 12, 32 * MIB, False), (10, 13, 32 * MIB, True), (10, 2, MIB, True), (60, 2, 32 * MIB, True)])
 def test_during_a_bulk_load_only_a_high_stack_or_small_rowsets_are_merged(age_s, height, rowset_bytes, merges) -> None:
-    facts = tablet(rows_in_memory(50 * MIB, age_s=age_s), rowsets=[rowset(i, 0, 999, rowset_bytes) for i in range(height)])
+    stack = [rowset(number, 0, 999, rowset_bytes) for number in range(height)]
+    facts = tablet(rows_in_memory(50 * MIB, age_s=age_s), rowsets=stack)
     assert any(o.action.kind == "merge" for o in possible_actions(facts, Policy(), memory=PLENTY)) == merges
 
 
