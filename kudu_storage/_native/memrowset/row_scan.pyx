@@ -28,7 +28,7 @@ from kudu_storage.common.schema import with_deleted_column
 from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef enum:
-    BLOCK_BINARY_BYTES = 4 << 20        # a scan's block ends when its binary cells have so many
+    BLOCK_BINARY_BYTES = 1 << 20        # a scan's block ends when its binary cells have so many
     TOO_MANY_SKIPS = -2
 
 
