@@ -246,14 +246,14 @@ def measure(servers: list[Server], connections: list[Connection], workload: Work
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--before", metavar="PYTHON", help="the interpreter of the version to compare with")
+    parser.add_argument("--before", type=Path, metavar="PYTHON", help="the interpreter of the version to compare with")
     for name, default in (("tablets", 64), ("connections", 200), ("replicas", 3), ("rounds", 5)):
         parser.add_argument(f"--{name}", type=int, default=default)
     parser.add_argument("--seconds", type=float, default=1.5, help="of each workload in each round")
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
     parser.add_argument("--flushed", action="store_true", help="flush the tablets' rows to disk first")
     given = parser.parse_args()
-    pythons = {"now": sys.executable} | ({"before": given.before} if given.before else {})
+    pythons = {"now": sys.executable} | ({"before": str(given.before.absolute())} if given.before else {})
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         sides = {}
         for side, python in pythons.items():

@@ -1,7 +1,9 @@
 from collections.abc import Callable
 from contextvars import Context
 from selectors import EpollSelector
-from typing import Any, final
+from typing import Any, TypeVarTuple, final
+
+_Arguments = TypeVarTuple("_Arguments")
 
 @final
 class Handle:
@@ -17,9 +19,10 @@ class LoopBase:
 
     def __init__(self, selector: EpollSelector) -> None: ...
     def time(self) -> float: ...
-    def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> Any: ...
-    def call_later(self, delay: float, callback: Callable[..., object], *args: Any,
+    def call_soon(self, callback: Callable[[*_Arguments], object], *args: *_Arguments,
+                  context: Context | None = None) -> Any: ...
+    def call_later(self, delay: float, callback: Callable[[*_Arguments], object], *args: *_Arguments,
                    context: Context | None = None) -> Any: ...
-    def call_at(self, when: float, callback: Callable[..., object], *args: Any,
+    def call_at(self, when: float, callback: Callable[[*_Arguments], object], *args: *_Arguments,
                 context: Context | None = None) -> Any: ...
     def _cancel_timers(self) -> None: ...
