@@ -4,7 +4,7 @@
 
     lookups    get_many() of 1,000 random keys, against 1,000 get() and against 1,000 scans by key
     ranges     scans of 1 to 100 rows from a random key on, with the table and the requests of YCSB's workload E
-    uncached   get() of random keys from a server whose block cache is too small to help
+    uncached   get() of random keys, and the same ranges, from a server whose block cache is too small to help
 
 Each side has one tablet server and tables of four tablets. The first two are measured with the rows in MemRowSets, and
 again after they were flushed. The same keys are read beforehand, so their blocks are cached. Needs pyarrow.
@@ -92,7 +92,7 @@ class Side:
     def uncached(self, number: int) -> Figures:
         keys = random.Random(number).sample(range(self.row_count), KEY_COUNT // 2)
         took = self.cost(lambda: [self.numbers.get(key) for key in keys], len(keys))
-        return {"get(): us": took[0], "... the server's CPU": took[2]}
+        return {"get(): us": took[0], "... the server's CPU for one": took[2], **self.ranges(number)}
 
 
 def reads_files(token: kudu.ScanToken) -> bool:

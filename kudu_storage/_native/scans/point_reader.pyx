@@ -38,6 +38,7 @@ from kudu_storage._native.scans.unpacked_block cimport (
     block_of_row, is_cached, unpacked_cell, unpacked_find, unpacked_of, unpacked_open,
 )
 
+from kudu_storage._native.cfile.reader import thread_has_allowance
 from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage.errors import BadFormat, InvalidArgument
 
@@ -444,7 +445,10 @@ cdef class BlockReader(PointReader):
 
 
 cdef int _hold_block(CFileReader file, uint64_t row, CachedBlock** held, bint unpacks) except -1:
-    """Make `held` the unpacked block of the row. Raises BlockingIOError unless the cache has it, or its body to unpack."""
+    """Make `held` the unpacked block of the row.
+
+    Raises BlockingIOError unless the cache has it, or its body to unpack, or the thread's allowance covers reading it.
+    """
     cdef int64_t index
     cdef BlockPointer pointer
     cdef ColumnCursor cursor
@@ -458,6 +462,10 @@ cdef int _hold_block(CFileReader file, uint64_t row, CachedBlock** held, bint un
         cursor = ColumnCursor(file)
         with nogil:
             held[0] = unpacked_open(cursor, pointer, index)
+    elif held[0] == NULL and thread_has_allowance():
+        cursor = ColumnCursor(file)
+        cursor.open_block(pointer, index)       # so that the next call is its second visit
+        held[0] = unpacked_open(cursor, pointer, index)
     if held[0] == NULL or row - unpacked_of(held[0]).first_row >= unpacked_of(held[0]).row_count:
         raise BlockingIOError()
     return 0

@@ -88,6 +88,11 @@ cdef class StoredRows:
             finder = KeyFinder(*self.finder_arguments)
         try:
             return finder.first_row_at_once(key)
+        except BlockingIOError:
+            if not thread_has_allowance():
+                raise
+            finder.keys_index = -1      # its cursor leaves that block
+            return finder.first_row(key)
         finally:
             self.idle = finder
 

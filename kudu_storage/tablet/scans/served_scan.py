@@ -170,6 +170,8 @@ def _few_rows(point: ReadPoint, projection: Projection, selection: Selection, re
         if (keys := selection.keys) is None:
             if (short := _short_range(point, projection, selection)) is None:
                 return None
+            if reads_resident:      # it gets less, because its blocks are also unpacked
+                set_thread_allowance(RESIDENT_BYTES_MAX // 4)
             return short.read(point.view, point.snapshot, reader, _layout(reader), waits=waits)
         if len(keys) > ROWS_MAX:
             return None
@@ -187,8 +189,8 @@ def only_batch(point: ReadPoint, projection: Projection, selection: Selection, f
                waits: bool = False, reads_resident: bool = False) -> Batch | None:
     """Serve a scan of a few rows in one response of at most `size_bytes`, or return None.
 
-    Without `waits`, it reads only MemRowSets and cached blocks, and with `reads_resident` also the blocks of a few keys
-    that are in the kernel's page cache. Raises as ServedScan.next() does.
+    Without `waits`, it reads only MemRowSets and cached blocks, and with `reads_resident` also a few blocks that are
+    in the kernel's page cache. Raises as ServedScan.next() does.
     """
     reader, reads = _reader(point.view.layout, projection, waits), thread_reads()
     if reader is None or (blocks := _few_rows(point, projection, selection, reader, waits, reads_resident)) is None:

@@ -1,8 +1,9 @@
 """Reads a few consecutive rows from MemRowSets and unpacked blocks, without the cursors and the plan of a TabletScan.
 
 Q1  The rows and their order are those of an unordered TabletScan.
-Q2  It gives up with BlockingIOError where that scan does better, and then has cost little. It reads no column's block
-    from a file, so a range that is read only once leaves no unpacked blocks in the cache.
+Q2  It gives up with BlockingIOError where that scan does better, and then has cost little. It reads a column's block
+    from a file only within its thread's allowance (set_thread_allowance()), so a range that is read only once leaves
+    few unpacked blocks in the cache.
 """
 from __future__ import annotations
 
@@ -72,7 +73,7 @@ class ShortRange:
         return blocks
 
     def _row_range(self, rowset: DiskRowSet, layout: RowLayout) -> tuple[int, int]:
-        """As DiskRowSet.row_range(), but raises BlockingIOError where that would read a file."""
+        """As DiskRowSet.row_range(), but raises BlockingIOError where that would wait for a file."""
         rows, first, end = rowset.stored_rows(layout, waits=False), 0, rowset.row_count
         if self.lower is not None and self.lower > rowset.min_key:
             first = rows.first_row_at_once(self.lower)

@@ -1,4 +1,4 @@
-"""Reads by key whose blocks are in the kernel's page cache, but not in the block cache."""
+"""Reads of keys and short ranges whose blocks are in the kernel's page cache, but not in the block cache."""
 import os
 import struct
 from pathlib import Path
@@ -18,13 +18,18 @@ CHANGED = [(row, "changed") for row in range(0, 2000, 300)]
 
 
 @pytest.fixture
-def tablet(tmp_path):
-    """Two overlapping rowsets with REDO files, and a block cache that holds nothing."""
+def cache_bytes():
+    return 1
+
+
+@pytest.fixture
+def tablet(tmp_path, cache_bytes):
+    """Two overlapping rowsets with REDO files and small blocks. By default the block cache holds nothing."""
     builder = client.schema_builder()
-    builder.add_column("id", client.int64, nullable=False).primary_key()
-    builder.add_column("text", client.string)
+    builder.add_column("id", client.int64, nullable=False).primary_key().block_size(1024)
+    builder.add_column("text", client.string).block_size(1024)
     with Tablet.create(tmp_path / "fs", builder.build(), durability="os", maintenance="manual",
-                       block_cache_size=1) as made:
+                       block_cache_size=cache_bytes) as made:
         for kind, rows in (("insert", ROWS[::2]), ("insert", ROWS[1::2]), ("update", CHANGED)):
             write(made, kind, rows)
             made.flush()
@@ -51,17 +56,37 @@ async def bytes_read_by_the_loop(caller, tablet, **fields):
     return thread_reads()[1] - before
 
 
-@in_loop
-async def test_the_event_loop_reads_blocks_that_the_kernel_has(tablet):
+def require_reads_without_waiting(tablet):
     with next(Path(tablet.path).rglob("*.data")).open("rb") as file:
         file.read(1)
         try:
             os.preadv(file.fileno(), [bytearray(1)], 0, os.RWF_NOWAIT)
         except OSError as error:
             pytest.skip(f"this file system cannot read without waiting: {error}")
+
+
+@in_loop
+async def test_the_event_loop_reads_blocks_that_the_kernel_has(tablet):
+    require_reads_without_waiting(tablet)
     async with serving(tablet) as (_, caller):
         assert await bytes_read_by_the_loop(caller, tablet) > 0
         assert await bytes_read_by_the_loop(caller, tablet, cache_blocks=False) == 0
+
+
+@pytest.mark.parametrize("cache_bytes", [1 << 20])
+@in_loop
+async def test_the_event_loop_reads_a_short_range_at_its_first_visit(tablet):
+    require_reads_without_waiting(tablet)
+    rows = list((dict(ROWS) | dict(CHANGED)).items())
+    async with serving(tablet) as (_, caller):
+        await open_files(caller, tablet)
+        before = thread_reads()[1]
+        for first in (20, 290, 1790, 500):
+            request = new_scan(tablet.tablet_id, tablet.schema, 0)
+            request.new_scan_request.column_predicates.add(
+                column="id", range={"lower": struct.pack("<q", first), "upper": struct.pack("<q", first + 200)})
+            assert sorted((await caller.scan(request)).rows) == rows[first:first + 200]
+        assert thread_reads()[1] > before
 
 
 @in_loop
