@@ -1,6 +1,7 @@
 """The memory page: the parts of a server's resident memory, its block cache, and each replica's share."""
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Sequence
 from operator import itemgetter
 from typing import Final
@@ -12,6 +13,7 @@ from consensus.tablet.shared import Shared
 from kudu_storage._native.base import buffer_pool
 from kudu_storage._native.wal import batch
 from kudu_storage.common.limits import MIB
+from kudu_storage.errors import TabletClosed
 from kudu_storage.rpc.server import ServerConnection
 from kudu_storage.tablet.stores.rows import TabletRows
 
@@ -24,7 +26,8 @@ def memory_sections(site: Site, shared: Shared, replicas: Sequence[ReplicaView],
     for seen in paced(replicas):
         if seen.tablet is not None:
             log = seen.tablet.store.log.writer.state
-            untouched_bytes += _untouched_bytes(seen.tablet.rows)
+            with contextlib.suppress(TabletClosed):
+                untouched_bytes += _untouched_bytes(seen.tablet.rows)
             rows.append({**seen.names, "unflushed_bytes": seen.tablet.rows.memory_bytes,
                          "log_cache_bytes": log["cache_bytes"], "log_queue_bytes": log["queued_bytes"]})
     totals = {name: sum(row[name] for row in rows) for name in ("unflushed_bytes", "log_cache_bytes")}

@@ -55,7 +55,8 @@ class ProcessPages:
         pending = self._site.ask_each(self._connections, attrgetter("pending_calls"))
         yield Entity("server", {"uuid": self._base.uuid}, {
             "start_time_seconds": self._started_at, "cpu_seconds_total": time.process_time(),
-            "resident_bytes": resident_bytes(), "rows_memory_bytes": scheduler.used_bytes,
+            "resident_bytes": resident_bytes(), "memory_limit_bytes": self._base.memory.limit_bytes,
+            "rows_memory_bytes": scheduler.used_bytes,
             "rows_memory_limit_bytes": scheduler.memory_budget_bytes, "connections": len(pending),
             "running_calls": sum(pending), "out_of_space": self._base.space.shortage is not None})
         yield _disk_entity(self._base.roots.wal_root, "wal", {})

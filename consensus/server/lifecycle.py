@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from typing import Any, Self
 
 from consensus.server.base import ServerBase
@@ -50,7 +50,8 @@ class Server(ABC):
         The memory limit then covers the whole process, and the server tunes malloc. Call it before `start()`, and
         before the process starts a thread.
         """
-        self._base.memory.process = ProcessMemory()
+        with suppress(OSError):     # without /proc, the limit covers only unflushed rows and the block cache
+            self._base.memory.process = ProcessMemory()
 
     def pages(self) -> Any:
         """Return the web pages and metrics as an ASGI app, which another app can mount.

@@ -144,7 +144,7 @@ class MemoryLimit:
         now = asyncio.get_running_loop().time
         sizes, idle_at, trim_at = (0, 0), 0.0, 0.0
         while True:
-            self.gate.forget_answered()
+            self.gate.forget_finished()
             before, sizes = sizes, (process.resident_bytes() // MIB, self._scheduler.used_bytes // MIB)
             if sizes != before:
                 idle_at = now() + _IDLE_AFTER_S

@@ -2,7 +2,7 @@
 
 G1  A write that finds no memory is held until a flush frees some, which takes less time than a client's backoff. It is
     rejected once it has waited too long, or if too many are held.
-G2  A large write reserves memory until it is answered, and a new scan until it has its first batch. So requests that
+G2  A large write reserves memory until its response, and a new scan until it has its first batch. So requests that
     arrive together are not all promised the same free memory. A write that cannot commit loses its reservation.
 G3  The first scan in the queue takes its memory from the budget of unflushed rows, which starts flushes.
 G4  Nothing is locked out by memory that no flush can free: rows keep a minimum budget, and so do scans.
@@ -104,14 +104,14 @@ class MemoryGate:
         self._timer = self._timer or loop.call_later(POLL_S, self._retry_held)
         return True
 
-    def forget_answered(self) -> None:
-        """End the reservations of writes that are answered or stuck (G2), and let go of their requests."""
+    def forget_finished(self) -> None:
+        """End the reservations of writes that have their response or are stuck (G2), and drop their requests."""
         now, writes = asyncio.get_running_loop().time(), self._writes
         self._writes = deque(write for write in writes if not write.request.answered and write.until > now)
         self._write_bytes = _WRITE_GROWTH * sum(write.request.size_bytes for write in self._writes)
 
     def _has_room(self) -> bool:
-        self.forget_answered()
+        self.forget_finished()
         return not self._scheduler.is_full \
             and self._scheduler.used_bytes + self._write_bytes < self._scheduler.memory_budget_bytes
 

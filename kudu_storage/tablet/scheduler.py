@@ -640,7 +640,7 @@ class Scheduler:
     def _wake(self) -> None:
         self._woken = True
         self._condition.notify_all()
-        if self._flusher is None and not self._stopped and self._is_flush_blocked():
+        if self._flusher is None and self._threads and not self._stopped and self._is_flush_blocked():
             flusher = threading.Thread(target=self._flush, name="kudu-storage-flush", daemon=True)
             with contextlib.suppress(RuntimeError):     # no thread can be started just now
                 flusher.start()

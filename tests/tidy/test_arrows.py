@@ -56,12 +56,16 @@ ARROWS = {
 }
 # What consensus/ takes from native modules itself, because no storage or network package offers it.
 NATIVE_IN_CONSENSUS = {
+    "base.arena": "the spare chunks of rows, which the memory limit sizes",
+    "base.buffer_pool": "the buffers that are kept, which the memory limit sizes",
     "base.crc32c": "checksums of snapshots and of what is copied",
     "base.follow_ups": "work that a callback of the loop leaves for its own end",
+    "base.heap": "the allocators of a server's own process",
     "base.loop_time": "the loop's clock without a call of Python",
     "base.timer_wheel": "the deadlines of proposals",
     "messages.consensus_fields": "fields of requests between replicas",
     "messages.consensus_ops": "operations in these requests, as slices",
+    "wal.batch": "the buffers that logs keep, for the memory page",
     "wal.entries": "entries that the state machine is given",
     "wal.operations": "operations in a log's batches, as slices",
     "wal.writer": "tokens of what is appended",

@@ -37,11 +37,24 @@ cdef int64_t _spare_count = 0
 cdef int64_t _grown_bytes = 0
 
 
-cdef uint8_t* _map(size_t size, bint is_first) noexcept nogil:
-    """Map chunks at a multiple of their size, as huge pages need. NULL: out of memory."""
-    cdef uint8_t* area = <uint8_t*> mmap(NULL, size + ARENA_CHUNK_BYTES, PROT_READ | PROT_WRITE,
-                                         MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)
-    if area == MAP_FAILED:
+cdef uint8_t* _map(size_t size) noexcept nogil:
+    """NULL: out of memory."""
+    cdef void* memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)
+    return NULL if memory == MAP_FAILED else <uint8_t*> memory
+
+
+cdef uint8_t* _map_first(size_t size) noexcept nogil:
+    """Map the first chunk of an arena, of which a small store touches few pages."""
+    cdef uint8_t* memory = _map(size)
+    if memory != NULL:
+        kudu_advise_huge(memory, size, False)
+    return memory
+
+
+cdef uint8_t* _map_resident(size_t size) noexcept nogil:
+    """Map chunks with all their pages, at a multiple of their size, as huge pages need."""
+    cdef uint8_t* area = _map(size + ARENA_CHUNK_BYTES)
+    if area == NULL:
         return NULL
     # The highest start that fits joins the mapping before this one, and a process may have only so many.
     cdef size_t after = <uintptr_t> area % ARENA_CHUNK_BYTES
@@ -49,9 +62,6 @@ cdef uint8_t* _map(size_t size, bint is_first) noexcept nogil:
     munmap(area, ARENA_CHUNK_BYTES - after)
     if after:
         munmap(memory + size, after)
-    if is_first:        # a small store touches few of its pages
-        kudu_advise_huge(memory, size, False)
-        return memory
     # Where memory is fragmented, the kernel compacts it for a huge page. That pays only for a chunk that is reused.
     if kudu_load(&_recycled_count):
         kudu_advise_huge(memory, size, True)
@@ -88,7 +98,7 @@ def make_spare_chunks():
     cdef void* memory
     with nogil:
         for _ in range(CHUNKS_AHEAD - kudu_load(&_spare_count)):
-            memory = _map(ARENA_CHUNK_BYTES, False)
+            memory = _map_resident(ARENA_CHUNK_BYTES)
             if memory != NULL:
                 _give_spare(memory, CHUNKS_AHEAD)
 
@@ -119,8 +129,10 @@ def grown_bytes():
 
 cdef void* _take_chunks(size_t pieces, bint is_first) noexcept nogil:
     """NULL: out of memory."""
-    cdef void* memory = _take_spare() if pieces == 1 and not is_first else NULL
-    return memory if memory != NULL else _map(pieces << ARENA_CHUNK_SHIFT, is_first)
+    if is_first:
+        return _map_first(pieces << ARENA_CHUNK_SHIFT)
+    cdef void* memory = _take_spare() if pieces == 1 else NULL
+    return memory if memory != NULL else _map_resident(pieces << ARENA_CHUNK_SHIFT)
 
 
 cdef inline int64_t _grown(const Arena* arena) noexcept nogil:
