@@ -67,10 +67,7 @@ class _Item:
     placed: Placed
     units: int
     value: float
-
-    @property
-    def density(self) -> float:
-        return self.value / self.units
+    density: float      # value for each unit
 
 
 @dataclass(slots=True)
@@ -103,7 +100,8 @@ def pick_rowsets(rowsets: Sequence[RowSetFacts], policy: CompactionPolicy | None
 
 def _item(placed: Placed, policy: CompactionPolicy) -> _Item:
     smallness = max(0.0, 1 - placed.rowset.disk_bytes / policy.target_rowset_bytes)
-    return _Item(placed, policy.units_of(placed.rowset), placed.width + SMALL_ROWSET_WEIGHT * smallness)
+    units, value = policy.units_of(placed.rowset), placed.width + SMALL_ROWSET_WEIGHT * smallness
+    return _Item(placed, units, value, value / units)
 
 
 def _candidates(left: _Item, by_max: Sequence[_Item]) -> list[_Item]:
@@ -123,6 +121,8 @@ def _quick_pass(left: _Item, candidates: Sequence[_Item], budget: int, best: _Be
     densest: list[tuple[float, int]] = []       # a heap, least dense first; one item more than fits, at most
     units, value, high, upper = 0, 0.0, left.placed.high, 0.0
     for index, item in enumerate(candidates):
+        if units >= budget and item.density <= densest[0][0]:
+            continue        # It would displace nothing, and only widen the union. In a large tablet, most end here.
         high = max(high, item.placed.high)
         heapq.heappush(densest, (item.density, index))
         units += item.units
