@@ -30,8 +30,9 @@ from kudu_storage.table.operations import KINDS
 from kudu_storage.table.outcomes import WriteReport
 
 _Result = TypeVar("_Result")
-# Size of a batch before it is split by tablet: large enough that each tablet's request is worth its round trip.
-BATCH_BYTES: Final = 4 * MIB
+# The size of a batch before it is split by tablet, as in Kudu's C++ client. A server passes over a large tablet's bloom
+# filters once for each request, so larger requests cost it less for each row.
+BATCH_BYTES: Final = 7 * MIB
 IN_FLIGHT_MAX: Final = 3
 
 
