@@ -31,6 +31,7 @@ cdef enum:
     DIFF_ROWS_MIN = 1024                # of a diff scan's block that is handed on
     PREFIX_BYTES = 8
     PICKS_MAX = 128                     # that are copied together
+    PICKED_BYTES_MAX = 256 << 10        # with large cells there are fewer, so that a block ends near BINARY_BYTES_MAX
     WINS_BEFORE_RUN = 4                 # after so many wins in a row, the source's whole run is looked for
 
 cdef enum Step:
@@ -48,6 +49,7 @@ cdef struct MergeSource:
     const BlockBuffers* block           # NULL: not begun, or ended
     int64_t row                         # the next one
     int64_t row_count
+    int64_t row_bytes_max               # no row of the block has more bytes in binary cells
     # The keys of the block's rows. A source that is not begun has one key, its lower bound.
     ByteBuffer prefixes                 # uint64_t each: the first bytes of the encoded key, big-endian, padded with zeros
     ByteBuffer keys                     # encoded, back to back; not used if prefixes are whole keys
@@ -198,6 +200,19 @@ cdef int64_t _first_out_of_order(BlockMerge self, const MergeSource* source) noe
 
 
 # -- copying -----------------------------------------------------------------------------------------------------------
+cdef int64_t _row_bytes_max(const BlockBuffers* block) noexcept nogil:
+    cdef int64_t total = 0, row
+    cdef int32_t i, longest
+    cdef const int32_t* offsets
+    for i in range(block.column_count):
+        if block.columns[i].kind != KIND_FIXED:
+            offsets, longest = block.columns[i].offsets, 0
+            for row in range(block.row_count):
+                longest = max(longest, offsets[row + 1] - offsets[row])
+            total += longest
+    return total
+
+
 cdef void _copy_nulls(const Pick* picks, int32_t pick_count, int32_t column, ColumnBuffers* out, int64_t at) noexcept nogil:
     cdef const ColumnBuffers* base
     cdef int32_t i, row
@@ -401,13 +416,15 @@ cdef class BlockMerge:
         source.block = block.buffers
         source.row_count = block.buffers.row_count
         with nogil:
+            source.row_bytes_max = _row_bytes_max(source.block)
             status = _read_keys(self, source)
             if status == 0:
                 disorder = _first_out_of_order(self, source)
         if status:
             raise MemoryError()
         if disorder:
-            raise Contradiction(f"the rows of a rowset are not in key order at key {self._key_text(disorder)}",
+            key = self._key_text(disorder)
+            raise Contradiction(f"the rows of a rowset are not in key order at key {key}",
                                 advice="another replica of the tablet")
         return 0
 
@@ -448,8 +465,9 @@ cdef class BlockMerge:
                 elif step == STEP_MEMORY:
                     raise MemoryError()
                 else:
-                    raise Contradiction(f"the row with key {self._key_text(self.sources[self.wanted].row)} is live in two "
-                                        "rowsets", advice="another replica of the tablet")
+                    key = self._key_text(self.sources[self.wanted].row)
+                    raise Contradiction(f"the row with key {key} is live in two rowsets",
+                                        advice="another replica of the tablet")
         finally:
             block_release(out)
 
@@ -560,10 +578,10 @@ cdef int64_t _run_length(BlockMerge self, int64_t winner, int64_t limit) noexcep
 cdef bint _pick_rows(BlockMerge self, int64_t room) noexcept nogil:
     """Pick up to `room` rows. Returns False if it stopped at a source that is used up, not begun or tied."""
     cdef Player winner = self.winner
-    cdef int64_t count, wins = 0, last = -1
+    cdef int64_t count, wins = 0, last = -1, binary_bytes = 0
     cdef MergeSource* source
     self.pick_count = 0
-    while room and self.pick_count < PICKS_MAX:
+    while room and self.pick_count < PICKS_MAX and binary_bytes <= PICKED_BYTES_MAX:
         source = &self.sources[winner.source]
         if source.is_tied or not source.begun:
             return False
@@ -573,6 +591,7 @@ cdef bint _pick_rows(BlockMerge self, int64_t room) noexcept nogil:
         self.picks[self.pick_count] = Pick(source.block.columns, <int32_t> source.row, <int32_t> count)
         self.pick_count += 1
         room -= count
+        binary_bytes += count * source.row_bytes_max
         source.row += count
         if source.row == source.row_count:
             return False

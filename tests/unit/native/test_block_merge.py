@@ -85,6 +85,14 @@ def test_a_second_row_of_a_key_is_found_within_a_run(key: int) -> None:
         list(BlockMerge([in_blocks(schema, own, 100) for own in sources], schema, [0], 500))
 
 
+def test_a_block_of_large_cells_ends_near_its_size_limit() -> None:
+    schema = Schema((column("k", "INT64", is_key=True, nullable=False), column("v", "BINARY")))
+    sources = [[(key, bytes(1 << 20)) for key in range(first, 12, 2)] for first in (0, 1)]
+    merged = BlockMerge([in_blocks(schema, own, 100) for own in sources], schema, [0], 500)
+    row_counts = [len(block) for block in merged]
+    assert sum(row_counts) == 12 and max(row_counts) <= 5
+
+
 def test_a_source_is_not_begun_before_its_turn() -> None:
     begun = []
 
