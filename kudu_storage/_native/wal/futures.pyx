@@ -61,7 +61,8 @@ cdef class Waiters:
                 raise LogClosed("the log is closed")
             if queue is None or queue.loop is not loop:
                 queue = self._bind(loop, writer)
-            if not queue.tokens and _arm(writer, token):        # F1
+            # Also if the queue has tokens: a KeyboardInterrupt may have cut off the callback that would have kept F1.
+            if _arm(writer, token):
                 return None
             queue.tokens.append(token)
             queue.futures.append(future)

@@ -163,6 +163,27 @@ def test_a_task_that_exits_the_loop_leaves_the_rest_of_its_group_to_the_next_run
         assert (tasks[0].result(), type(tasks[1].exception()), tasks[2].result()) == (1, SystemExit, 3)
 
 
+def test_an_interrupted_wake_up_is_repaired_by_the_next_await(tmp_path, monkeypatch):
+    def interrupted(fd):
+        monkeypatch.undo()
+        os.eventfd_read(fd)
+        raise KeyboardInterrupt
+
+    async def held_append():
+        disk.hold("write")
+        asyncio.get_running_loop().call_soon(disk.release)
+        return await log.append(b"x")
+
+    disk = RecordingDisk()
+    with Log.open(tmp_path, create=True, disk=disk) as log, contextlib.closing(asyncio.new_event_loop()) as loop:
+        monkeypatch.setattr(os, "eventfd_read", interrupted)
+        first = loop.create_task(held_append())
+        with pytest.raises(KeyboardInterrupt):
+            loop.run_forever()
+        loop.run_until_complete(asyncio.wait_for(asyncio.gather(first, loop.create_task(held_append())), DEADLINE_S))
+        assert log.last.index == 2
+
+
 def test_a_log_serves_one_loop_after_the_other(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         tokens = []
