@@ -146,7 +146,7 @@ def run_kills(cluster: LocalCluster, count: int, seconds: int, threads: int) -> 
             rows = rows.take(list(range(0, len(rows), len(rows) // 20)))        # some of each tablet
             table.upsert_arrow(rows)
             wait_for("YCSB to begin", lambda: "Maximum execution time specified" in path.read_text())
-            last_s = time.monotonic() + seconds - 1
+            last_s = time.monotonic() + seconds - 2
             time.sleep(WARM_UP_S)
             while len(killed_ms) < count and time.monotonic() < last_s:
                 leader = cluster.leader(TABLE, len(killed_ms) % COMMON["kudu_pre_split_num_tablets"])
@@ -172,7 +172,7 @@ def print_kills(engine: str, cluster: LocalCluster, count: int, seconds: int, th
     gaps_s: dict[str, list[float]] = {"YCSB": [], "our client": []}
     failed = 0
     while left := count - len(gaps_s["YCSB"]):
-        of_ycsb, of_client, newly_failed = run_kills(cluster, left, min(seconds, WARM_UP_S + 2 + left), threads)
+        of_ycsb, of_client, newly_failed = run_kills(cluster, left, min(seconds, WARM_UP_S + 3 + left), threads)
         gaps_s["YCSB"] += of_ycsb
         gaps_s["our client"] += of_client
         failed += newly_failed
