@@ -37,8 +37,8 @@ _NO_LIMIT: Final = 1 << 62
 _BUSY_INTERVAL_S: Final = 0.02
 _IDLE_INTERVAL_S: Final = 1.0
 _IDLE_AFTER_S: Final = 3.0              # without a change in size
-_TRIM_INTERVAL_S: Final = 0.1
-_TRIM_TIME_SHARE: Final = 0.05
+_TRIM_INTERVAL_S: Final = 0.25
+_TRIM_TIME_SHARE: Final = 0.005
 _log = logging.getLogger(__name__)
 
 
@@ -91,8 +91,7 @@ class MemoryLimit:
         assert self.process is not None
         cached = 0 if self._shared is None else self._shared.cache.stats()["bytes"]
         spare = arena.spare_bytes()
-        target = self.limit_bytes - max(int(self.limit_bytes * _MARGIN_SHARE), _MARGIN_BYTES_MIN)
-        free = target - self.process.resident_bytes() - (self.cache_bytes - cached)
+        free = self.limit_bytes - self._margin_bytes - self.process.resident_bytes() - (self.cache_bytes - cached)
         if spare and free < self.gate.scan_bytes:
             arena.drop_spare_chunks(self.gate.scan_bytes - free)
         return free + spare
@@ -103,6 +102,10 @@ class MemoryLimit:
         """The most rowsets that a compaction may read at once, in an eighth of the limit. 0: there is no limit."""
         limit = self._process_limit()
         return limit and max(4, limit // 8 // _MERGE_INPUT_BYTES)
+
+    @property
+    def _margin_bytes(self) -> int:
+        return max(int(self.limit_bytes * _MARGIN_SHARE), _MARGIN_BYTES_MIN)
 
     def _process_limit(self) -> int:
         limit: int = self._flags["memory_limit_hard_bytes"]
@@ -142,22 +145,24 @@ class MemoryLimit:
     async def _run(self, process: ProcessMemory) -> None:
         """Notice what grows without a request, such as a compaction, and give back what is no longer used."""
         now = asyncio.get_running_loop().time
-        sizes, idle_at, trim_at = (0, 0), 0.0, 0.0
+        sizes, is_idle, idle_at, trimmed_at, pause_s = (0, 0), False, 0.0, 0.0, 0.0
         while True:
             self.gate.forget_finished()
             before, sizes = sizes, (process.resident_bytes() // MIB, self._scheduler.used_bytes // MIB)
             if sizes != before:
                 idle_at = now() + _IDLE_AFTER_S
-            is_idle = now() >= idle_at
+            was_idle, is_idle = is_idle, now() >= idle_at
             if is_idle:
                 arena.drop_spare_chunks()
             is_tight = bool(self.limit_bytes) and sizes[0] * MIB + self.gate.scan_bytes > self.limit_bytes // 2
             if is_tight:
                 self._scheduler.recount()
-            if not is_idle and now() >= trim_at:
+            # Trimming locks malloc's heaps, so it is rare unless the process has used up half of its margin.
+            is_urgent = sizes[0] * MIB > self.limit_bytes - self._margin_bytes // 2
+            if not was_idle and (is_idle or (is_tight and now() >= trimmed_at + pause_s / (10 if is_urgent else 1))):
                 with contextlib.suppress(RuntimeError, MemoryError):        # no thread can be started just now
                     took_s = await asyncio.to_thread(self._trim, process)
-                    trim_at = now() + max(_TRIM_INTERVAL_S, took_s / _TRIM_TIME_SHARE)
+                    trimmed_at, pause_s = now(), max(_TRIM_INTERVAL_S, took_s / _TRIM_TIME_SHARE)
             await asyncio.sleep(_BUSY_INTERVAL_S if is_tight and not is_idle else _IDLE_INTERVAL_S)
 
     def _trim(self, process: ProcessMemory) -> float:
@@ -165,6 +170,6 @@ class MemoryLimit:
         """
         began = time.thread_time()
         usage, limit = process.usage(), self.limit_bytes or _NO_LIMIT
-        if usage.slack > min(limit // 16, _SLACK_BYTES_MAX) or usage.resident > limit:
+        if usage.slack > min(limit // 16, _SLACK_BYTES_MAX) or usage.resident > limit - self._margin_bytes // 2:
             heap.trim_malloc()
         return time.thread_time() - began

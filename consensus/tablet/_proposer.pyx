@@ -103,6 +103,8 @@ cdef class ProposerBase:
     cdef readonly dict _in_flight
     cdef readonly int64_t memory_rejections, backlog_rejections
     cdef public object _admission
+    cdef int64_t held_count     # writes that wait for memory
+    cdef bint is_admitted       # the write in hand has waited, and got its memory
     cdef object results, scheduler, clock, shared
 
     def __init__(self, shared, store, MemberBase member not None):
@@ -131,7 +133,8 @@ cdef class ProposerBase:
             return 0
         if self.shared.space_shortage is not None:
             raise responses.throttled(f"rejecting write request: {self.shared.space_shortage}")
-        if (self.scheduler.is_full or request.size_bytes >= LARGE_BYTES) and self.waits_for_memory(write, request):
+        if (self.scheduler.is_full or self.held_count or request.size_bytes >= LARGE_BYTES) \
+                and self.waits_for_memory(write, request):
             return 0
         unfit = self._admission.check(write)
         if unfit is not None:
@@ -160,14 +163,29 @@ cdef class ProposerBase:
         return True
 
     cdef bint waits_for_memory(self, write, Request request) except -1:
-        """Whether the write is held until there is memory for it (memory_gate.G1). Raises if it is rejected."""
+        """Whether the write is held for memory, or behind one that is (memory_gate.G1). Raises if it is rejected."""
         gate = self.shared.memory
-        if gate.admit_write(request):
+        if self.is_admitted or (not self.held_count and gate.admit_write(request)):
             return False
-        if not gate.hold_write(request, partial(self.write, write, request)):
-            self.memory_rejections += 1
-            raise responses.throttled("rejecting write request: soft memory limit exceeded")
+        if not gate.hold_write(request, partial(self._settle, write, request)):
+            raise self.memory_refusal()
+        self.held_count += 1
         return True
+
+    def _settle(self, write, Request request not None, bint is_admitted):
+        self.held_count -= 1
+        if not is_admitted:
+            responses.refuse_write(request, self.memory_refusal())
+            return
+        self.is_admitted = True
+        try:
+            self.write(write, request)
+        finally:
+            self.is_admitted = False
+
+    cdef object memory_refusal(self):
+        self.memory_rejections += 1
+        return responses.throttled("rejecting write request: soft memory limit exceeded")
 
     cdef int check_request(self, write, int consistency) except -1:
         """Make the checks that do not depend on the tablet's rows."""

@@ -4,7 +4,8 @@ M1  One batch is applied at a time, so operations are applied in order. Rows nee
     operation is decided when it is applied, identically on every replica.
 M2  Nothing is prepared before an operation is committed, so one that is replaced leaves no trace (R16).
 M3  While memory is at its limit a follower applies nothing. It keeps acknowledging, since its log has the operations.
-    A new leader applies that backlog at the same pace, if the limit covers the process.
+    A new leader applies that backlog at the same pace, if the limit covers the process. If flushes stall, it applies
+    the rest at once: its tablet would otherwise be unreadable.
 The per-batch code is in _machine.pyx. Runs on one loop's thread, except for the two methods that say otherwise.
 """
 from __future__ import annotations
@@ -25,6 +26,7 @@ from kudu_storage.tablet.writes.sole_leader import WEIGH_EVERY_BYTES
 
 # How often a follower checks whether a flush has freed memory.
 MEMORY_POLL_S: Final = 0.05
+BACKLOG_STALL_S: Final = 3.0
 # Rows take several times more memory than log bytes. The unreported usage of all tablets must stay a small part of the
 # memory limit, so each reports this many times while it fills its share.
 REPORTS_PER_SHARE: Final = 64
@@ -52,6 +54,8 @@ class TabletMachine(MachineBase):
         self._store = store
         self.recovered_index = store.log.last.index     # the last operation found at bootstrap that was not replaced
         self.memory_wait_count = 0
+        self._stalled_at, self._stalled_since = (0, 0), 0.0     # a term's first index and the applied one; since when
+        self._unpaced_index = 0         # the first index of a term whose backlog no longer waits for flushes
         self._report_usage = weigh
         self._report_at_bytes = REPORT_EVERY_BYTES_MIN
 
@@ -66,8 +70,14 @@ class TabletMachine(MachineBase):
     def _has_backlog(self, leader: Member) -> bool:
         """Return whether a leader has operations of earlier terms left, for which it can await flushes (M3)."""
         lead, shared = leader.raft.state.leadership, self._shared
-        return (lead is not None and self.applied + 1 < lead.first_index and shared.memory.process is not None
-                and shared.scheduler.policy.enabled)
+        if lead is None or self.applied + 1 >= lead.first_index or shared.memory.process is None \
+                or not shared.scheduler.policy.enabled or self._unpaced_index == lead.first_index:
+            return False
+        if self._stalled_at != (place := (lead.first_index, self.applied)):
+            self._stalled_at, self._stalled_since = place, shared.loop.time()
+        if shared.loop.time() >= self._stalled_since + BACKLOG_STALL_S:
+            self._unpaced_index = lead.first_index
+        return True
 
     def _wait_for_memory(self) -> None:
         """Empty the log cache and retry later: a follower applies nothing while memory is at its budget (M3)."""

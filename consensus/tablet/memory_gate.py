@@ -1,7 +1,7 @@
 """Admits a server's writes and new scans while there is memory for them. Runs on one loop's thread.
 
 G1  A write that finds no memory is held until a flush frees some, which takes less time than a client's backoff. It is
-    rejected once it has waited too long, or if too many are held.
+    rejected once it has waited too long, or if too many are held. Held writes keep their order.
 G2  A large write reserves memory until its response, and a new scan until it has its first batch. So requests that
     arrive together are not all promised the same free memory. A write that cannot commit loses its reservation.
 G3  The first scan in the queue takes its memory from the budget of unflushed rows, which starts flushes.
@@ -26,7 +26,6 @@ LARGE_WRITE_BYTES: Final = 64 * KIB
 _RESERVATION_S: Final = 2.0
 _WRITE_GROWTH: Final = 2            # a request becomes a log entry and rows
 _HELD_BYTES_MIN: Final = 8 * MIB
-_SCANS_BYTES_MIN: Final = 32 * MIB  # G4
 _BATCH_BYTES_MIN: Final = 256 * KIB
 
 
@@ -41,8 +40,8 @@ class Process(Protocol):
 
 
 class _Held(NamedTuple):
-    retry: Callable[[], None]
-    size_bytes: int
+    request: Request
+    settle: Callable[[bool], None]
     until: float
 
 
@@ -53,10 +52,11 @@ class _Reserved(NamedTuple):
 
 @dataclass(slots=True)
 class ScanGrant:
-    """The memory that a scan was admitted with, and how much of that it has yet to allocate."""
+    """The admission of a scan: its part of the share of all scans, and the memory that it has yet to allocate."""
 
-    size_bytes: int
+    counted_bytes: int
     reserved_bytes: int
+    is_large: bool
 
 
 class MemoryGate:
@@ -75,7 +75,7 @@ class MemoryGate:
         self._timer: asyncio.TimerHandle | None = None
         self._writes: deque[_Reserved] = deque()
         self._write_bytes = 0
-        self._granted_bytes = 0
+        self._granted_bytes = {False: 0, True: 0}       # by whether the scans are large
         self._scan_queue = asyncio.Lock()
 
     # -- writes --------------------------------------------------------------------------------------------------------
@@ -85,23 +85,25 @@ class MemoryGate:
         if self.process is None or request.size_bytes < LARGE_WRITE_BYTES:
             return not self._scheduler.is_full
         self._scheduler.recount()
-        if not self._has_room():
+        self.forget_finished()
+        if self._scheduler.used_bytes + self._write_bytes >= self._scheduler.memory_budget_bytes:
             return False
         self._writes.append(_Reserved(request, asyncio.get_running_loop().time() + _RESERVATION_S))
         self._write_bytes += _WRITE_GROWTH * request.size_bytes
         return True
 
-    def hold_write(self, request: Request, retry: Callable[[], None]) -> bool:
-        """Call `retry` later for a write that was not admitted. Returns False if it must be rejected instead (G1)."""
-        loop = asyncio.get_running_loop()
-        hold_s = HOLD_S if request.deadline is None else min(HOLD_S, (request.deadline - request.received) / 2)
+    def hold_write(self, request: Request, settle: Callable[[bool], None]) -> bool:
+        """Queue a write behind those that are held (G1). Returns False if it must be rejected instead.
+
+        `settle` is called later with whether the write was admitted.
+        """
         held_bytes_max = max(_HELD_BYTES_MIN, 0 if self.process is None else self.process.limit_bytes // 32)
-        if loop.time() >= request.received + hold_s or self._held_bytes >= held_bytes_max \
-                or (self._scheduler.is_full and not self._scheduler.policy.enabled):
+        if self._held_bytes >= held_bytes_max or (self._scheduler.is_full and not self._scheduler.policy.enabled):
             return False
-        self._held.append(_Held(retry, request.size_bytes, request.received + hold_s))
+        hold_s = HOLD_S if request.deadline is None else min(HOLD_S, (request.deadline - request.received) / 2)
+        self._held.append(_Held(request, settle, request.received + hold_s))
         self._held_bytes += request.size_bytes
-        self._timer = self._timer or loop.call_later(POLL_S, self._retry_held)
+        self._timer = self._timer or asyncio.get_running_loop().call_later(POLL_S, self._settle_held)
         return True
 
     def forget_finished(self) -> None:
@@ -110,37 +112,35 @@ class MemoryGate:
         self._writes = deque(write for write in writes if not write.request.answered and write.until > now)
         self._write_bytes = _WRITE_GROWTH * sum(write.request.size_bytes for write in self._writes)
 
-    def _has_room(self) -> bool:
-        self.forget_finished()
-        return not self._scheduler.is_full \
-            and self._scheduler.used_bytes + self._write_bytes < self._scheduler.memory_budget_bytes
-
-    def _retry_held(self) -> None:
+    def _settle_held(self) -> None:
         loop, self._timer = asyncio.get_running_loop(), None
         if self.process is not None:
             self._scheduler.recount()
-        for _ in range(len(self._held)):
-            if self._held[0].until > loop.time() and not self._has_room():
-                break
+        while self._held and ((admitted := self.admit_write(self._held[0].request))
+                              or self._held[0].until <= loop.time()):
             held = self._held.popleft()
-            self._held_bytes -= held.size_bytes
-            held.retry()
+            self._held_bytes -= held.request.size_bytes
+            held.settle(admitted)
         if self._held:
-            self._timer = self._timer or loop.call_later(POLL_S, self._retry_held)
+            self._timer = self._timer or loop.call_later(POLL_S, self._settle_held)
 
     # -- scans ---------------------------------------------------------------------------------------------------------
-    async def admit_scan(self, size_bytes: int, timeout_s: float) -> ScanGrant | None:
-        """Wait for memory for a scan that is expected to hold `size_bytes`. Returns None if there was none in time."""
+    async def admit_scan(self, size_bytes: int, timeout_s: float, *, at_last: bool = False) -> ScanGrant | None:
+        """Wait for memory for a scan that is expected to hold `size_bytes`. Returns None if there was none in time.
+
+        With `at_last`, the scan is admitted then all the same.
+        """
         if not self._scan_fits(size_bytes):
             try:
                 async with asyncio.timeout(timeout_s), self._scan_queue:
                     await self._wait_for_scan(size_bytes)
             except TimeoutError:
-                if not self._is_within(_SCANS_BYTES_MIN, size_bytes):
+                if not at_last and not self._is_within_minimum(size_bytes):
                     return None
+        grant = ScanGrant(self._counted_bytes(size_bytes), size_bytes, size_bytes > self._small_scans_bytes)
         self.scan_bytes += size_bytes
-        self._granted_bytes += size_bytes
-        return ScanGrant(size_bytes, size_bytes)
+        self._granted_bytes[grant.is_large] += grant.counted_bytes
+        return grant
 
     def scan_started(self, grant: ScanGrant) -> None:
         """End the reservation of a scan that has allocated its memory (G2). Idempotent."""
@@ -149,7 +149,7 @@ class MemoryGate:
 
     def scan_ended(self, grant: ScanGrant) -> None:
         self.scan_started(grant)
-        self._granted_bytes -= grant.size_bytes
+        self._granted_bytes[grant.is_large] -= grant.counted_bytes
 
     def batch_bytes(self, wanted_bytes: int, scanner_count: int) -> int:
         """Return the size of a scan's next batch. Each scanner has up to two, and all share a sixteenth of the limit.
@@ -160,26 +160,38 @@ class MemoryGate:
 
     async def _wait_for_scan(self, size_bytes: int) -> None:
         while not self._scan_fits(size_bytes):
-            wanted_bytes = size_bytes if self._is_within_share(size_bytes) else 0
+            is_next = self._is_within_share(size_bytes) or self._is_within_minimum(size_bytes)
+            wanted_bytes = size_bytes if is_next else 0
             self.scan_bytes += wanted_bytes
             try:
                 self._scheduler.recount()
                 await asyncio.sleep(POLL_S)
-                if not self._scheduler.is_short and self._is_within(_SCANS_BYTES_MIN, size_bytes):
+                if is_next and not self._scheduler.is_short and self._is_within_minimum(size_bytes):
                     return      # no flush is going to free more
             finally:
                 self.scan_bytes -= wanted_bytes
 
     def _scan_fits(self, size_bytes: int) -> bool:
-        if self.process is None or size_bytes + self._granted_bytes <= self.process.limit_bytes // 32:
+        if self.process is None or size_bytes + sum(self._granted_bytes.values()) <= self.process.limit_bytes // 32:
             return True
         return (self._is_within_share(size_bytes)
                 and size_bytes + self.scan_bytes + self._write_bytes <= self.process.free_bytes())
 
+    def _counted_bytes(self, size_bytes: int) -> int:
+        """One scan counts as at most half of the share of scans, so that it never excludes all others."""
+        return size_bytes if self.process is None else min(size_bytes, self.process.limit_bytes // 4)
+
     def _is_within_share(self, size_bytes: int) -> bool:
         """Scanners leave half of the limit to everything else."""
-        return self.process is None or self._is_within(self.process.limit_bytes // 2, size_bytes)
+        total_bytes = sum(self._granted_bytes.values()) + self._counted_bytes(size_bytes)
+        return self.process is None or total_bytes <= self.process.limit_bytes // 2
 
-    def _is_within(self, bytes_max: int, size_bytes: int) -> bool:
-        """Return whether all scans stay within `bytes_max` with a new one. A single scan may have any size (G4)."""
-        return not self._granted_bytes or self._granted_bytes + size_bytes <= bytes_max
+    @property
+    def _small_scans_bytes(self) -> int:
+        return 0 if self.process is None else self.process.limit_bytes // 16
+
+    def _is_within_minimum(self, size_bytes: int) -> bool:
+        """Small scans always get a sixteenth of the limit, and one larger scan what it needs (G4)."""
+        if size_bytes > self._small_scans_bytes:
+            return not self._granted_bytes[True]
+        return self._granted_bytes[False] + size_bytes <= self._small_scans_bytes

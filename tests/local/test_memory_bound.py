@@ -14,8 +14,8 @@ import kudu_storage.client as kudu
 from consensus.local import LocalCluster
 from kudu_storage.common.limits import MIB
 
-LIMIT = 128 * MIB
-BATCH_ROWS, BATCH_COUNT, CLIENT_COUNT = 2000, 72, 4        # 140 MiB
+LIMIT = 160 * MIB
+BATCH_ROWS, BATCH_COUNT, CLIENT_COUNT = 2000, 88, 4        # 170 MiB
 TEXTS = pa.array([f"{row:01000}" for row in range(BATCH_ROWS)])
 
 

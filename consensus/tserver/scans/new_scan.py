@@ -23,7 +23,7 @@ UNORDERED, ORDERED = 1, 2                                       # kudu.OrderMode
 PADDED, COLUMNAR = 1, 2                                         # kudu.tserver.RowFormatFlags
 _ANCIENT: Final = "is earlier than the ancient history mark"    # backup tools look for these words
 # What a scan holds of each column of a rowset: a block of its file, and its cells in a batch.
-_COLUMN_BYTES: Final = 320 * KIB
+_COLUMN_BYTES: Final = 192 * KIB
 _STRINGS_BYTES: Final = 1024 * KIB      # of all columns in a batch
 
 

@@ -166,10 +166,13 @@ class Scanners:
         return scanner
 
     async def admit(self, scanner: Scanner, expected_bytes: Callable[[], int], timeout_s: float) -> None:
-        """Wait until the server has memory for a new scan. Raises CallRefused if it has none in time (S2)."""
+        """Wait until the server has memory for a new scan. Raises CallRefused if it has none in time (S2).
+
+        A checksum scan is never refused, because Kudu's ksck does not retry.
+        """
         if self._memory is None or self._memory.process is None or not (size_bytes := expected_bytes()):
             return
-        if (grant := await self._memory.admit_scan(size_bytes, timeout_s)) is None:
+        if (grant := await self._memory.admit_scan(size_bytes, timeout_s, at_last=scanner.is_checksum)) is None:
             self._end_abandoned()
             raise busy(f"rejecting scan request: it needs about {size_bytes / MIB:.1f} MiB of memory, which "
                        "--memory_limit_hard_bytes does not leave now")

@@ -6,6 +6,7 @@ from libc.stddef cimport size_t
 
 cdef extern from * nogil:
     """
+    #include <dlfcn.h>
     #include <malloc.h>
     #ifdef __GLIBC__
     static void kudu_tune_malloc(int arena_count, int kept_bytes) {
@@ -14,12 +15,18 @@ cdef extern from * nogil:
         mallopt(M_TRIM_THRESHOLD, kept_bytes);
     }
     #define kudu_trim_malloc() ((void) malloc_trim(0))
+    /* mallinfo2() came with glibc 2.33, and wheels are built for older ones. mallinfo() wraps around at 4 GiB. */
     static size_t kudu_malloc_bytes(void) {
+        struct wide { size_t arena, ordblks, smblks, hblks, hblkhd, usmblks, fsmblks, uordblks, fordblks, keepcost; };
+        struct wide (*wide_info)(void) = (struct wide (*)(void)) dlsym(RTLD_DEFAULT, "mallinfo2");
+        if (wide_info != NULL) {
+            struct wide info = wide_info();
+            return info.uordblks + info.hblkhd;
+        }
     #if __GLIBC_PREREQ(2, 33)
-        struct mallinfo2 info = mallinfo2();
-        return info.uordblks + info.hblkhd;
+        return 0;
     #else
-        struct mallinfo info = mallinfo();      /* its fields wrap around at 4 GiB */
+        struct mallinfo info = mallinfo();
         return (size_t) (unsigned) info.uordblks + (unsigned) info.hblkhd;
     #endif
     }

@@ -1,6 +1,7 @@
 """Replicated tablets at their limits: long answers, large operations, and the memory that a server keeps for them."""
 from __future__ import annotations
 
+import asyncio
 import gc
 import sys
 from dataclasses import replace
@@ -8,9 +9,10 @@ from pathlib import Path
 
 import pytest
 from tablet_group import OPTIONS, group, level
-from waiting import in_loop, until
+from waiting import WAIT_S, in_loop, until
 from write_requests import SCHEMA, STRING, alter_request, inserts, request_id, write_request
 
+from consensus.tablet import machine, memory_gate
 from consensus.transport.codes import AppStatus, TabletRefusal
 from kudu_storage.common.limits import KIB, MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.common.row_codec import RowOp
@@ -93,6 +95,30 @@ async def test_a_follower_without_memory_caches_no_log(tmp_path):
         await until(lambda: not b.log.writer.state["cache_bytes"])
         b.shared.scheduler.is_full = False
         await until(lambda: len(b.rows()) == 10)
+
+
+@in_loop
+async def test_a_write_does_not_overtake_one_that_waits_for_memory(tmp_path, monkeypatch):
+    monkeypatch.setattr(memory_gate, "HOLD_S", WAIT_S)
+    async with group(tmp_path, 1, options=ROOMY) as (node,):
+        monkeypatch.setattr(node.shared.memory, "admit_write", lambda request: request.size_bytes < KIB)
+        writes = []
+        for text in "x" * 40_000, "y":
+            writes.append(asyncio.ensure_future(node.write(write_request([(RowOp.UPSERT, (k, text)) for k in (0, 1)]))))
+            await until(lambda: len(node.shared.memory._held) == len(writes))
+        monkeypatch.setattr(node.shared.memory, "admit_write", lambda _: True)
+        await asyncio.gather(*writes)
+        assert node.rows() == [(0, "y"), (1, "y")]
+
+
+@in_loop
+async def test_a_new_leader_applies_its_backlog_although_no_flush_frees_memory(tmp_path, monkeypatch):
+    monkeypatch.setattr(machine, "BACKLOG_STALL_S", 0.1)
+    async with group(tmp_path, 2, options=ROOMY) as (a, b):
+        b.shared.scheduler.is_full, b.shared.memory.process = True, object()
+        await fill(a, 3)
+        await b.lead()
+        assert len(b.rows()) == 3
 
 
 @in_loop

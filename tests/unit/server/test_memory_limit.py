@@ -73,12 +73,8 @@ def write(size_bytes, timeout_s=None):
 
 async def is_admitted(gate, request):
     """As a tablet's leader treats a write."""
-    while not gate.admit_write(request):
-        retry = asyncio.Event()
-        if not gate.hold_write(request, retry.set):
-            return False
-        await retry.wait()
-    return True
+    settled = asyncio.get_running_loop().create_future()
+    return gate.admit_write(request) or (gate.hold_write(request, settled.set_result) and await settled)
 
 
 def test_rows_get_what_the_rest_of_the_process_leaves_and_never_nothing():
@@ -164,7 +160,7 @@ def test_a_scan_takes_memory_from_the_rows_and_waits_for_their_flush():
             assert not waiting.done() and server.scheduler.is_full
             server.has(0)
             second = await waiting
-            assert await server.gate.admit_scan(100 * MIB, 1) is None       # scanners get half of the limit
+            assert await server.gate.admit_scan(101 * MIB, 1) is None       # scanners get half of the limit
             server.gate.scan_ended(first)
             server.gate.scan_ended(second)
             assert server.gate.scan_bytes == 0
@@ -178,8 +174,19 @@ def test_memory_that_no_flush_frees_does_not_lock_scans_out():
             server.other_bytes = 2 * LIMIT
             for rows_bytes in 0, LIMIT:
                 server.has(rows_bytes)
-                only = await server.gate.admit_scan(LIMIT, 1)
-                assert only is not None and await server.gate.admit_scan(MIB, 1) is None
-                server.gate.scan_ended(only)
+                grants = [await server.gate.admit_scan(size, 1) for size in (LIMIT // 32, LIMIT, LIMIT // 32)]
+                assert [await server.gate.admit_scan(size, 1) for size in (MIB, LIMIT)] == [None, None]
+                grants.append(await server.gate.admit_scan(LIMIT, 1, at_last=True))
+                for grant in grants:
+                    server.gate.scan_ended(grant)
+
+    run(main())
+
+
+def test_a_scan_with_a_huge_estimate_leaves_free_memory_to_others():
+    async def main():
+        async with started() as server:
+            server.gate.scan_started(await server.gate.admit_scan(2 * LIMIT, 1))
+            assert await server.gate.admit_scan(200 * MIB, 0) is not None
 
     run(main())

@@ -373,7 +373,7 @@ def test_without_memory_a_scan_is_refused_until_a_disconnected_client_has_lost_i
     monkeypatch.setattr(scanners, "RECONNECT_S", 0)
     monkeypatch.setattr(new_scan_module, "_COLUMN_BYTES", 1 << 25)
     gate = MemoryGate(Scheduler())
-    gate.process = SimpleNamespace(limit_bytes=1 << 28, free_bytes=lambda: 1 << 28)
+    gate.process = SimpleNamespace(limit_bytes=1 << 28, free_bytes=lambda: 0)
 
     async def main() -> None:
         async with serving(tablet, memory=gate, scanner_max_wait_ms=20) as (served, caller):
