@@ -33,9 +33,8 @@ class LargeFrames:
 
     def begin(self, connection: Hashable, size_bytes: int, resume: Callable[[], None]) -> None:
         """Ask for a turn. If the connection then is_waiting(), `resume` is called once it no longer is."""
-        if self.bytes_max:
-            self._waiting[connection] = _Turn(size_bytes, resume, self._loop.call_later(TURN_S, self.end, connection))
-            self._admit()
+        self._waiting[connection] = _Turn(size_bytes, resume, self._loop.call_later(TURN_S, self.end, connection))
+        self._admit()
 
     def is_waiting(self, connection: Hashable) -> bool:
         return connection in self._waiting

@@ -65,6 +65,7 @@ class ServerConnection(Serving):
         self.user = self.identity.user
         self._tasks: set[asyncio.Task[None]] = set()
         self._resuming = False
+        self._large_frames = LargeFrames(loop) if server is None else server.large_frames
         self._has_large_frame = False
         self._unsent_before = 0     # bytes of unsent responses at the last check for idleness
         self._timer: asyncio.TimerHandle | None = None
@@ -310,17 +311,15 @@ class ServerConnection(Serving):
                             f"{self.options.frame_bytes_max}")
 
     # -- backpressure --------------------------------------------------------------------------------------------------
-    def _large_frame_is_partial(self, size_bytes: int) -> None:
-        if not self._has_large_frame and self._server is not None:
-            self._has_large_frame = True
-            self._server.large_frames.begin(self, size_bytes, self._resume)
-            if self._server.large_frames.is_waiting(self):
-                self._pause()
+    def _large_frame_began(self, size_bytes: int) -> None:
+        self._has_large_frame = True
+        self._large_frames.begin(self, size_bytes, self._resume)
+        if self._large_frames.is_waiting(self):
+            self._pause()
 
     def _large_frame_ended(self) -> None:
         self._has_large_frame = False
-        if self._server is not None:
-            self._server.large_frames.end(self)
+        self._large_frames.end(self)
 
     def _pause(self) -> None:
         assert self._link is not None
@@ -336,7 +335,7 @@ class ServerConnection(Serving):
 
     def _may_receive(self) -> bool:
         return (self._link is not None and self.state is not State.CLOSED
-                and not (self._server is not None and self._server.large_frames.is_waiting(self))
+                and not self._large_frames.is_waiting(self)
                 and self._pending_bytes <= self.options.pending_bytes_max
                 and self._link.queued_bytes <= self.options.send_bytes_max)
 

@@ -7,10 +7,12 @@ Buffers lie in lists by size, eight lists for each power of two, so that at most
  K3  A thread that finds the lock taken goes on to malloc or free, so a lock that a fork left taken does no harm.
 Builds with AddressSanitizer keep nothing, so that each buffer's end and end of life are watched.
 """
+from libc.stdint cimport int64_t
 from libc.stdlib cimport calloc, free, malloc, realloc
 from libc.string cimport memcpy, memset
 
-from kudu_storage._native.base.posix cimport pthread_mutex_init, pthread_mutex_lock, pthread_mutex_t, pthread_mutex_unlock
+from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
+from kudu_storage._native.base.posix cimport pthread_mutex_init, pthread_mutex_t, pthread_mutex_unlock
 
 cdef extern from "<malloc.h>" nogil:
     size_t malloc_usable_size(void* buffer)
@@ -44,7 +46,7 @@ ctypedef Kept* KeptList
 cdef pthread_mutex_t _lock
 cdef KeptList[LISTS] _lists
 cdef size_t _kept_bytes = 0
-cdef size_t _limit_bytes = KEPT_BYTES_MAX
+cdef int64_t _limit_bytes = <int64_t> KEPT_BYTES_MAX      # atomic; changed with the GIL
 cdef int _hand = 0                  # the list that gives way next
 pthread_mutex_init(&_lock, NULL)
 
@@ -127,7 +129,7 @@ cdef Kept* make_room(size_t size) noexcept nogil:
     global _hand, _kept_bytes
     cdef Kept* leaving = NULL
     cdef Kept* found
-    while _kept_bytes and _kept_bytes + size > _limit_bytes:
+    while _kept_bytes and _kept_bytes + size > <size_t> kudu_load(&_limit_bytes):
         found = _lists[_hand]
         if found != NULL:
             _lists[_hand] = found.next
@@ -150,7 +152,7 @@ cdef void pool_give(void* buffer) noexcept nogil:
     number = list_below(size)
     if number >= 0 and pthread_mutex_trylock(&_lock) == 0:
         leaving = make_room(size)
-        if _kept_bytes + size <= _limit_bytes:
+        if _kept_bytes + size <= <size_t> kudu_load(&_limit_bytes):
             (<Kept*> buffer).next = _lists[number]
             _lists[number] = <Kept*> buffer
             _kept_bytes += size
@@ -168,11 +170,7 @@ def kept_bytes():
 
 
 def limit_kept(size_t size_bytes):
-    global _limit_bytes
-    with nogil:
-        pthread_mutex_lock(&_lock)
-        _limit_bytes = min(size_bytes, KEPT_BYTES_MAX)
-        pthread_mutex_unlock(&_lock)
+    kudu_add(&_limit_bytes, <int64_t> min(size_bytes, KEPT_BYTES_MAX) - kudu_load(&_limit_bytes))
 
 
 def drop_all():

@@ -194,10 +194,11 @@ cdef class Serving(Side):
             return False
         if self.state is OPEN:
             if not self._reader.has_frame():
-                if self._reader.capacity > LARGE_FRAME_BYTES:
-                    self._large_frame_is_partial(_announced_bytes(self._reader.base + self._reader.start))
+                if self._reader.capacity > LARGE_FRAME_BYTES and self._large_frames.bytes_max \
+                        and not self._has_large_frame:
+                    self._large_frame_began(_announced_bytes(self._reader.base + self._reader.start))
                 return False
-            if self._reader.capacity > LARGE_FRAME_BYTES:
+            if self._reader.capacity > LARGE_FRAME_BYTES and self._has_large_frame:
                 self._large_frame_ended()
             if self.together and not self._late:
                 found = self._reader.next_requests(self.together, self.calls_max - self.pending_calls)

@@ -49,7 +49,7 @@ class CompactionPolicy:
         return max(1, self.budget_bytes // self.unit_bytes)
 
     def units_of(self, rowset: RowSetFacts) -> int:
-        least = self.budget_units // self.input_count_max if self.input_count_max else 0
+        least = -(-self.budget_units // self.input_count_max) if self.input_count_max else 0
         return max(1, least, rowset.data_bytes // self.unit_bytes)
 
 
