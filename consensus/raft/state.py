@@ -99,6 +99,7 @@ class State:
         "leader_is_ours",
         "leader_lost_until_us",
         "leadership",
+        "lost_leader_id",
         "matched_index",
         "me",
         "now_us",
@@ -150,7 +151,8 @@ class State:
         self.failures = 0                         # elections that failed since a leader was last heard
         self.election_at_us: int | None = None    # when to start an election; None for never
         self.withhold_until_us = 0
-        self.leader_lost_until_us = 0             # one election timeout after the leader's connection was reset
+        self.lost_leader_id: str | None = None    # the last leader whose connection was reset
+        self.leader_lost_until_us = 0             # one election timeout after that
         self.excused = 0                          # late ticks excused since a leader was last heard
         self.scheduled_us: int | None = None      # the tick that the driver has scheduled
         self.matched_index = 0                    # the log agrees with the current leader's up to here, durable or not

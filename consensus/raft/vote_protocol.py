@@ -88,7 +88,7 @@ def on_leader_lost(s: State, event: LeaderLost) -> None:
         s.was_told_to_rest = False
         if s.timing.kudu_rules:
             s.excused = _TABLET_EXCUSES     # none of its messages is queued
-        s.leader_lost_until_us = s.now_us + s.timing.election_timeout_us
+        s.lost_leader_id, s.leader_lost_until_us = event.leader_id, s.now_us + s.timing.election_timeout_us
         s.withhold_until_us = 0
         if s.election_at_us is not None and s.election is None:
             s.election_at_us = min(s.election_at_us, s.now_us + int(s.draw * s.timing.leader_lost_spread_us))
@@ -153,9 +153,15 @@ def on_vote_response(s: State, response: VoteResponse) -> None:
         s.election_at_us = min(s.election_at_us, s.now_us + election_wait_us(s.timing, s.failures, s.draw))
     election.withheld |= response.denial in _WITHHELD
     _count(s, election)
-    if response.denial is VoteDenial.ALREADY_VOTED and s.has_just_lost_leader and s.election_at_us is not None:
+    if s.has_just_lost_leader and s.election_at_us is not None and _cannot_win(s, election):
         # Unless a winner is heard from by then, the votes were split.
         s.election_at_us = min(s.election_at_us, s.now_us + int((1 + s.draw) * s.election_retry_us))
+
+
+def _cannot_win(s: State, election: Election) -> bool:
+    """Return whether a real election lacks a majority although all voters but the lost leader have responded."""
+    return election.mode is not Mode.PRE and s.leadership is None \
+        and all(voter in election.votes for voter in s.configs.active.voters if voter != s.lost_leader_id)
 
 
 def _count(s: State, election: Election) -> None:

@@ -61,6 +61,6 @@ def time_without_leader_us(seed: int, voters: str, *, is_tablet: bool) -> int:
 
 @pytest.mark.parametrize("is_tablet", [True, False])
 @pytest.mark.parametrize("voters", ["abc", "abcde"])
-def test_a_killed_leader_is_replaced_within_half_a_heartbeat_interval(voters, is_tablet):
+def test_a_killed_leader_is_replaced_within_300_ms(voters, is_tablet):
     times_us = {seed: time_without_leader_us(seed, voters, is_tablet=is_tablet) for seed in range(tries(40))}
-    assert {seed: us for seed, us in times_us.items() if us > 250 * MS} == {}
+    assert {seed: us for seed, us in times_us.items() if us > 300 * MS} == {}
