@@ -307,6 +307,9 @@ cdef int64_t _seek_ahead(Applier self, const WriteOperation* write) except APPLY
         else:
             self.ahead.add_none()
     self.ahead.seek(self.stores)
+    self.rows.expect_many(self.ahead.count())
+    if self.frozen is not None:
+        self.frozen.expect_many(self.ahead.count())
     return 0
 
 

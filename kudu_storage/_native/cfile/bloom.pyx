@@ -150,8 +150,8 @@ cdef inline uint32_t _bit_of(uint32_t probe, uint64_t bit_count) noexcept nogil:
     return <uint32_t> (probe % bit_count if bit_count & (bit_count - 1) else probe & (bit_count - 1))
 
 
-cdef inline bint _has_probes(const BloomBits* bloom, uint64_t key_hash, uint32_t first, uint32_t end) noexcept nogil:
-    """Whether the bits of all these probes are set. It has no branch on them, since half of the bits are set."""
+cdef inline uint32_t _has_probes(const BloomBits* bloom, uint64_t key_hash, uint32_t first, uint32_t end) noexcept nogil:
+    """Return 1 if the bits of all these probes are set, else 0. It does not branch on them."""
     cdef uint32_t step = <uint32_t> (key_hash >> 32), i, bit, found = 1
     for i in range(first, end):
         bit = _bit_of(<uint32_t> key_hash + i * step, bloom.bit_count)
@@ -159,24 +159,26 @@ cdef inline bint _has_probes(const BloomBits* bloom, uint64_t key_hash, uint32_t
     return found
 
 
-cdef inline bint _may_contain(const BloomBits* bloom, uint64_t key_hash) noexcept nogil:
+cdef bint bloom_may_contain(const BloomBits* bloom, uint64_t key_hash) noexcept nogil:
     if bloom.hash_count < FIRST_PROBES:
         return _has_probes(bloom, key_hash, 0, bloom.hash_count)
     return _has_probes(bloom, key_hash, 0, FIRST_PROBES) and _has_probes(bloom, key_hash, FIRST_PROBES, bloom.hash_count)
 
 
-cdef bint bloom_may_contain(const BloomBits* bloom, uint64_t key_hash) noexcept nogil:
-    return _may_contain(bloom, key_hash)
-
-
 cdef size_t bloom_sift(const BloomBits* bloom, const uint64_t* hashes, size_t first, size_t end,
                        uint32_t* passed) noexcept nogil:
     cdef BloomBits filter = bloom[0]
-    cdef size_t i, count = 0
+    cdef size_t i, left, count = 0
+    cdef uint32_t probe = 0, position
+    # Each pass tests one probe of all keys that are left. Without a branch, their misses in the CPU's cache overlap.
     for i in range(first, end):
-        if _may_contain(&filter, hashes[i]):
-            passed[count] = <uint32_t> i
-            count += 1
+        passed[count] = <uint32_t> i
+        count += _has_probes(&filter, hashes[i], 0, 1)
+    while count and probe + 1 < filter.hash_count:
+        left, count, probe = count, 0, probe + 1
+        for i in range(left):
+            position = passed[count] = passed[i]
+            count += _has_probes(&filter, hashes[position], probe, probe + 1)
     return count
 
 

@@ -548,6 +548,19 @@ cdef int append_tree(ByteBuffer* out, uint8_t tag, const BlockPointer* root) noe
 
 
 # -- bloom files -------------------------------------------------------------------------------------------------------
+cdef size_t _fold_filter(BloomWriter self) noexcept nogil:
+    """Halve a filter while it has room for twice its keys, down to Kudu's size, and return its size.
+
+    A probe's bit is its hash modulo the size, so the OR of both halves is the smaller filter of the same keys.
+    """
+    cdef size_t i, size = self.bloom_bytes, room = self.keys_max
+    while size >= 2 * BLOOM_BYTES and size % 2 == 0 and 2 * self.key_count <= room:
+        size, room = size // 2, room // 2
+        for i in range(size):
+            self.bits.data[i] |= self.bits.data[size + i]
+    return size
+
+
 cdef class BloomWriter:
     def __cinit__(self, BlockSink sink not None, *, int block_bytes=BLOOM_BYTES, double false_positives=0.0001):
         cdef double natural = 0.69314718055994530942
@@ -570,10 +583,11 @@ cdef class BloomWriter:
 
     cdef int _finish_block(self) except -1 nogil:
         """u32 header size | BloomBlockHeaderPB | bits."""
+        cdef size_t size = _fold_filter(self)
         self.body.size = 0
         if buffer_append_fixed32(&self.body, 2) or buffer_append_byte(&self.body, 0x08) \
                 or buffer_append_byte(&self.body, <uint8_t> self.hash_count) \
-                or buffer_append(&self.body, self.bits.data, self.bloom_bytes):
+                or buffer_append(&self.body, self.bits.data, size):
             return self.writer._trouble(-ENOMEM)
         self.writer.append_raw(self.body.data, self.body.size, self.first.data, self.first.size, self.last.data,
                                self.last.size)

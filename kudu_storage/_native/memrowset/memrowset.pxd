@@ -125,6 +125,8 @@ cdef class MemRowSet:
     cdef void find(self, const DecodedRow* row, Position* position) noexcept nogil
     # Prefetches the leaf that a key with this prefix will probably be sought in. Only for the writer.
     cdef void expect(self, uint64_t prefix) noexcept nogil
+    # Prefetches the inner nodes, if so many random keys would visit each of them. Only for the writer.
+    cdef void expect_many(self, int64_t key_count) noexcept nogil
     cdef RowState state_at(self, const Position* position) noexcept nogil
     cdef int insert(self, Position* position, const DecodedRow* row, uint64_t timestamp) noexcept nogil
     cdef int insert_ghost(self, Position* position, const DecodedRow* row, uint64_t timestamp) noexcept nogil

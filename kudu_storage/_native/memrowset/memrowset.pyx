@@ -102,6 +102,21 @@ cdef inline void _fetch_prefixes(const uint64_t* prefixes) noexcept nogil:
         prefixes += CACHE_LINE_BYTES // 8
 
 
+cdef inline void _fetch_node(const void* node, size_t size) noexcept nogil:
+    cdef size_t line
+    for line in range(size // CACHE_LINE_BYTES + 1):
+        prefetch(<const uint8_t*> node + line * CACHE_LINE_BYTES)
+
+
+cdef void _fetch_inner_nodes(const Inner* node, int32_t height) noexcept nogil:
+    cdef uint32_t i
+    for i in range(node.count):
+        if height > 2:
+            _fetch_inner_nodes(<const Inner*> node.children[i], height - 1)
+        else:
+            _fetch_node(node.children[i], sizeof(Inner))
+
+
 cdef void _descend(MemRowSet rows, const DecodedRow* row, Position* position) noexcept nogil:
     cdef void* node = rows.root
     cdef int32_t level
@@ -470,13 +485,15 @@ cdef class MemRowSet:
     cdef void expect(self, uint64_t prefix) noexcept nogil:
         cdef void* node = self.root
         cdef const Inner* inner
-        cdef size_t line
         cdef int32_t level
         for level in range(self.height):
             inner = <const Inner*> node
             node = inner.children[_count_below(inner.prefixes + 1, inner.count - 1, prefix)]
-        for line in range(sizeof(Leaf) // CACHE_LINE_BYTES + 1):
-            prefetch(<const uint8_t*> node + line * CACHE_LINE_BYTES)
+        _fetch_node(node, sizeof(Leaf))
+
+    cdef void expect_many(self, int64_t key_count) noexcept nogil:
+        if self.height > 1 and key_count * LEAF_CAPACITY * 4 > self.row_count:
+            _fetch_inner_nodes(<const Inner*> self.root, self.height)
 
     cdef RowState state_at(self, const Position* position) noexcept nogil:
         cdef const RowHeader* row

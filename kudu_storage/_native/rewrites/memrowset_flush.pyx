@@ -12,6 +12,7 @@ from libc.stdlib cimport calloc, free
 
 from kudu_storage._native.base.arena cimport arena_at
 from kudu_storage._native.base.atomics cimport load_acquire
+from kudu_storage._native.base.prefetch cimport CACHE_LINE_BYTES, prefetch
 from kudu_storage._native.rewrites.base_rows cimport BATCH_BINARY_BYTES, emit_row, new_rows
 from kudu_storage._native.columns.block cimport (
     KIND_BINARY, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
@@ -29,6 +30,9 @@ from kudu_storage._native.rows.layout cimport ColumnLayout, LayoutInfo, RowLayou
 
 from kudu_storage._native.deltas.change_list import CELL_SCHEMA
 from kudu_storage.errors import InternalError, InvalidArgument
+
+cdef enum:
+    PREFETCH_ROWS = 4
 
 cdef enum Outcome:
     ROW_KEPT = 1
@@ -151,6 +155,8 @@ cdef int _fill(FlushScan self, BlockBuffers* block, BlockBuffers* keys, DeltaCel
     if block_init_column(keys, 0, KIND_BINARY, 0, False) < 0:
         return ROW_NO_MEMORY
     while block.row_count < block.row_capacity and binary_bytes < BATCH_BINARY_BYTES and cursor_at_row(&self.cursor):
+        if self.cursor.slot + PREFETCH_ROWS < self.cursor.count:      # The cursor prefetches two lines of each row.
+            prefetch(arena_at(self.cursor.arena, self.cursor.rows[self.cursor.slot + PREFETCH_ROWS]) + 2 * CACHE_LINE_BYTES)
         outcome = _lead_forward(self, <RowHeader*> arena_at(self.cursor.arena, self.cursor.rows[self.cursor.slot]))
         if outcome < 0:
             return outcome

@@ -125,6 +125,8 @@ class DeltaWriter:
 _BLOCK_BYTES: Final = 64 * KIB
 _KEY_BLOCK_BYTES: Final = 32 * KIB
 _DICTIONARY_BYTES: Final = 256 * KIB
+# Kudu's filters have 4 KiB. To find one of those in the cache costs a large write as much as to probe it.
+_BLOOM_BYTES: Final = 16 * KIB
 
 
 def column_writer(transaction: BlockTransaction, column: ColumnSchema, *, only_key: bool) -> tuple[int, CFileWriter]:
@@ -152,7 +154,7 @@ class RowSetWriter:
             self._columns.append(writer)
         block = transaction.create_block()
         self._message.bloom_block.id = block.id
-        self._bloom = BloomWriter(StoreSink(block))
+        self._bloom = BloomWriter(StoreSink(block), block_bytes=_BLOOM_BYTES)
         self._keys: CFileWriter | None = None
         if schema.key_column_count > 1:
             block = transaction.create_block()

@@ -55,7 +55,7 @@ def test_rows_are_found_in_overlapping_rowsets(kind, cache, tmp_path):
 
 def test_a_corrupt_bloom_filter_lets_no_duplicate_in(tmp_path):
     key = KEYS["integers"]
-    keys = [key(number) for number in range(8000)]
+    keys = [key(number) for number in range(25_000)]
     with create(tmp_path / "t", key) as tablet:
         tablet.insert_arrow(frame(keys, 0))
         tablet.flush()
@@ -67,4 +67,4 @@ def test_a_corrupt_bloom_filter_lets_no_duplicate_in(tmp_path):
     path.write_bytes(data)
     tablet = Tablet.open(tmp_path / "t", durability="os", maintenance="manual")
     with pytest.raises(TabletFailed, match=r"bloom filter.*checksum"), tablet:
-        tablet.apply_arrow(frame([key(number) for number in range(10_000, 20_000)], 1), "insert")
+        tablet.apply_arrow(frame([key(number) for number in range(30_000, 33_000)], 1), "insert")
