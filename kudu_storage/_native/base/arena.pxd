@@ -21,7 +21,6 @@ cdef enum:
 
 cdef struct Arena:
     uint8_t** chunks        # start of each chunk; an object above 2 MiB covers several consecutive entries
-    uint8_t* owned          # 1 where chunks[i] was allocated by itself
     uint32_t chunk_count
     uint32_t chunk_capacity
     uint8_t** outgrown[ARENA_TABLES_MAX]    # former tables of chunks
