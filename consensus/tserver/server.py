@@ -167,7 +167,8 @@ class TabletServer(Server):
     def _add_services(self) -> None:
         base, manager = self._base, self.manager
         base.endpoint.service.why_absent = manager.why_absent
-        self._scans = ScanService(manager.running, base.clock, scan_options(self.flags), base.memory.gate)
+        self._scans = ScanService(manager.running, base.clock, scan_options(self.flags), base.memory.gate,
+                                  base.scheduler.note_scan)
         self.flags.watch(lambda: self._scans.set_options(scan_options(self.flags)))
         self._parts.push_async_callback(self._scans.close)
         options = SourceOptions(idle_s=self.flags["tablet_copy_idle_timeout_sec"], sessions_max=_SESSIONS_MAX)

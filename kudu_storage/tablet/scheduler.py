@@ -60,6 +60,7 @@ from kudu_storage.tablet.maintenance.policies import (
     next_action,
     withheld_while_running,
 )
+from kudu_storage.tablet.maintenance.scan_bursts import ScanBursts
 
 INTERVAL_S: Final = 0.25            # Kudu's --maintenance_manager_polling_interval_ms
 # Looks that find nothing to do are twice as far apart each time, up to this: what is urgent wakes the thread.
@@ -246,6 +247,7 @@ class Scheduler:
         self._counted_bytes = 0                 # by used_bytes(), last
         self._waiting_count = 0                 # writers
         self._warn_at = -math.inf
+        self._scan_bursts = ScanBursts()
 
     # -- tablets -------------------------------------------------------------------------------------------------------
     def register(self, tablet: Maintained) -> None:
@@ -326,6 +328,10 @@ class Scheduler:
         with uninterrupted, self._condition:
             self._budget_for = budget_for
             self.recount()
+
+    def note_scan(self) -> None:
+        """Note that a large scan has read a batch and has more to read. Merges wait for a burst of those."""
+        self._scan_bursts.note_scan(self._clock.now())
 
     def recount(self) -> None:
         """Count the memory again because the budget may have changed, and start a flush if that calls for one."""
@@ -489,7 +495,8 @@ class Scheduler:
         counted = self._used_bytes() if self._used_bytes else None
         with self._condition:
             memory = self._count_memory(counted)
-        chosen = next_action(known, memory, self.policy, dice=self._dice, withheld=withheld)
+        chosen = next_action(known, memory, self.policy, dice=self._dice, withheld=withheld,
+                             is_scanning=self._scan_bursts.is_going_on(now))
         with self._condition:
             for member in tablets:
                 rests = chosen is None and not member.has_told and not unwanted.kinds

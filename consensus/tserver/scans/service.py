@@ -59,12 +59,13 @@ class ScanService:
     """
 
     def __init__(self, running: Callable[[str], Readable], clock: HybridClock, options: ScanOptions = _DEFAULTS,
-                 memory: MemoryGate | None = None) -> None:
+                 memory: MemoryGate | None = None, note_large_scan: Callable[[], None] = lambda: None) -> None:
         self.quiescing = False
         self.rows_returned_count = 0
         self._running = running
         self._clock = clock
         self._options = options
+        self._note_large_scan = note_large_scan
         self._scanners = Scanners(options, memory)
 
     def set_options(self, options: ScanOptions) -> None:
@@ -326,6 +327,8 @@ class ScanService:
         scanner.call_seq_id += 1
         self._scanners.charge(scanner, scanner.scan.held_bytes + size_bytes)
         self._scanners.touch(scanner)
+        if size_bytes >= _AHEAD_BYTES_MIN:
+            self._note_large_scan()
         if size_bytes >= _AHEAD_BYTES_MIN and self._scanners.has_memory:        # C3
             scanner.ahead = self._scanners.start(scanner, self._reading(scanner, size_bytes))
 

@@ -18,9 +18,9 @@ P1  What a running action rewrites, or what failed recently, is listed in Withhe
     tablet remains eligible.
 P2  A merge of rowsets whose history is mostly ancient waits for undo_gc, which drops it unread (Kudu's
     --rowset_compaction_ancient_delta_max_ratio).
-P3  During a bulk load, large rowsets are merged only while the average height exceeds LOADING_HEIGHT_MAX. To keep
-    the height near 1 would rewrite the whole tablet again and again, with the CPU and the disk that the load needs.
-    Kudu has no such rule.
+P3  During a bulk load or a burst of large scans, large rowsets are merged only while the average height exceeds
+    BUSY_HEIGHT_MAX. Such work gains little from a lower height, and needs the CPU and the disk itself. To keep the
+    height near 1 during a load would rewrite the whole tablet again and again. Kudu has no such rule.
 """
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ ANCIENT_SHARE_MAX: Final = 0.2
 # P3: the rate of inserts into one tablet that counts as a bulk load, the height that it may reach, and the mean size of
 # rowsets that are merged all the same, which is cheap and bounds their number.
 LOADING_BYTES_PER_S: Final = 1 << 20
-LOADING_HEIGHT_MAX: Final = 12
+BUSY_HEIGHT_MAX: Final = 12
 SMALL_ROWSET_BYTES: Final = 4 << 20
 # At most one of each at a time in a tablet, whatever it works on.
 _ONE_AT_A_TIME: Final[frozenset[Kind]] = frozenset({"flush_memrowset", "merge", "log_gc", "undo_gc", "rowset_gc",
@@ -137,16 +137,17 @@ def withheld_while_running(action: Action) -> Withheld:
 
 # -- the choice --------------------------------------------------------------------------------------------------------
 def next_action(tablets: Mapping[Key, TabletFacts], memory: MemoryFacts, policy: Policy, *,
-                dice: Callable[[], float], withheld: Mapping[Key, Withheld] | None = None) -> tuple[Key, Action] | None:
+                dice: Callable[[], float], withheld: Mapping[Key, Withheld] | None = None,
+                is_scanning: bool = False) -> tuple[Key, Action] | None:
     """Return the tablet's key and the action to run now, or None if nothing is worthwhile.
 
     `tablets` and `withheld` may have any keys, because a process may hold several replicas of one tablet. `dice`
-    returns a random number from 0 to 1, and is called only when needed.
+    returns a random number from 0 to 1, and is called only when needed. `is_scanning` tells of a burst of scans (P3).
     """
     if not policy.enabled:
         return None
     options = [(key, option) for key, facts in tablets.items()
-               for option in possible_actions(facts, policy, memory=memory,
+               for option in possible_actions(facts, policy, memory=memory, is_scanning=is_scanning,
                                               withheld=(withheld or {}).get(key, NOTHING_WITHHELD))]
     decision = choose([option.candidate for _, option in options], policy.maintenance, memory_pressure=memory.is_short,
                       dice=dice)
@@ -157,10 +158,10 @@ def next_action(tablets: Mapping[Key, TabletFacts], memory: MemoryFacts, policy:
 
 
 def possible_actions(facts: TabletFacts, policy: Policy, *, memory: MemoryFacts,
-                     withheld: Withheld = NOTHING_WITHHELD) -> list[Option]:
+                     withheld: Withheld = NOTHING_WITHHELD, is_scanning: bool = False) -> list[Option]:
     """Return all possible actions of one tablet."""
-    found = (*_flushes(facts, policy.maintenance, memory, withheld), *_compactions(facts, policy, withheld),
-             *_collections(facts, withheld))
+    found = (*_flushes(facts, policy.maintenance, memory, withheld),
+             *_compactions(facts, policy, withheld, is_scanning), *_collections(facts, withheld))
     return [_with_priority(option, facts.priority) for option in found if option.action.kind not in withheld.kinds]
 
 
@@ -208,7 +209,7 @@ def _age_s(facts: TabletFacts, store: StoreInMemory) -> float:
 
 
 # -- compactions -------------------------------------------------------------------------------------------------------
-def _compactions(facts: TabletFacts, policy: Policy, withheld: Withheld) -> Iterator[Option]:
+def _compactions(facts: TabletFacts, policy: Policy, withheld: Withheld, is_scanning: bool) -> Iterator[Option]:
     if facts.compaction_disabled:
         return
     minor = worst_deltas((d for d in facts.deltas if withheld.takes("minor_delta", d.rowset_id)), "minor")
@@ -222,7 +223,7 @@ def _compactions(facts: TabletFacts, policy: Policy, withheld: Withheld) -> Iter
     if "merge" in withheld.kinds or not policy.merges:
         return
     free = tuple(r for r in facts.rowsets if withheld.takes("merge", r.id))
-    merge = None if _load_comes_first(facts) else _best_merge(free, policy.compaction)
+    merge = None if _merges_wait(facts, is_scanning) else _best_merge(free, policy.compaction)
     if merge is not None and _ancient_share(facts, merge.rowset_ids) <= ANCIENT_SHARE_MAX:
         yield _option(facts, "merge", rowsets_text(merge.rowset_ids), rowset_ids=merge.rowset_ids, gain=merge.value)
     garbage, rowset_id = max(((garbage_bytes(d, facts.history_mark, facts.column_ids), d.rowset_id)
@@ -231,12 +232,12 @@ def _compactions(facts: TabletFacts, policy: Policy, withheld: Withheld) -> Iter
         yield _option(facts, "merge", rowsets_text([rowset_id]), rowset_ids=[rowset_id], disk_bytes=garbage)
 
 
-def _load_comes_first(facts: TabletFacts) -> bool:
-    """Return whether merges wait for the end of a bulk load (P3)."""
+def _merges_wait(facts: TabletFacts, is_scanning: bool) -> bool:
+    """Return whether merges wait for the end of a bulk load or of a burst of scans (P3)."""
     is_loading = any(store.rowset_id is None and store.memory_bytes > LOADING_BYTES_PER_S * _age_s(facts, store)
                      for store in facts.stores)
-    return is_loading and sum(r.data_bytes for r in facts.rowsets) > SMALL_ROWSET_BYTES * len(facts.rowsets) \
-        and _height(facts.rowsets) <= LOADING_HEIGHT_MAX
+    are_large = sum(r.data_bytes for r in facts.rowsets) > SMALL_ROWSET_BYTES * len(facts.rowsets)
+    return (is_loading or is_scanning) and are_large and _height(facts.rowsets) <= BUSY_HEIGHT_MAX
 
 
 _height = lru_cache(_REMEMBERED_LAYOUTS)(average_height)

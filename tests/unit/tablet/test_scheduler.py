@@ -77,6 +77,18 @@ def test_memory_of_all_tablets_together_makes_pressure(clock: ManualClock) -> No
                                            "full": False, "writers_waiting": 0}
 
 
+def test_a_merge_waits_for_a_burst_of_scans_but_not_for_endless_ones(clock: ManualClock) -> None:
+    scheduler, stacked = manual(clock), FakeTablet(tablet(rowsets=[rowset(1, 0, 99), rowset(2, 0, 99)]))
+    scheduler.register(stacked)
+    seconds = 0
+    while not stacked.ran and seconds < 100:
+        scheduler.note_scan()
+        scheduler.run_one()
+        clock.time += 1
+        seconds += 1
+    assert 60 <= seconds < 70 and stacked.ran[0].kind == "merge"
+
+
 def test_memory_may_be_counted_elsewhere(clock: ManualClock) -> None:
     scheduler = manual(clock, used_bytes=lambda: 999 * MIB)
     scheduler.register(one := FakeTablet(tablet(rows_in_memory())))
