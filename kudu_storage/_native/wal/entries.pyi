@@ -1,5 +1,5 @@
 from collections.abc import Callable
-from typing import Generic, TypeVar
+from typing import Generic, TypeVar, final
 
 from typing_extensions import disjoint_base
 
@@ -50,7 +50,7 @@ class Entry:
     def __len__(self) -> int: ...
     def __buffer__(self, flags: int, /) -> memoryview: ...
 
-@disjoint_base
+@final
 class EntryIterator(Generic[_T]):
     """Entries from `index` to `end`, about max_bytes of them (at least one); as_bytes: their payloads as bytes.
 
