@@ -47,7 +47,7 @@ def memory_sections(site: Site, shared: Shared, replicas: Sequence[ReplicaView],
 
 
 def _parts(rows_bytes: int, buffers: dict[str, int], usage: Usage | None, resident: int) -> dict[str, int]:
-    """Name the parts of the resident memory. `buffers` are from malloc, and so are the trees of the rows."""
+    """Name the parts of the resident memory. `buffers` are from malloc."""
     parts = {"Unflushed rows": rows_bytes, **buffers}
     if usage is None:
         return parts | {"The program that runs the server": max(0, resident - sum(parts.values()))}

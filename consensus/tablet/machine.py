@@ -73,7 +73,7 @@ class TabletMachine(MachineBase):
         if lead is None or self.applied + 1 >= lead.first_index or shared.memory.process is None \
                 or not shared.scheduler.policy.enabled or self._unpaced_index == lead.first_index:
             return False
-        if self._stalled_at != (place := (lead.first_index, self.applied)):
+        if self._stalled_at != (place := (lead.first_index, self.applied)) or shared.scheduler.is_flushing:
             self._stalled_at, self._stalled_since = place, shared.loop.time()
         if shared.loop.time() >= self._stalled_since + BACKLOG_STALL_S:
             self._unpaced_index = lead.first_index

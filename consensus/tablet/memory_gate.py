@@ -82,6 +82,9 @@ class MemoryGate:
     def admit_write(self, request: Request) -> bool:
         """Return whether there is memory for a write. It need not be called for a small one while the scheduler is not
         full."""
+        return not (self._held and request.size_bytes >= LARGE_WRITE_BYTES) and self._reserve(request)
+
+    def _reserve(self, request: Request) -> bool:
         if self.process is None or request.size_bytes < LARGE_WRITE_BYTES:
             return not self._scheduler.is_full
         self._scheduler.recount()
@@ -116,13 +119,20 @@ class MemoryGate:
         loop, self._timer = asyncio.get_running_loop(), None
         if self.process is not None:
             self._scheduler.recount()
-        while self._held and ((admitted := self.admit_write(self._held[0].request))
-                              or self._held[0].until <= loop.time()):
-            held = self._held.popleft()
-            self._held_bytes -= held.request.size_bytes
-            held.settle(admitted)
+        while self._held and self._reserve(self._held[0].request):
+            self._settle(self._held.popleft(), True)
+        now = loop.time()
+        expired = [held for held in self._held if held.until <= now]
+        if expired:
+            self._held = deque(held for held in self._held if held.until > now)
+        for held in expired:
+            self._settle(held, False)
         if self._held:
             self._timer = self._timer or loop.call_later(POLL_S, self._settle_held)
+
+    def _settle(self, held: _Held, is_admitted: bool) -> None:
+        self._held_bytes -= held.request.size_bytes
+        held.settle(is_admitted)
 
     # -- scans ---------------------------------------------------------------------------------------------------------
     async def admit_scan(self, size_bytes: int, timeout_s: float, *, at_last: bool = False) -> ScanGrant | None:
@@ -160,7 +170,9 @@ class MemoryGate:
 
     async def _wait_for_scan(self, size_bytes: int) -> None:
         while not self._scan_fits(size_bytes):
-            is_next = self._is_within_share(size_bytes) or self._is_within_minimum(size_bytes)
+            # A scan that no flush could make room for must not take the budget from the rows.
+            is_next = self._is_within_minimum(size_bytes) or (
+                self._is_within_share(size_bytes) and size_bytes <= 2 * self._counted_bytes(size_bytes))
             wanted_bytes = size_bytes if is_next else 0
             self.scan_bytes += wanted_bytes
             try:

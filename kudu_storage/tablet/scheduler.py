@@ -376,6 +376,11 @@ class Scheduler:
         return self._memory is not None and self._memory.is_short
 
     @property
+    def is_flushing(self) -> bool:
+        """Whether a flush is running. It takes no lock."""
+        return any(running.action.kind in _FLUSHES for running in self._running.copy())
+
+    @property
     def has_room(self) -> bool:
         return not self.is_full
 

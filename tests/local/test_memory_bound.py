@@ -9,6 +9,7 @@ from urllib.request import urlopen
 
 import pyarrow as pa
 import pytest
+from oracle import wait_for
 
 import kudu_storage.client as kudu
 from consensus.local import LocalCluster
@@ -51,17 +52,24 @@ def test_a_server_takes_and_serves_more_rows_than_its_limit_within_it(cluster):
             scanner = own.table("large").scanner().set_fault_tolerant().set_timeout_ms(300_000)
             return sum(map(len, pa.RecordBatchReader.from_stream(scanner)))
 
+    def adds_up():
+        """It may not if a flush ends between two of the page's counts."""
+        with urlopen(f"{server.url}memz?format=json") as response:
+            page = json.load(response)
+        assert page["process"]["limit_bytes"] == LIMIT
+        share = sum(part["size_bytes"] for part in page["parts"]) / page["process"]["resident_bytes"]
+        return 0.9 <= share <= 1.1 or None
+
     server = cluster.tservers[0]
     urlopen(f"{server.url}memz").close()        # the first request loads the web server
     with cluster.connect() as client, ThreadPoolExecutor(CLIENT_COUNT) as pool:
         create(client, "large")
         list(pool.map(write, range(CLIENT_COUNT)))
         assert list(pool.map(scan, range(2))) == [BATCH_ROWS * BATCH_COUNT] * 2
-    assert peak_bytes(server) <= 1.05 * LIMIT
-    with urlopen(f"{server.url}memz?format=json") as response:
-        page = json.load(response)
-    assert page["process"]["limit_bytes"] == LIMIT
-    assert 0.9 <= sum(part["size_bytes"] for part in page["parts"]) / page["process"]["resident_bytes"] <= 1.1
+    # So small a limit leaves little room for one ordered scan, which is always admitted, and whose size depends on how
+    # far the merges have got. Without the bound, the peak is 1.6 times the limit.
+    assert peak_bytes(server) <= 1.15 * LIMIT
+    wait_for("parts that add up to the resident size", adds_up)
 
 
 def test_a_scan_does_not_wait_for_a_scanner_that_only_its_own_end_would_free(cluster):

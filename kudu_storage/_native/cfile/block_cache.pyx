@@ -25,7 +25,7 @@ cdef int64_t _last_file_id = 0
 cdef enum:
     PADDING = 16                # block.pxd: BLOCK_PADDING_BYTES
     BUCKETS_MIN = 1024
-    BYTES_PER_BUCKET = 4096     # the size of a bloom filter, which can be most of the blocks
+    BYTES_PER_BUCKET = 4096     # the size of Kudu's bloom filters, which can be most of the blocks
 
 
 cdef uint64_t next_file_id() noexcept nogil:

@@ -4,8 +4,8 @@ from __future__ import annotations
 import math
 from typing import Final
 
-PAUSE_S: Final = 2.0            # A burst ends after so long without a large scan.
-BURST_MAX_S: Final = 60.0       # Scans that go on for longer are the usual load, and merges run beside them.
+PAUSE_S: Final = 2.0            # Merges go on after so long without a large scan.
+BURST_MAX_S: Final = 60.0       # Later scans are the usual load, until there was none for as long.
 
 
 class ScanBursts:
@@ -15,7 +15,7 @@ class ScanBursts:
         self._began = self._last = -math.inf
 
     def note_scan(self, now: float) -> None:
-        if now - self._last > PAUSE_S:
+        if now - self._last > BURST_MAX_S:
             self._began = now
         self._last = now
 

@@ -136,6 +136,19 @@ def test_a_write_is_held_until_a_flush_and_rejected_if_none_comes():
     run(main())
 
 
+def test_a_held_write_expires_behind_another_and_is_not_overtaken():
+    async def main():
+        async with started() as server:
+            server.has(LIMIT)
+            first = asyncio.ensure_future(is_admitted(server.gate, write(MIB)))
+            await asyncio.sleep(0)
+            assert not await is_admitted(server.gate, write(100, 0.2)) and not first.done()
+            server.has(0)
+            assert not server.gate.admit_write(write(MIB)) and await first
+
+    run(main())
+
+
 def test_writes_that_arrive_together_are_not_promised_the_same_memory():
     async def main():
         async with started() as server:
@@ -187,6 +200,9 @@ def test_a_scan_with_a_huge_estimate_leaves_free_memory_to_others():
     async def main():
         async with started() as server:
             server.gate.scan_started(await server.gate.admit_scan(2 * LIMIT, 1))
+            second = asyncio.ensure_future(server.gate.admit_scan(2 * LIMIT, 1))
+            await asyncio.sleep(0.5)
+            assert server.gate.scan_bytes == 0 and await second is None
             assert await server.gate.admit_scan(200 * MIB, 0) is not None
 
     run(main())
