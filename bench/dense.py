@@ -71,7 +71,7 @@ class LineItems:
 
     def __init__(self) -> None:
         with tempfile.TemporaryDirectory() as folder:
-            subprocess.run(["tpchgen-cli", "-s", "1", "--tables=lineitem", "--format=parquet"],
+            subprocess.run(["tpchgen-cli", "parquet", "-s", "1", "--tables=lineitem"],
                            cwd=folder, check=True, capture_output=True)
             items = pyarrow.parquet.read_table(f"{folder}/lineitem.parquet")
         self.items = items.select(list(dict.fromkeys([*self.key, *items.column_names])))
