@@ -101,12 +101,12 @@ async def test_a_follower_without_memory_caches_no_log(tmp_path):
 async def test_a_write_does_not_overtake_one_that_waits_for_memory(tmp_path, monkeypatch):
     monkeypatch.setattr(memory_gate, "HOLD_S", WAIT_S)
     async with group(tmp_path, 1, options=ROOMY) as (node,):
-        monkeypatch.setattr(node.shared.memory, "admit_write", lambda request: request.size_bytes < KIB)
+        monkeypatch.setattr(node.shared.memory, "_reserve", lambda request: request.size_bytes < KIB)
         writes = []
         for text in "x" * 40_000, "y":
             writes.append(asyncio.ensure_future(node.write(write_request([(RowOp.UPSERT, (k, text)) for k in (0, 1)]))))
             await until(lambda: len(node.shared.memory._held) == len(writes))
-        monkeypatch.setattr(node.shared.memory, "admit_write", lambda _: True)
+        monkeypatch.setattr(node.shared.memory, "_reserve", lambda _: True)
         await asyncio.gather(*writes)
         assert node.rows() == [(0, "y"), (1, "y")]
 
