@@ -72,6 +72,7 @@ cdef class KeysAhead:
                     raise MemoryError()
             _find_all(self, stores, &batch)
         finally:
+            _release_named(self)
             free(batch.memory)
             run_release(&self.filters)
         return 0
@@ -113,6 +114,15 @@ cdef inline const WantedKey* _wanted(KeysAhead self, const Batch* batch, size_t 
     return <const WantedKey*> self.wanted.data + batch.order[position]
 
 
+cdef void _release_named(KeysAhead self) noexcept nogil:
+    """Release the blocks that the finders of named stores kept from one key to the next."""
+    cdef const WantedKey* wanted = <const WantedKey*> self.wanted.data
+    cdef size_t i
+    for i in range(self.wanted.size // sizeof(WantedKey)):
+        if wanted[i].store != NULL and (i == 0 or wanted[i].store != wanted[i - 1].store):
+            (<RowStore> wanted[i].store.store).finder.release()
+
+
 cdef int _find_all(KeysAhead self, RowStores stores, Batch* batch) except -1 nogil:
     cdef bint by_rowset = <size_t> stores.count <= batch.sorted.count * ROWSETS_PER_KEY_MAX
     cdef size_t i, unplaced = 0, first = 0
@@ -123,7 +133,7 @@ cdef int _find_all(KeysAhead self, RowStores stores, Batch* batch) except -1 nog
         wanted, key = _wanted(self, batch, i), &batch.sorted.keys[i]
         place = <KeyPlace*> self.places.data + wanted.number
         if wanted.store != NULL:
-            place.row = (<RowStore> wanted.store.store).finder.find(key.data, key.size, batch.sorted.hashes[i])
+            place.row = (<RowStore> wanted.store.store).finder.find_next(key.data, key.size, batch.sorted.hashes[i])
             place.store = wanted.store if place.row >= 0 else NULL
         elif by_rowset:
             unplaced += 1
@@ -140,23 +150,33 @@ cdef int _find_all(KeysAhead self, RowStores stores, Batch* batch) except -1 nog
 
 cdef int _find_in_rowset(KeysAhead self, StorePlace* store, Batch* batch, size_t first, size_t end) except -1 nogil:
     """Give those of the keys in [first, end) their place that have a live row in this rowset."""
-    cdef size_t i, at, count = end - first
-    cdef const WantedKey* wanted
-    cdef KeyPlace* place
-    cdef int64_t row
+    cdef size_t i, count = end - first
     if (<RowStore> store.store).finder.bloom is None:
         for i in range(count):
             batch.passed[i] = <uint32_t> (first + i)
     else:
         count = <size_t> (<RowStore> store.store).finder.bloom.sift(&batch.sorted, first, end, &self.filters, batch.passed)
+    if count > 1:
+        (<RowStore> store.store).finder.prefetch(&batch.sorted, batch.passed, count)
+    try:
+        return _place_passed(self, store, batch, count)
+    finally:
+        (<RowStore> store.store).finder.release()
+
+
+cdef int _place_passed(KeysAhead self, StorePlace* store, Batch* batch, size_t count) except -1 nogil:
+    """Look up the keys that passed the rowset's bloom filter in its key index."""
+    cdef size_t i, at
+    cdef const WantedKey* wanted
+    cdef KeyPlace* place
+    cdef int64_t row
     for i in range(count):
         at = batch.passed[i]
         wanted = _wanted(self, batch, at)
         place = <KeyPlace*> self.places.data + wanted.number
         if wanted.store != NULL or place.store != NULL:
             continue
-        row = (<RowStore> store.store).finder.find(batch.sorted.keys[at].data, batch.sorted.keys[at].size,
-                                                   batch.sorted.hashes[at])
+        row = (<RowStore> store.store).finder.find_in_index(batch.sorted.keys[at].data, batch.sorted.keys[at].size, True)
         if row >= 0 and not (<RowStore> store.store).live.is_dead(row):
             place.store, place.row = store, row
     return 0

@@ -30,7 +30,7 @@ cdef struct ValueShape:
     bint is_bool
     bint nullable
 
-# The values that codewords stand for. Immutable once loaded; lives as long as the reader that loaded it.
+# The values that codewords stand for. Immutable; it lies in a CachedBlock (CFileReader.fetch_dictionary).
 cdef struct Dictionary:
     const uint8_t* data
     const uint32_t* offsets     # count + 1
@@ -60,6 +60,8 @@ cdef struct BlockDecoder:
 
 cdef void decoder_init(BlockDecoder* decoder, const ValueShape* shape) noexcept nogil
 cdef void decoder_free(BlockDecoder* decoder) noexcept nogil
+# Whether decoder_open() would find codewords in this body, which need the file's dictionary.
+cdef bint has_codewords(const ValueShape* shape, const uint8_t* body, size_t size) noexcept nogil
 # Opens a block's body (decompressed, followed by BLOCK_PADDING_BYTES). It must outlive the decoding. 0, or -1 with
 # `why`.
 cdef int decoder_open(BlockDecoder* decoder, const uint8_t* body, size_t size) noexcept nogil

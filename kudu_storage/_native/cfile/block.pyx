@@ -116,6 +116,19 @@ cdef int open_values(BlockDecoder* decoder, const uint8_t* payload, size_t size)
     return bad(decoder, b"a dictionary-coded block's mode is neither 1 nor 2")
 
 
+cdef inline bint _read_bitmap_header(Cursor* cursor, uint64_t* cells, uint64_t* bitmap_bytes) noexcept nogil:
+    """Returns False if a nullable block's header or its bitmap is truncated."""
+    return read_varint(cursor, cells) and read_varint(cursor, bitmap_bytes) and bitmap_bytes[0] <= cursor_left(cursor)
+
+
+cdef bint has_codewords(const ValueShape* shape, const uint8_t* body, size_t size) noexcept nogil:
+    cdef Cursor cursor = cursor_of(body, size)
+    cdef uint64_t cells = 0, bitmap_bytes = 0
+    if shape.encoding != ENCODING_DICT or (shape.nullable and not _read_bitmap_header(&cursor, &cells, &bitmap_bytes)):
+        return False
+    return cursor_left(&cursor) - bitmap_bytes >= 4 and fixed32(cursor.pos + bitmap_bytes) == DICT_CODES
+
+
 cdef int decoder_open(BlockDecoder* decoder, const uint8_t* body, size_t size) noexcept nogil:
     cdef Cursor cursor = cursor_of(body, size)
     cdef uint64_t cells = 0, bitmap_bytes = 0
@@ -123,8 +136,7 @@ cdef int decoder_open(BlockDecoder* decoder, const uint8_t* body, size_t size) n
     decoder.why = NULL
     decoder.mode = 0
     if decoder.shape.nullable:
-        if not read_varint(&cursor, &cells) or not read_varint(&cursor, &bitmap_bytes) \
-                or bitmap_bytes > cursor_left(&cursor) or cells > <uint64_t> 0xFFFFFFFF:
+        if not _read_bitmap_header(&cursor, &cells, &bitmap_bytes) or cells > <uint64_t> 0xFFFFFFFF:
             return bad(decoder, b"a nullable block's bitmap is truncated")
         decoder.validity_bytes = cursor.pos
         decoder.validity_size = bitmap_bytes

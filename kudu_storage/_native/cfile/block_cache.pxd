@@ -11,6 +11,7 @@ cdef struct CachedBlock:
     uint64_t offset
     size_t size                 # of the body; BLOCK_PADDING_BYTES zeros follow
     uint8_t* data
+    CachedBlock* needs          # a reference to the block that `data` points into, or NULL
     # The cache's, under its mutex:
     CachedBlock* chain          # next in the hash bucket
     CachedBlock* newer          # neighbours in its queue
@@ -39,6 +40,8 @@ cdef class BlockCache:
     cdef int64_t evicted
     # A reference for the caller, or NULL.
     cdef CachedBlock* find(self, uint64_t file_id, uint64_t offset) noexcept nogil
+    # Whether it has the block. This does not count as a use.
+    cdef bint holds(self, uint64_t file_id, uint64_t offset) noexcept nogil
     # Takes a reference of its own; a block that is there already or too large is not kept. Never fails.
     cdef void put(self, CachedBlock* block) noexcept nogil
     cdef void drop_file(self, uint64_t file_id) noexcept nogil

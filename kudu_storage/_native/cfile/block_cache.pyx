@@ -8,6 +8,7 @@ its own reference while it decodes a block, so that one visit is one lookup.
  K1  probation.bytes + protected.bytes <= capacity_bytes (bytes of evicted blocks that are in use are their users').
  K2  protected.bytes <= capacity_bytes * 4 / 5.
  K3  Each block is in one queue and one hash bucket, or in neither.
+ K4  A block is also charged for the block that it needs, which it keeps in memory even after that one was evicted.
 The mutex is held for pointer moves only: no I/O, no GIL, no freeing of large memory under it.
 """
 from libc.stdlib cimport calloc, free, malloc
@@ -52,11 +53,16 @@ cdef void cached_block_retain(CachedBlock* block) noexcept nogil:
 
 cdef void cached_block_release(CachedBlock* block) noexcept nogil:
     if block != NULL and kudu_add(&block.references, -1) == 0:
+        cached_block_release(block.needs)
         free(block)
 
 
 cdef inline size_t charge(const CachedBlock* block) noexcept nogil:
-    return block.size + PADDING + sizeof(CachedBlock)
+    cdef size_t total = 0
+    while block != NULL:
+        total += block.size + PADDING + sizeof(CachedBlock)
+        block = block.needs
+    return total
 
 
 cdef void queue_push(BlockQueue* queue, CachedBlock* block) noexcept nogil:
@@ -128,6 +134,13 @@ cdef class BlockCache:
             self._promote(block)
         pthread_mutex_unlock(&self.mutex)
         return block
+
+    cdef bint holds(self, uint64_t file_id, uint64_t offset) noexcept nogil:
+        cdef bint found
+        pthread_mutex_lock(&self.mutex)
+        found = self._slot(file_id, offset)[0] != NULL
+        pthread_mutex_unlock(&self.mutex)
+        return found
 
     cdef void _promote(self, CachedBlock* block) noexcept nogil:
         cdef CachedBlock* demoted

@@ -6,7 +6,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from kudu_storage._native.cfile.block_cache cimport CachedBlock
-from kudu_storage._native.cfile.block cimport BlockDecoder
+from kudu_storage._native.cfile.block cimport BlockDecoder, Dictionary
 from kudu_storage._native.cfile.index cimport BlockPointer
 from kudu_storage._native.cfile.reader cimport CFileReader
 from kudu_storage._native.columns.block cimport BlockBuffers, ColumnBuffers
@@ -20,6 +20,8 @@ cdef class ColumnCursor:
     cdef BlockDecoder decoder
     cdef CachedBlock* block     # the open one, or NULL
     cdef BlockPointer pointer   # where it lies
+    cdef CachedBlock* dictionary_block      # while the open block has codewords, else NULL
+    cdef const Dictionary* dictionary       # in it
     cdef uint64_t block_first   # rows block_first .. block_end are in it
     cdef uint64_t block_end
     cdef int64_t block_index    # in the reader's `positions`; -1 unknown
@@ -41,6 +43,8 @@ cdef class ColumnCursor:
     cdef int64_t open_leaf(self, uint32_t index) except -1 nogil
     cdef int open_row(self, uint64_t row) except -1 nogil       # opens the block that holds `row`
     cdef int open_block(self, BlockPointer pointer, int64_t index) except -1 nogil
+    # Frees the open block and all buffers. The cursor remains usable.
+    cdef void release(self) noexcept nogil
     cdef int _refuse(self) except -1 nogil
     cdef void _read_ahead(self, int64_t index) noexcept nogil
     cdef int _lower_bound(self, const uint8_t* key, size_t size, uint64_t* row, bint* exact) except -1 nogil

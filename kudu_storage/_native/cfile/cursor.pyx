@@ -10,20 +10,16 @@ from kudu_storage._native.cfile.block_cache cimport cached_block_release
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free, buffer_reserve
 from kudu_storage._native.cfile.block cimport (
     DICT_CODES, ENCODING_BIT_SHUFFLE, ENCODING_PREFIX, column_reserve, decoder_free, decoder_init, decoder_mean_bytes,
-    decoder_open, decoder_read, decoder_read_codes, decoder_value,
+    decoder_open, decoder_read, decoder_read_codes, decoder_value, has_codewords,
 )
 from kudu_storage._native.cfile.index cimport compare_bytes, flat_at_or_before, flat_pointer
-from kudu_storage._native.cfile.reader cimport FAIL_FORMAT
+from kudu_storage._native.cfile.reader cimport FAIL_FORMAT, dictionary_of
 from kudu_storage._native.columns.block cimport (
     KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, block_init_column, block_new, block_release,
 )
 
 from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import InvalidArgument
-
-cdef extern from "<fcntl.h>" nogil:
-    int posix_fadvise(int fd, int64_t offset, int64_t size, int advice)
-    enum: POSIX_FADV_WILLNEED
 
 cdef enum:
     READ_AHEAD_BYTES = 1048576
@@ -39,6 +35,17 @@ cdef inline uint64_t encode_key(const uint8_t* value, size_t width, uint8_t* out
     return width
 
 
+cdef int _match_dictionary(ColumnCursor self, const CachedBlock* block) except -1 nogil:
+    """Hold the dictionary if and only if this block needs it."""
+    if not has_codewords(&self.reader.shape, block.data, block.size):
+        cached_block_release(self.dictionary_block)
+        self.dictionary_block, self.dictionary = NULL, NULL
+    elif self.dictionary_block == NULL:
+        self.dictionary_block = self.reader.fetch_dictionary()
+        self.dictionary = dictionary_of(self.dictionary_block)
+    return 0
+
+
 cdef class ColumnCursor:
     def __cinit__(self, CFileReader reader not None):
         if reader.has_positions or not reader.has_values:
@@ -52,19 +59,26 @@ cdef class ColumnCursor:
     def __dealloc__(self):
         decoder_free(&self.decoder)
         cached_block_release(self.block)
+        cached_block_release(self.dictionary_block)
+
+    cdef void release(self) noexcept nogil:
+        if self.block != NULL or self.dictionary_block != NULL:
+            cached_block_release(self.block)
+            cached_block_release(self.dictionary_block)
+            self.block, self.dictionary_block, self.dictionary, self.block_index = NULL, NULL, NULL, -1
+            decoder_free(&self.decoder)
+            decoder_init(&self.decoder, &self.reader.shape)
 
     cdef int _refuse(self) except -1 nogil:
         return self.reader.fail(FAIL_FORMAT, self.pointer.offset, self.decoder.why)
 
     cdef void _read_ahead(self, int64_t index) noexcept nogil:
         """Once a cursor goes on from one block to the next, keep the kernel a window ahead of it."""
-        cdef uint64_t at = self.pointer.offset + self.pointer.size, end
+        cdef uint64_t at = self.pointer.offset + self.pointer.size
         if index != self.block_index + 1 or index == 0 or at + READ_AHEAD_BYTES // 2 < self.advised_to:
             return
-        end = min(at + READ_AHEAD_BYTES, self.reader.length)
-        if end > at:
-            posix_fadvise(self.reader.fd, self.reader.base + <int64_t> at, <int64_t> (end - at), POSIX_FADV_WILLNEED)
-        self.advised_to = end
+        self.reader.prefetch(at, READ_AHEAD_BYTES)
+        self.advised_to = at + READ_AHEAD_BYTES
 
     cdef int open_block(self, BlockPointer pointer, int64_t index) except -1 nogil:
         cdef CachedBlock* block
@@ -73,16 +87,18 @@ cdef class ColumnCursor:
         if self.block != NULL and self.pointer.offset == pointer.offset:
             return 0
         block = self.reader.fetch_told(pointer, &from_disk)
-        cached_block_release(self.block)
-        self.block = block
+        try:
+            _match_dictionary(self, block)
+            self.block, block = block, self.block
+        finally:
+            cached_block_release(block)
         self.pointer = pointer
         if index >= 0 and from_disk:
             self._read_ahead(index)
         self.block_index = -1
         self.block_first = 0
         self.block_end = 0
-        if decoder_open(&self.decoder, block.data, block.size):
-            self.pointer.offset = pointer.offset
+        if decoder_open(&self.decoder, self.block.data, self.block.size):
             cached_block_release(self.block)
             self.block = NULL
             return self._refuse()
@@ -130,7 +146,7 @@ cdef class ColumnCursor:
                 expected = min(decoder_mean_bytes(&self.decoder) * count, <size_t> EXPECTED_BYTES_MAX)
                 if expected:
                     column_reserve(out, expected)
-            if decoder_read(&self.decoder, first - self.block_first, taken, &self.reader.dictionary, out, at):
+            if decoder_read(&self.decoder, first - self.block_first, taken, self.dictionary, out, at):
                 return self._refuse()
             first += taken
             at += <int64_t> taken
@@ -154,8 +170,7 @@ cdef class ColumnCursor:
             if self.decoder.mode != DICT_CODES:
                 break
             taken = min(count, self.block_end - first)
-            if decoder_read_codes(&self.decoder, first - self.block_first, taken, &self.reader.dictionary, codes,
-                                  validity,
+            if decoder_read_codes(&self.decoder, first - self.block_first, taken, self.dictionary, codes, validity,
                                   at, null_count):
                 return self._refuse()
             first += taken
@@ -176,7 +191,7 @@ cdef class ColumnCursor:
         cdef uint8_t[16] encoded
         cdef const uint8_t* data
         cdef size_t data_size
-        if decoder_value(&self.decoder, row, &self.reader.dictionary, scratch, &data, &data_size):
+        if decoder_value(&self.decoder, row, self.dictionary, scratch, &data, &data_size):
             return self._refuse()
         if self.reader.shape.width:
             data_size = encode_key(data, data_size, encoded)

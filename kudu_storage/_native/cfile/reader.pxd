@@ -4,7 +4,6 @@ A CFileReader is immutable after prepare_*() and shared by threads.
 """
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
-from kudu_storage._native.cfile.binary_block cimport PlainBlock
 from kudu_storage._native.cfile.block_cache cimport BlockCache, CachedBlock
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer
 from kudu_storage._native.cfile.block cimport Dictionary, ValueShape
@@ -46,13 +45,10 @@ cdef class CFileReader:
     cdef bint has_positions, has_values, has_dictionary
     cdef BlockPointer positions_root, values_root, dictionary_pointer
     # Loaded on demand under the GIL, then never changed:
-    cdef bint positions_ready, values_ready, dictionary_ready
+    cdef bint positions_ready, values_ready
     cdef FlatIndex positions    # data blocks in row order
     cdef ByteBuffer first_rows  # u32 each, one for each entry of `positions`
     cdef FlatIndex values
-    cdef Dictionary dictionary
-    cdef PlainBlock dictionary_plain
-    cdef CachedBlock* dictionary_block
     # What a cursor needs before it runs without the GIL. Both may block on disk.
     cpdef int prepare_rows(self) except -1
     cpdef int prepare_keys(self) except -1
@@ -62,6 +58,10 @@ cdef class CFileReader:
     cdef CachedBlock* fetch_told(self, BlockPointer pointer, bint* from_disk) except NULL nogil
     # The block's verified body, valid until the next call with `run`. A miss also reads the blocks up to offset `until`.
     cdef int fetch_in_run(self, BlockPointer pointer, uint64_t until, BlockRun* run, Slice* body) except -1 nogil
+    # A block for dictionary_of(), with a reference for the caller. The file must be dictionary-encoded.
+    cdef CachedBlock* fetch_dictionary(self) except NULL nogil
+    # Has the kernel read these bytes of the file in the background.
+    cdef void prefetch(self, uint64_t offset, uint64_t size) noexcept nogil
     cdef int fail(self, int kind, uint64_t offset, const char* why) except -1 with gil
     cdef bytes _raw(self, uint64_t offset, uint64_t size)
     cdef int _read_header(self) except -1
@@ -72,4 +72,12 @@ cdef class CFileReader:
     cdef int _walk(self, BlockPointer pointer, FlatIndex* flat, int depth, uint64_t* budget) except -1 nogil
     cdef int _rows_from_index(self, FlatIndex* flat, ByteBuffer* rows) except -1
     cdef int _rows_from_blocks(self, FlatIndex* flat, ByteBuffer* rows) except -1
-    cdef int _load_dictionary(self) except -1
+
+
+cdef inline uint64_t dictionary_offset(uint64_t offset) noexcept nogil:
+    """Where the cache has the opened dictionary of the block at `offset`; offsets in files are far below."""
+    return offset | <uint64_t> 1 << 62
+
+
+cdef inline const Dictionary* dictionary_of(const CachedBlock* block) noexcept nogil:
+    return <const Dictionary*> block.data

@@ -10,6 +10,7 @@ the path and the offset in it.
  E4  Files of format version 1, and those whose server was told so, have no checksums. One flipped bit can say that too:
      a file passes for one of them only if neither its header nor its footer is followed or preceded by a checksum that
      fits, and if its blocks end where its footer begins.
+ E5  A reader keeps only its indexes. A dictionary is read when a block of codewords needs it, and the cache bounds it.
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.errno cimport EINTR, EIO, errno
@@ -17,7 +18,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t
 from libc.string cimport memcpy, memset
 
-from kudu_storage._native.cfile.binary_block cimport plain_free, plain_open
+from kudu_storage._native.cfile.binary_block cimport PlainBlock, plain_free, plain_open
 from kudu_storage._native.cfile.block_cache cimport cached_block_new, cached_block_release, next_file_id
 from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
 from kudu_storage._native.base.byte_buffer cimport buffer_append_fixed32, buffer_free, buffer_reserve
@@ -44,6 +45,10 @@ from kudu_storage.errors import (
     BadChecksum, BadFormat, DiskError, ForeignFile, InvalidArgument, LimitExceeded, NewerVersion, Truncated,
     Unsupported,
 )
+
+cdef extern from "<fcntl.h>" nogil:
+    int posix_fadvise(int fd, int64_t offset, int64_t size, int advice)
+    enum: POSIX_FADV_WILLNEED
 
 cdef extern from "<unistd.h>" nogil:
     Py_ssize_t pread(int fd, void* data, size_t size, int64_t offset)
@@ -257,10 +262,116 @@ cdef bint _take_from_run(const BlockRun* run, CFileReader reader, BlockPointer p
     return True
 
 
-cdef class CFileReader:
-    def __cinit__(self, *arguments, **named):
-        self.dictionary_block = NULL
+cdef int _check_pointer(CFileReader reader, BlockPointer pointer) except -1 nogil:
+    if pointer.offset > reader.length or pointer.size > reader.length - pointer.offset:
+        return reader.fail(FAIL_FORMAT, pointer.offset, b"a block pointer points outside the column file")
+    return 0
 
+
+cdef int _spend_allowance(BlockPointer pointer) except -1 nogil:
+    global thread_allowance_bytes
+    if thread_allowance_bytes:
+        if pointer.size >= thread_allowance_bytes:
+            _would_block()
+        thread_allowance_bytes -= pointer.size
+    return 0
+
+
+cdef CachedBlock* _read_block(CFileReader reader, BlockPointer pointer) except NULL nogil:
+    """Read, verify and decompress a block that lies inside the file. It does not enter the cache."""
+    global thread_miss_bytes
+    cdef CachedBlock* block
+    cdef CachedBlock* body
+    cdef size_t overhead = CHECKSUM_BYTES if reader.checksums else 0
+    cdef size_t prefix = 8 if reader.version == 1 else 4        # version 1 has the stored size before the expanded one
+    cdef int64_t got
+    cdef uint32_t expanded
+    cdef size_t stored
+    cdef bint is_raw
+    if pointer.size < overhead:
+        reader.fail(FAIL_FORMAT, pointer.offset, b"a block is shorter than its checksum")
+        return NULL
+    if pointer.size > _block_bytes_max:
+        reader.fail(FAIL_LIMIT, pointer.offset, b"a block is above the size limit")
+        return NULL
+    block = cached_block_new(reader.file_id, pointer.offset, pointer.size)
+    if block == NULL:
+        reader.fail(FAIL_MEMORY, pointer.offset, b"not enough memory for a block")
+        return NULL
+    if thread_allowance_bytes:
+        got = pread_resident(reader.fd, block.data, pointer.size, reader.base + <int64_t> pointer.offset)
+        kudu_add(&_bytes_read, max(got, 0))
+    else:
+        got = pread_all(reader.fd, block.data, pointer.size, reader.base + <int64_t> pointer.offset)
+    if got != <int64_t> pointer.size:
+        cached_block_release(block)
+        if thread_allowance_bytes:      # a thread that may wait finds out whether it is an error
+            _would_block()
+        reader.fail(<int> got if got < 0 else FAIL_TRUNCATED, pointer.offset, b"a column file is truncated")
+        return NULL
+    block.size = pointer.size - overhead
+    if reader.checksums and crc32c_extend(0, block.data, block.size) != fixed32(block.data + block.size):
+        cached_block_release(block)
+        reader.fail(FAIL_CHECKSUM, pointer.offset, b"a block's checksum does not match")
+        return NULL
+    if reader.codec != CODEC_NONE:
+        if block.size < prefix or (reader.version == 1 and fixed32(block.data) != block.size - prefix):
+            cached_block_release(block)
+            reader.fail(FAIL_FORMAT, pointer.offset, b"a compressed block's header does not match its size")
+            return NULL
+        expanded = fixed32(block.data + prefix - 4)
+        stored = block.size - prefix
+        is_raw = expanded == stored and reader.version != 1
+        if expanded > _block_bytes_max or (not is_raw and not codec_can_expand(reader.codec, stored, expanded)):
+            cached_block_release(block)
+            reader.fail(FAIL_LIMIT, pointer.offset, b"a compressed block's size is above its limit")
+            return NULL
+        body = cached_block_new(reader.file_id, pointer.offset, expanded)
+        if body == NULL:
+            cached_block_release(block)
+            reader.fail(FAIL_MEMORY, pointer.offset, b"not enough memory for a block")
+            return NULL
+        if is_raw:
+            memcpy(body.data, block.data + prefix, stored)
+            got = 0
+        else:
+            got = codec_decompress(reader.codec, block.data + prefix, stored, body.data, expanded)
+        cached_block_release(block)
+        block = body
+        if got:
+            cached_block_release(block)
+            reader.fail(FAIL_FORMAT, pointer.offset, b"a block does not decompress to its recorded size")
+            return NULL
+    thread_miss_bytes += pointer.size
+    return block
+
+
+cdef CachedBlock* _read_dictionary(CFileReader reader) except NULL nogil:
+    """Return a block of a Dictionary and its offsets, which needs the block that has the values."""
+    cdef BlockPointer pointer = reader.dictionary_pointer
+    cdef CachedBlock* values = _read_block(reader, pointer)
+    cdef CachedBlock* block
+    cdef PlainBlock plain
+    cdef size_t offsets_bytes
+    memset(&plain, 0, sizeof(plain))
+    try:
+        if plain_open(&plain, values.data, values.size):
+            reader.fail(FAIL_FORMAT, pointer.offset, plain.why)
+        offsets_bytes = (<size_t> plain.count + 1) * sizeof(uint32_t)
+        block = cached_block_new(reader.file_id, dictionary_offset(pointer.offset), sizeof(Dictionary) + offsets_bytes)
+        if block == NULL:
+            reader.fail(FAIL_MEMORY, pointer.offset, b"not enough memory for a dictionary")
+        memcpy(block.data + sizeof(Dictionary), plain.offsets, offsets_bytes)
+        (<Dictionary*> block.data)[0] = Dictionary(plain.data, <const uint32_t*> (block.data + sizeof(Dictionary)),
+                                                   plain.count)
+        block.needs, values = values, NULL
+    finally:
+        plain_free(&plain)
+        cached_block_release(values)
+    return block
+
+
+cdef class CFileReader:
     def __init__(self, int fd, offset, length, *, name=None, owner=None, BlockCache cache=None, file_id=None):
         if offset < 0 or length < 0 or offset + length >= 1 << 62:
             raise InvalidArgument(f"invalid extent for a column file: offset {offset}, length {length}")
@@ -281,8 +392,6 @@ cdef class CFileReader:
         flat_free(&self.positions)
         flat_free(&self.values)
         buffer_free(&self.first_rows)
-        plain_free(&self.dictionary_plain)
-        cached_block_release(self.dictionary_block)
 
     # -- errors --------------------------------------------------------------------------------------------------------
     cdef int fail(self, int kind, uint64_t offset, const char* why) except -1 with gil:
@@ -442,87 +551,40 @@ cdef class CFileReader:
         return self.fetch_told(pointer, NULL)
 
     cdef CachedBlock* fetch_told(self, BlockPointer pointer, bint* from_disk) except NULL nogil:
-        global thread_allowance_bytes, thread_hit_bytes, thread_miss_bytes
+        global thread_hit_bytes
         cdef CachedBlock* block
-        cdef CachedBlock* body
-        cdef size_t overhead = CHECKSUM_BYTES if self.checksums else 0
-        cdef size_t prefix = 8 if self.version == 1 else 4      # version 1 has the stored size before the expanded one
-        cdef int64_t got
-        cdef uint32_t expanded
-        cdef size_t stored
-        cdef bint is_raw
-        if pointer.offset > self.length or pointer.size > self.length - pointer.offset:
-            self.fail(FAIL_FORMAT, pointer.offset, b"a block pointer points outside the column file")
-            return NULL
-        if thread_allowance_bytes:
-            if pointer.size >= thread_allowance_bytes:
-                _would_block()
-            thread_allowance_bytes -= pointer.size
-        if self.cache is not None:
-            block = self.cache.find(self.file_id, pointer.offset)
-            if block != NULL:
-                thread_hit_bytes += pointer.size
-                return block
+        _check_pointer(self, pointer)
+        _spend_allowance(pointer)
+        block = NULL if self.cache is None else self.cache.find(self.file_id, pointer.offset)
+        if block != NULL:
+            thread_hit_bytes += pointer.size
+            return block
         if from_disk != NULL:
             from_disk[0] = True
-        if pointer.size < overhead:
-            self.fail(FAIL_FORMAT, pointer.offset, b"a block is shorter than its checksum")
-            return NULL
-        if pointer.size > _block_bytes_max:
-            self.fail(FAIL_LIMIT, pointer.offset, b"a block is above the size limit")
-            return NULL
-        block = cached_block_new(self.file_id, pointer.offset, pointer.size)
-        if block == NULL:
-            self.fail(FAIL_MEMORY, pointer.offset, b"not enough memory for a block")
-            return NULL
-        if thread_allowance_bytes:
-            got = pread_resident(self.fd, block.data, pointer.size, self.base + <int64_t> pointer.offset)
-            kudu_add(&_bytes_read, max(got, 0))
-        else:
-            got = pread_all(self.fd, block.data, pointer.size, self.base + <int64_t> pointer.offset)
-        if got != <int64_t> pointer.size:
-            cached_block_release(block)
-            if thread_allowance_bytes:      # a thread that may wait finds out whether it is an error
-                _would_block()
-            self.fail(<int> got if got < 0 else FAIL_TRUNCATED, pointer.offset, b"a column file is truncated")
-            return NULL
-        block.size = pointer.size - overhead
-        if self.checksums and crc32c_extend(0, block.data, block.size) != fixed32(block.data + block.size):
-            cached_block_release(block)
-            self.fail(FAIL_CHECKSUM, pointer.offset, b"a block's checksum does not match")
-            return NULL
-        if self.codec != CODEC_NONE:
-            if block.size < prefix or (self.version == 1 and fixed32(block.data) != block.size - prefix):
-                cached_block_release(block)
-                self.fail(FAIL_FORMAT, pointer.offset, b"a compressed block's header does not match its size")
-                return NULL
-            expanded = fixed32(block.data + prefix - 4)
-            stored = block.size - prefix
-            is_raw = expanded == stored and self.version != 1
-            if expanded > _block_bytes_max or (not is_raw and not codec_can_expand(self.codec, stored, expanded)):
-                cached_block_release(block)
-                self.fail(FAIL_LIMIT, pointer.offset, b"a compressed block's size is above its limit")
-                return NULL
-            body = cached_block_new(self.file_id, pointer.offset, expanded)
-            if body == NULL:
-                cached_block_release(block)
-                self.fail(FAIL_MEMORY, pointer.offset, b"not enough memory for a block")
-                return NULL
-            if is_raw:
-                memcpy(body.data, block.data + prefix, stored)
-                got = 0
-            else:
-                got = codec_decompress(self.codec, block.data + prefix, stored, body.data, expanded)
-            cached_block_release(block)
-            block = body
-            if got:
-                cached_block_release(block)
-                self.fail(FAIL_FORMAT, pointer.offset, b"a block does not decompress to its recorded size")
-                return NULL
-        thread_miss_bytes += pointer.size
+        block = _read_block(self, pointer)
         if self.cache is not None and not thread_spares_cache:
             self.cache.put(block)
         return block
+
+    cdef CachedBlock* fetch_dictionary(self) except NULL nogil:
+        global thread_hit_bytes
+        cdef BlockPointer pointer = self.dictionary_pointer
+        cdef CachedBlock* block
+        _check_pointer(self, pointer)
+        block = NULL if self.cache is None else self.cache.find(self.file_id, dictionary_offset(pointer.offset))
+        if block != NULL:
+            thread_hit_bytes += pointer.size
+            return block
+        _spend_allowance(pointer)
+        block = _read_dictionary(self)
+        if self.cache is not None and not thread_spares_cache:
+            self.cache.put(block)
+        return block
+
+    cdef void prefetch(self, uint64_t offset, uint64_t size) noexcept nogil:
+        if size and offset < self.length:       # To the kernel, a size of 0 means the rest of the container.
+            posix_fadvise(self.fd, self.base + <int64_t> offset, <int64_t> min(size, self.length - offset),
+                          POSIX_FADV_WILLNEED)
 
     cdef int fetch_in_run(self, BlockPointer pointer, uint64_t until, BlockRun* run, Slice* body) except -1 nogil:
         global thread_hit_bytes
@@ -623,8 +685,6 @@ cdef class CFileReader:
         cdef uint64_t budget = self.length
         if self.positions_ready:
             return 0
-        if self.has_dictionary and not self.dictionary_ready:
-            self._load_dictionary()
         memset(&flat, 0, sizeof(flat))
         memset(&rows, 0, sizeof(rows))
         try:
@@ -654,8 +714,6 @@ cdef class CFileReader:
             return 0
         if not self.has_values:
             raise InvalidArgument("this column file has no value index", path=self.name)
-        if self.has_dictionary and not self.dictionary_ready:
-            self._load_dictionary()
         memset(&flat, 0, sizeof(flat))
         try:
             with nogil:
@@ -665,29 +723,6 @@ cdef class CFileReader:
                 self.values_ready = True
         finally:
             flat_free(&flat)
-        return 0
-
-    cdef int _load_dictionary(self) except -1:
-        cdef CachedBlock* block
-        cdef PlainBlock plain
-        cdef int status
-        memset(&plain, 0, sizeof(plain))
-        with nogil:
-            block = self.fetch(self.dictionary_pointer)
-            status = plain_open(&plain, block.data, block.size)
-        try:
-            if status:
-                self.fail(FAIL_FORMAT, self.dictionary_pointer.offset, plain.why)
-            if not self.dictionary_ready:
-                self.dictionary_plain, plain = plain, self.dictionary_plain
-                self.dictionary_block, block = block, self.dictionary_block
-                self.dictionary.data = self.dictionary_plain.data
-                self.dictionary.offsets = self.dictionary_plain.offsets
-                self.dictionary.count = self.dictionary_plain.count
-                self.dictionary_ready = True
-        finally:
-            plain_free(&plain)
-            cached_block_release(block)
         return 0
 
     # -- for Python ----------------------------------------------------------------------------------------------------
@@ -748,12 +783,16 @@ cdef class CFileReader:
 
     def dictionary_values(self):
         """The dictionary's byte strings by codeword."""
+        cdef CachedBlock* block
+        cdef const Dictionary* words
         if not self.has_dictionary:
             raise InvalidArgument("this column file has no dictionary", path=self.name)
-        if not self.dictionary_ready:
-            self._load_dictionary()
-        return [self.dictionary.data[self.dictionary.offsets[i]:self.dictionary.offsets[i + 1]]
-                for i in range(self.dictionary.count)]
+        block = self.fetch_dictionary()
+        words = dictionary_of(block)
+        try:
+            return [words.data[words.offsets[i]:words.offsets[i + 1]] for i in range(words.count)]
+        finally:
+            cached_block_release(block)
 
 
 cdef bint read_pair(Field* field, dict metadata) except -1:

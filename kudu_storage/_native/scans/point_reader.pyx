@@ -155,6 +155,7 @@ cdef class PointReader:
     cdef list kinds
     cdef ValueWay* ways             # by column
     cdef int32_t column_count
+    cdef list places                # in the layout, of the columns that come out
     cdef bint waits                 # for files; else BlockingIOError
 
     def __init__(self, RowLayout layout not None, row_type):
@@ -168,6 +169,7 @@ cdef class PointReader:
         self.described = list(layout.schema)
         self.kinds = [column.type.name for column in self.described]
         self.column_count = layout.info.column_count
+        self.places = list(range(self.column_count))
         self.ways = <ValueWay*> calloc(<size_t> self.column_count + 1, sizeof(ValueWay))
         if self.ways == NULL:
             raise MemoryError()
@@ -287,20 +289,32 @@ cdef class PointReader:
         cdef object value
         cdef FoundCell cell
         cdef CellOwner owner
+        cdef bint prefetches = self.waits
         cdef int32_t i
         owner.unpacked, owner.read = NULL, NULL
         PyObject_GC_UnTrack(made)       # no value refers to anything: the collector need not look at rows
         for i in range(self.column_count):
             cell = cells[i]
             try:
-                if cell.state == CELL_UNSET:
-                    rows.base_cell(i, row, &cell, &owner, self.waits)
+                if cell.state == CELL_UNSET and not rows.unpacked_cell(i, row, &cell, &owner):
+                    if prefetches:
+                        self._prefetch(cells, rows, row, i + 1)
+                        prefetches = False
+                    rows.read_cell(i, row, &cell, &owner, self.waits)
                 value = None if cell.state == CELL_NULL else self._value(i, &cell)
             finally:
                 cell_owner_release(&owner)
             Py_INCREF(value)
             PyTuple_SET_ITEM(made, i, value)
         return made
+
+    cdef int _prefetch(self, const FoundCell* cells, StoredRows rows, uint64_t row, int32_t first) except -1:
+        """Start reading the base cells of the columns from `first` on, so that the disk serves them together."""
+        cdef int32_t place
+        for place in self.places[first:]:
+            if cells[place].state == CELL_UNSET:
+                rows.prefetch_cell(place, row)
+        return 0
 
     cdef object _value(self, int32_t i, const FoundCell* cell):
         """As ColumnBlock.to_tuples() gives it."""
@@ -328,7 +342,6 @@ cdef class PointReader:
 cdef class BlockReader(PointReader):
     """Gives rows as a block. Only the files of the named columns are read."""
     cdef readonly object schema
-    cdef list places                # of the block's columns in the layout
 
     def __init__(self, RowLayout layout not None, names, *, bint waits):
         super().__init__(layout, tuple)
@@ -386,8 +399,7 @@ cdef class BlockReader(PointReader):
                 file = rows.files[place]
                 if cells[place].state == CELL_UNSET and file is not None:
                     _hold_block(file, row, &held[place], self.waits)
-                    unpacked_cell(unpacked_of(held[place]), &file.dictionary, row - unpacked_of(held[place]).first_row,
-                                  &cells[place])
+                    unpacked_cell(unpacked_of(held[place]), row - unpacked_of(held[place]).first_row, &cells[place])
             self._row(cells, rows, row, into)
         finally:
             row_deltas_free(&deltas)
@@ -410,6 +422,7 @@ cdef class BlockReader(PointReader):
         """Appends it to a block that has room."""
         cdef FoundCell cell
         cdef CellOwner owner
+        cdef bint prefetches = self.waits
         cdef int32_t i, place
         if into is None:
             raise InvalidArgument("a block reader gives rows through find() only")
@@ -418,8 +431,11 @@ cdef class BlockReader(PointReader):
             place = self.places[i]
             cell = cells[place]
             try:
-                if cell.state == CELL_UNSET:
-                    rows.base_cell(place, row, &cell, &owner, self.waits)
+                if cell.state == CELL_UNSET and not rows.unpacked_cell(place, row, &cell, &owner):
+                    if prefetches:
+                        self._prefetch(cells, rows, row, i + 1)
+                        prefetches = False
+                    rows.read_cell(place, row, &cell, &owner, self.waits)
                 self._put(into.buffers, i, &self.layout.info.columns[place], &cell)
             finally:
                 cell_owner_release(&owner)

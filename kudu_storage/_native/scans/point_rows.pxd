@@ -37,7 +37,11 @@ cdef class StoredRows:
     # Whether the row is live at the snapshot; cells that deltas change are filled, and point into `found`, others are unset.
     cdef bint settle(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found, FoundCell* cells,
                      bint waits) except -1
-    # The cell as it is in the base data. `owner` is to be released once the cell was looked at.
-    cdef int base_cell(self, int32_t column, uint64_t row, FoundCell* cell, CellOwner* owner, bint waits) except -1
+    # The cell as it is in the base data, or False if its block is not unpacked. `owner` is to be released once the cell
+    # was looked at.
+    cdef bint unpacked_cell(self, int32_t column, uint64_t row, FoundCell* cell, CellOwner* owner) except -1
+    # The same for any cell.
+    cdef int read_cell(self, int32_t column, uint64_t row, FoundCell* cell, CellOwner* owner, bint waits) except -1
+    # Has the kernel read the block of a cell, unless the cache has it.
+    cdef int prefetch_cell(self, int32_t column, uint64_t row) except -1
     cdef int _default(self, int32_t column, FoundCell* cell) except -1
-    cdef int _read_cell(self, CFileReader file, uint64_t row, FoundCell* cell, CellOwner* owner) except -1

@@ -19,7 +19,7 @@ from kudu_storage._native.rows.layout cimport ColumnLayout
 from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET
 from kudu_storage._native.scans.rowset cimport KEY_WAITS, check_column_file
 from kudu_storage._native.scans.unpacked_block cimport (
-    block_of_row, unpacked_cell, unpacked_find, unpacked_of, unpacked_open,
+    block_of_row, needs_file, unpacked_cell, unpacked_find, unpacked_of, unpacked_open,
 )
 
 from kudu_storage._native.cfile.reader import thread_has_allowance
@@ -91,9 +91,9 @@ cdef class StoredRows:
         except BlockingIOError:
             if not thread_has_allowance():
                 raise
-            finder.keys_index = -1      # its cursor leaves that block
             return finder.first_row(key)
         finally:
+            finder.release()
             self.idle = finder
 
     cdef bint settle(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found, FoundCell* cells,
@@ -112,19 +112,28 @@ cdef class StoredRows:
                 raise
         return live
 
-    cdef int base_cell(self, int32_t column, uint64_t row, FoundCell* cell, CellOwner* owner, bint waits) except -1:
+    cdef bint unpacked_cell(self, int32_t column, uint64_t row, FoundCell* cell, CellOwner* owner) except -1:
         cdef CFileReader file = self.files[column]
         cdef uint64_t offset
         if file is None:
-            return self._default(column, cell)
+            self._default(column, cell)
+            return True
         offset = flat_pointer(&file.positions, <unsigned int> block_of_row(file, row)).offset
         owner.unpacked = unpacked_find(file, offset)
         if owner.unpacked == NULL or row - unpacked_of(owner.unpacked).first_row >= unpacked_of(owner.unpacked).row_count:
             cell_owner_release(owner)
-            if not waits and not thread_has_allowance():
-                raise BlockingIOError()
-            return self._read_cell(file, row, cell, owner)
-        unpacked_cell(unpacked_of(owner.unpacked), &file.dictionary, row - unpacked_of(owner.unpacked).first_row, cell)
+            return False
+        unpacked_cell(unpacked_of(owner.unpacked), row - unpacked_of(owner.unpacked).first_row, cell)
+        return True
+
+    cdef int prefetch_cell(self, int32_t column, uint64_t row) except -1:
+        cdef CFileReader file = self.files[column]
+        cdef BlockPointer pointer
+        if file is not None:
+            pointer = flat_pointer(&file.positions, <unsigned int> block_of_row(file, row))
+            if needs_file(file, pointer.offset):
+                with nogil:
+                    file.prefetch(pointer.offset, pointer.size)
         return 0
 
     cdef int _default(self, int32_t column, FoundCell* cell) except -1:
@@ -139,27 +148,30 @@ cdef class StoredRows:
                             "and has no valid default")
         return 0
 
-    cdef int _read_cell(self, CFileReader file, uint64_t row, FoundCell* cell, CellOwner* owner) except -1:
+    cdef int read_cell(self, int32_t column, uint64_t row, FoundCell* cell, CellOwner* owner, bint waits) except -1:
         """Through a cursor: from a block that is not unpacked, or will be by this."""
+        if not waits and not thread_has_allowance():
+            raise BlockingIOError()
+        cdef CFileReader file = self.files[column]
         cdef int64_t index = block_of_row(file, row)
         cdef BlockPointer pointer = flat_pointer(&file.positions, <unsigned int> index)
         cdef ColumnCursor cursor = ColumnCursor(file)
-        cdef ColumnBuffers* column
+        cdef ColumnBuffers* read
         if thread_has_allowance():
             owner.unpacked = unpacked_open(cursor, pointer, index)
         else:
             with nogil:
                 owner.unpacked = unpacked_open(cursor, pointer, index)
         if owner.unpacked != NULL:
-            unpacked_cell(unpacked_of(owner.unpacked), &file.dictionary, row - unpacked_of(owner.unpacked).first_row, cell)
+            unpacked_cell(unpacked_of(owner.unpacked), row - unpacked_of(owner.unpacked).first_row, cell)
             return 0
         owner.read = block_new(1, 1)
         if owner.read == NULL or block_init_column(owner.read, 0, KIND_FIXED if file.shape.width else KIND_BINARY,
                                                    file.shape.width, file.shape.nullable) < 0:
             raise MemoryError()
-        column = &owner.read.columns[0]
-        cursor.read(row, 1, column, 0)                  # the cursor stands on the block: no file is read
-        cell.state = CELL_NULL if column.null_count else CELL_SET
-        cell.data = column.values if file.shape.width else column.data
-        cell.size = file.shape.width if file.shape.width else <unsigned int> column.data_bytes
+        read = &owner.read.columns[0]
+        cursor.read(row, 1, read, 0)                    # the cursor stands on the block: no file is read
+        cell.state = CELL_NULL if read.null_count else CELL_SET
+        cell.data = read.values if file.shape.width else read.data
+        cell.size = file.shape.width if file.shape.width else <unsigned int> read.data_bytes
         return 0

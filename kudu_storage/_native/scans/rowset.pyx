@@ -8,6 +8,7 @@ never per row. Invariants:
      when these lie close. What comes out is what the tests would leave of the whole batch.
  S4  A key that is outside [min_key, max_key], or that the bloom filter turns away, is not looked for in the index. The filter
      is not asked right after a key was found: the next one is likely here as well.
+ S5  Finders are kept for each rowset, so between uses they hold no block: only the block cache has a limit.
 """
 from cpython.object cimport PyObject
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -32,7 +33,7 @@ from kudu_storage._native.deltas.memstore cimport DeltaMemStore
 from kudu_storage._native.rows.layout cimport ColumnLayout
 from kudu_storage._native.scans.selection cimport ColumnSelector, next_run, runs_are_few
 from kudu_storage._native.scans.unpacked_block cimport (
-    flat_at_or_before_again, is_cached, unpacked_find, unpacked_guess, unpacked_of, unpacked_open,
+    flat_at_or_before_again, is_cached, needs_file, unpacked_find, unpacked_guess, unpacked_of, unpacked_open,
     unpacked_row_of_key,
 )
 
@@ -44,6 +45,7 @@ from kudu_storage.errors import BadFormat, InvalidArgument
 cdef enum:
     ROWS_PER_UPDATE = 16            # with updates further apart, reading the runs between them beats patching a copy
     EXPECTED_BYTES_MAX = 16 << 20
+    PREFETCH_GAP_BYTES = 64 << 10   # to read a gap of this size costs less than one more request to the disk
     BYTE_SUM_ROWS = 240             # a multiple of 16 whose sum fits in a byte
 
 
@@ -77,10 +79,45 @@ cdef class KeyFinder:
         cached_block_release(self.keys)
 
     cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2 nogil:
-        return self._find(key, size, key_hash, True)
+        try:
+            return self._find(key, size, key_hash, True)
+        finally:
+            self.release()
 
     cdef int64_t find_at_once(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2 nogil:
-        return self._find(key, size, key_hash, False)
+        try:
+            return self._find(key, size, key_hash, False)
+        finally:
+            self.release()
+
+    cdef int64_t find_next(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2 nogil:
+        return self._find(key, size, key_hash, True)
+
+    cdef void release(self) noexcept nogil:
+        cached_block_release(self.filter.block)
+        cached_block_release(self.keys)
+        self.filter.block, self.keys = NULL, NULL
+        self.cursor.release()
+
+    cdef void prefetch(self, const SortedKeys* batch, const uint32_t* positions, size_t count) noexcept nogil:
+        cdef int64_t index = -1, before
+        cdef uint64_t first = 0, end = 0
+        cdef BlockPointer pointer
+        cdef size_t i
+        for i in range(count):
+            before = index
+            index = flat_at_or_before_again(&self.index.values, batch.keys[positions[i]].data,
+                                            batch.keys[positions[i]].size, before)
+            if index <= before:
+                continue
+            pointer = flat_pointer(&self.index.values, <uint32_t> index)
+            if not needs_file(self.index, pointer.offset):
+                continue
+            if not first < end <= pointer.offset <= end + PREFETCH_GAP_BYTES:
+                self.index.prefetch(first, end - first)
+                first = pointer.offset
+            end = pointer.offset + pointer.size
+        self.index.prefetch(first, end - first)
 
     cdef int64_t _find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits) except -2 nogil:
         cdef int answer
@@ -92,11 +129,11 @@ cdef class KeyFinder:
             if answer != BLOOM_MAYBE:
                 self.bloom_misses += answer == BLOOM_NO
                 return KEY_ABSENT if answer == BLOOM_NO else KEY_WAITS
-        row = self._find_in_index(key, size, waits)
+        row = self.find_in_index(key, size, waits)
         self.was_found = row >= 0
         return row
 
-    cdef int64_t _find_in_index(self, const uint8_t* key, size_t size, bint waits) except -2 nogil:
+    cdef int64_t find_in_index(self, const uint8_t* key, size_t size, bint waits) except -2 nogil:
         cdef uint64_t row = 0
         cdef int64_t found = self._open_keys(key, size, waits)
         cdef bint exact = False
@@ -105,9 +142,7 @@ cdef class KeyFinder:
         if self.keys == NULL:
             self.cursor.seek_key(key, size, &row, &exact)
             return <int64_t> row if exact else KEY_ABSENT
-        if not waits:
-            self.near = unpacked_guess(unpacked_of(self.keys), key, size)       # nothing says that keys come in order
-        found = unpacked_row_of_key(unpacked_of(self.keys), &self.index.dictionary, key, size, &self.near)
+        found = unpacked_row_of_key(unpacked_of(self.keys), key, size, &self.near)
         return KEY_ABSENT if found < 0 else <int64_t> unpacked_of(self.keys).first_row + found
 
     cdef int64_t _open_keys(self, const uint8_t* key, size_t size, bint waits) except -2 nogil:
@@ -122,14 +157,14 @@ cdef class KeyFinder:
         pointer = flat_pointer(&self.index.values, <uint32_t> index)
         keys = unpacked_find(self.index, pointer.offset)
         if keys == NULL:
-            if not waits and index != self.keys_index and not is_cached(self.index, pointer.offset):
+            if not waits and not is_cached(self.index, pointer.offset):
                 return KEY_WAITS
             keys = unpacked_open(self.cursor, pointer, index if self.index.positions.count == self.index.values.count else -1)
         cached_block_release(self.keys)
-        self.keys, self.keys_index, self.near = keys, index, 0
-        if keys != NULL:                # finders are kept for each rowset, beyond what the cache holds: one form is enough
-            cached_block_release(self.cursor.block)
-            self.cursor.block = NULL
+        self.keys, self.keys_index = keys, index
+        if keys != NULL:
+            self.near = unpacked_guess(unpacked_of(keys), key, size)
+            self.cursor.release()
         return KEY_IN_BLOCK
 
     cdef int64_t find_bound(self, const uint8_t* key, size_t size) except -1 nogil:
@@ -144,7 +179,7 @@ cdef class KeyFinder:
         cdef size_t size = PyBytes_GET_SIZE(key)
         cdef int64_t row
         with nogil:
-            row = self.find(data, size, city_hash64(data, size))
+            row = self.find_next(data, size, city_hash64(data, size))
         return None if row < 0 else row
 
     def first_row(self, bytes key not None):
@@ -175,8 +210,7 @@ cdef class KeyFinder:
         if self.keys == NULL:
             self.cursor.seek_key(data, size, &row, &exact)
             return row + (is_beyond and exact)
-        self.near = unpacked_guess(unpacked_of(self.keys), data, size)
-        found = unpacked_row_of_key(unpacked_of(self.keys), &self.index.dictionary, data, size, &self.near)
+        found = unpacked_row_of_key(unpacked_of(self.keys), data, size, &self.near)
         return unpacked_of(self.keys).first_row + self.near + (is_beyond and found >= 0)
 
 

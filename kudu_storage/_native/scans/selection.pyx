@@ -156,7 +156,7 @@ cdef class ColumnSelector:
         return 0
 
     cdef int _judge_words(self) except -1 nogil:
-        cdef const Dictionary* dictionary = &self.cursor.reader.dictionary
+        cdef const Dictionary* dictionary = self.cursor.dictionary
         cdef uint32_t i
         self.words = <uint8_t*> calloc(<size_t> dictionary.count + 1, 1)
         if self.words == NULL:

@@ -20,14 +20,17 @@ cdef struct UnpackedBlock:
     uint64_t first_row
     uint64_t row_count
     uint32_t width              # bytes of a fixed value; 0: byte strings
-    bint coded                  # byte strings by codeword, u32 each in `values`
+    const Dictionary* dictionary    # unless NULL, `values` has a u32 codeword for each byte string
     const uint8_t* validity     # bit i: row i is present; NULL: all are
     const uint8_t* values       # fixed values; a null is anything
     const int32_t* offsets      # row_count + 1, of `data`
     const uint8_t* data
 
-# Whether the cache has the body of the block at `offset`: to read it will not block, as far as one can know.
+# Whether the cache has the body of the block at `offset`, and the dictionary if that needs one: to read it will not
+# block, as far as one can know.
 cdef bint is_cached(CFileReader reader, uint64_t offset) noexcept nogil
+# Whether the cache has the block at `offset` in neither form. This does not count as a use.
+cdef bint needs_file(CFileReader reader, uint64_t offset) noexcept nogil
 # From the cache alone, with a reference for the caller; NULL: not there.
 cdef CachedBlock* unpacked_find(CFileReader reader, uint64_t offset) noexcept nogil
 # The block at `pointer`, number `index` of the positional index (-1: unknown), unpacked now where that is worth it: with a
@@ -36,12 +39,10 @@ cdef CachedBlock* unpacked_open(ColumnCursor cursor, BlockPointer pointer, int64
 # The data block of a row, which the reader has.
 cdef int64_t block_of_row(CFileReader reader, uint64_t row) noexcept nogil
 # Row `row` of the block, which has it.
-cdef void unpacked_cell(const UnpackedBlock* block, const Dictionary* dictionary, uint64_t row,
-                        FoundCell* cell) noexcept nogil
+cdef void unpacked_cell(const UnpackedBlock* block, uint64_t row, FoundCell* cell) noexcept nogil
 # The row of the block that has the encoded key, or -1. `near`: where it is looked for first; becomes where the key is, or would
 # be. Keys that are asked for in order are found in few steps.
-cdef int64_t unpacked_row_of_key(const UnpackedBlock* block, const Dictionary* dictionary, const uint8_t* key, size_t size,
-                                 uint64_t* near) noexcept nogil
+cdef int64_t unpacked_row_of_key(const UnpackedBlock* block, const uint8_t* key, size_t size, uint64_t* near) noexcept nogil
 # Where the key should be if keys lay evenly.
 cdef uint64_t unpacked_guess(const UnpackedBlock* block, const uint8_t* key, size_t size) noexcept nogil
 

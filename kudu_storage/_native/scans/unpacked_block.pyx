@@ -7,11 +7,12 @@ Knows one block at a time; nothing of rowsets. Invariants:
 """
 from libc.string cimport memcpy, memset
 
-from kudu_storage._native.cfile.block_cache cimport cached_block_new, cached_block_release
+from kudu_storage._native.cfile.block_cache cimport cached_block_new, cached_block_release, cached_block_retain
 from kudu_storage._native.cfile.block cimport (
-    BLOCK_PADDING_BYTES, DICT_CODES, ENCODING_PREFIX, BlockDecoder, decoder_read, decoder_read_codes,
+    BLOCK_PADDING_BYTES, DICT_CODES, ENCODING_PREFIX, BlockDecoder, decoder_read, decoder_read_codes, has_codewords,
 )
 from kudu_storage._native.cfile.index cimport compare_bytes
+from kudu_storage._native.cfile.reader cimport dictionary_offset
 from kudu_storage._native.columns.block cimport KIND_BINARY, KIND_FIXED, ColumnBuffers
 from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET
 
@@ -22,8 +23,16 @@ cdef enum:
 
 cdef bint is_cached(CFileReader reader, uint64_t offset) noexcept nogil:
     cdef CachedBlock* body = NULL if reader.cache is None else reader.cache.find(reader.file_id, offset)
+    cdef bint found = body != NULL and (
+        not has_codewords(&reader.shape, body.data, body.size)
+        or reader.cache.holds(reader.file_id, dictionary_offset(reader.dictionary_pointer.offset)))
     cached_block_release(body)
-    return body != NULL
+    return found
+
+
+cdef bint needs_file(CFileReader reader, uint64_t offset) noexcept nogil:
+    return reader.cache is None or not (reader.cache.holds(reader.file_id, unpacked_offset(offset))
+                                        or reader.cache.holds(reader.file_id, offset))
 
 
 cdef CachedBlock* unpacked_find(CFileReader reader, uint64_t offset) noexcept nogil:
@@ -70,6 +79,9 @@ cdef CachedBlock* _unpack(ColumnCursor cursor, BlockPointer pointer) except? NUL
                              sizeof(UnpackedBlock) + values + strings + BLOCK_PADDING_BYTES + bits)
     if block == NULL:
         return NULL
+    if coded:
+        cached_block_retain(cursor.dictionary_block)
+        block.needs = cursor.dictionary_block
     if _fill(cursor, <UnpackedBlock*> block.data, values, strings, coded):
         cached_block_release(block)
         cursor._refuse()
@@ -90,23 +102,23 @@ cdef int _fill(ColumnCursor cursor, UnpackedBlock* out, size_t values, size_t st
     out.first_row = decoder.first_row
     out.row_count = rows
     out.width = decoder.shape.width
-    out.coded = coded
+    out.dictionary = cursor.dictionary
     if decoder.shape.nullable:
         column.validity = data + strings + BLOCK_PADDING_BYTES
         memset(column.validity, 0, (rows + 7) // 8)
         out.validity = column.validity
     if coded:
         out.values = at
-        return decoder_read_codes(decoder, 0, rows, &cursor.reader.dictionary, <uint32_t*> at, column.validity, 0, &nulls)
+        return decoder_read_codes(decoder, 0, rows, cursor.dictionary, <uint32_t*> at, column.validity, 0, &nulls)
     if out.width:
         column.kind, column.width, column.values = KIND_FIXED, out.width, at
         out.values = at
-        return decoder_read(decoder, 0, rows, &cursor.reader.dictionary, &column, 0)
+        return decoder_read(decoder, 0, rows, cursor.dictionary, &column, 0)
     column.kind, column.offsets, column.data = KIND_BINARY, <int32_t*> at, data
     column.data_capacity = strings + BLOCK_PADDING_BYTES        # all that there is: it need not grow
     column.offsets[0] = 0
     out.offsets, out.data = column.offsets, data
-    return decoder_read(decoder, 0, rows, &cursor.reader.dictionary, &column, 0)
+    return decoder_read(decoder, 0, rows, cursor.dictionary, &column, 0)
 
 
 # -- rows --------------------------------------------------------------------------------------------------------------
@@ -122,10 +134,10 @@ cdef int64_t block_of_row(CFileReader reader, uint64_t row) noexcept nogil:
     return low - 1
 
 
-cdef inline const uint8_t* _bytes_of(const UnpackedBlock* block, const Dictionary* dictionary, uint64_t row,
-                                     size_t* size) noexcept nogil:
+cdef inline const uint8_t* _bytes_of(const UnpackedBlock* block, uint64_t row, size_t* size) noexcept nogil:
+    cdef const Dictionary* dictionary = block.dictionary
     cdef uint32_t code
-    if block.coded:
+    if dictionary != NULL:
         code = (<const uint32_t*> block.values)[row]
         size[0] = dictionary.offsets[code + 1] - dictionary.offsets[code]
         return dictionary.data + dictionary.offsets[code]
@@ -133,8 +145,7 @@ cdef inline const uint8_t* _bytes_of(const UnpackedBlock* block, const Dictionar
     return block.data + block.offsets[row]
 
 
-cdef void unpacked_cell(const UnpackedBlock* block, const Dictionary* dictionary, uint64_t row,
-                        FoundCell* cell) noexcept nogil:
+cdef void unpacked_cell(const UnpackedBlock* block, uint64_t row, FoundCell* cell) noexcept nogil:
     cdef size_t size
     if block.validity != NULL and not (block.validity[row >> 3] >> (row & 7)) & 1:
         cell.data, cell.size, cell.state = NULL, 0, CELL_NULL
@@ -143,7 +154,7 @@ cdef void unpacked_cell(const UnpackedBlock* block, const Dictionary* dictionary
     if block.width:
         cell.data, cell.size = block.values + row * block.width, block.width
         return
-    cell.data = _bytes_of(block, dictionary, row, &size)
+    cell.data = _bytes_of(block, row, &size)
     cell.size = <uint32_t> size
 
 
@@ -185,14 +196,13 @@ cdef struct Wanted:
     int64_t number              # of a key of up to 8 fixed bytes
 
 
-cdef inline int _order(const UnpackedBlock* block, const Dictionary* dictionary, uint64_t row,
-                       const Wanted* wanted) noexcept nogil:
+cdef inline int _order(const UnpackedBlock* block, uint64_t row, const Wanted* wanted) noexcept nogil:
     """The row's key against the wanted one."""
     cdef size_t size
     cdef int64_t number
     cdef const uint8_t* data
     if block.width == 0:
-        data = _bytes_of(block, dictionary, row, &size)
+        data = _bytes_of(block, row, &size)
         return compare_bytes(data, size, wanted.key, wanted.size)
     if block.width > 8:
         return _compare_wide(block.values + row * block.width, wanted.key)
@@ -214,10 +224,10 @@ cdef uint64_t unpacked_guess(const UnpackedBlock* block, const uint8_t* key, siz
                        * <double> (block.row_count - 1))
 
 
-cdef inline int _look(const UnpackedBlock* block, const Dictionary* dictionary, const Wanted* wanted, uint64_t row,
-                      uint64_t* low, uint64_t* high) noexcept nogil:
+cdef inline int _look(const UnpackedBlock* block, const Wanted* wanted, uint64_t row, uint64_t* low,
+                      uint64_t* high) noexcept nogil:
     """The row's key against the wanted one, which lies in [low, high) from then on; 0: the row is `low`."""
-    cdef int order = _order(block, dictionary, row, wanted)
+    cdef int order = _order(block, row, wanted)
     if order < 0:
         low[0] = row + 1
     elif order > 0:
@@ -227,8 +237,7 @@ cdef inline int _look(const UnpackedBlock* block, const Dictionary* dictionary, 
     return order
 
 
-cdef int64_t unpacked_row_of_key(const UnpackedBlock* block, const Dictionary* dictionary, const uint8_t* key, size_t size,
-                                 uint64_t* near) noexcept nogil:
+cdef int64_t unpacked_row_of_key(const UnpackedBlock* block, const uint8_t* key, size_t size, uint64_t* near) noexcept nogil:
     """From `near` in growing steps until the key is passed, then by halves."""
     cdef uint64_t low = 0, high = block.row_count, step = 1
     cdef Wanted wanted
@@ -237,12 +246,12 @@ cdef int64_t unpacked_row_of_key(const UnpackedBlock* block, const Dictionary* d
         return -1
     wanted.key, wanted.size = key, size
     wanted.number = _number_of_key(key, size) if block.width and block.width <= 8 else 0
-    order = direction = _look(block, dictionary, &wanted, min(near[0], high - 1), &low, &high)
+    order = direction = _look(block, &wanted, min(near[0], high - 1), &low, &high)
     while order and (order < 0) == (direction < 0) and low < high:
         step = min(step, high - low)
-        order = _look(block, dictionary, &wanted, low + step - 1 if direction < 0 else high - step, &low, &high)
+        order = _look(block, &wanted, low + step - 1 if direction < 0 else high - step, &low, &high)
         step *= 2
     while order and low < high:
-        order = _look(block, dictionary, &wanted, (low + high) >> 1, &low, &high)
+        order = _look(block, &wanted, (low + high) >> 1, &low, &high)
     near[0] = low
     return -1 if order else <int64_t> low

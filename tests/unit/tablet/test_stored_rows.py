@@ -123,7 +123,7 @@ def test_threads_that_load_the_index_of_a_delta_file_at_once_find_all_deltas() -
 @pytest.mark.skipif(not IS_TOLD or "LD_PRELOAD" in os.environ,
                     reason="needs glibc's own malloc, which tells what is allocated")
 def test_a_finder_keeps_a_block_of_keys_in_one_form() -> None:
-    """There are two of them for each rowset, and what they hold is not the cache's any more when it is driven out."""
+    """A batch of writes may use a finder in each rowset, and the cache does not bound what those hold."""
     count = 100_000
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
         assert 8 * count < process.submit(finder_bytes, count).result(120) < 12 * count
