@@ -14,7 +14,13 @@ _CORES_PER_HEAP: Final = 4
 
 def resident_bytes() -> int:
     """Return the resident set size. It waits for no disk, but needs a file descriptor, and so may raise OSError."""
-    return int(Path(_STATM).read_text().split()[1]) * _PAGE_BYTES
+    return _sizes_of(Path(_STATM).read_bytes())[0]
+
+
+def _sizes_of(statm: bytes) -> tuple[int, int]:
+    """Return the resident bytes, and how many of them are mapped from files."""
+    _, resident, shared, *_ = statm.split()
+    return int(resident) * _PAGE_BYTES, int(shared) * _PAGE_BYTES
 
 
 class Usage(NamedTuple):
@@ -48,16 +54,14 @@ class ProcessMemory:
         self._objects_at_start = self.usage().slack
 
     def resident_bytes(self) -> int:
-        return self._pages()[0] * _PAGE_BYTES
+        return self._sizes()[0]
 
     def usage(self) -> Usage:
         """Measure all allocators. This walks malloc's free lists, so the event loop must not call it."""
         allocated = heap.malloc_bytes()
-        resident, code = self._pages()
-        return Usage(resident * _PAGE_BYTES, code * _PAGE_BYTES, self._objects_at_start + heap.python_growth_bytes(),
-                     arena.grown_bytes(), arena.spare_bytes(), allocated)
+        resident, code = self._sizes()
+        return Usage(resident, code, self._objects_at_start + heap.python_growth_bytes(), arena.grown_bytes(),
+                     arena.spare_bytes(), allocated)
 
-    def _pages(self) -> tuple[int, int]:
-        """Return the number of resident pages, and how many of them are mapped from files."""
-        fields = os.pread(self._statm, 256, 0).split()
-        return int(fields[1]), int(fields[2])
+    def _sizes(self) -> tuple[int, int]:
+        return _sizes_of(os.pread(self._statm, 256, 0))

@@ -4,7 +4,6 @@ The checks are in Kudu's order (tserver/tablet_service.cc), so a request with tw
 """
 from __future__ import annotations
 
-from itertools import accumulate
 from typing import Final
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
@@ -17,6 +16,7 @@ from kudu_storage.common.limits import KIB
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
 from kudu_storage.tablet.scans.served_scan import Batch, Form, ReadPoint, Selection, ServedScan, only_batch
+from kudu_storage.tablet.scans.tablet_scan import max_height
 
 READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = 1, 2, 3       # kudu.ReadMode
 UNORDERED, ORDERED = 1, 2                                       # kudu.OrderMode
@@ -58,11 +58,7 @@ class NewScan:
             return 0
         rowset_count = min(len(view.flushed), 1)
         if self._ordered:       # the merge reads all rowsets that overlap at a key
-            lower, upper = selection.lower or b"", selection.upper
-            ends = sorted(end for rowset in view.rowsets
-                          if rowset.max_key >= lower and (upper is None or rowset.min_key < upper)
-                          for end in ((rowset.min_key, -1), (rowset.max_key, 1)))
-            rowset_count = -min(accumulate(step for _, step in ends), default=0)
+            rowset_count = max_height(view.rowsets, selection.lower, selection.upper)
         columns_bytes = (len(self._columns.messages) + len(selection.predicates)) * _COLUMN_BYTES
         strings_bytes = _STRINGS_BYTES if self._columns.has_strings else 0
         return 2 * batch_bytes + strings_bytes + rowset_count * (columns_bytes + strings_bytes)

@@ -39,10 +39,9 @@ from kudu_storage.tablet.scans.wire_blocks import (
     Blocks,
     Checksums,
     ColumnarAnswer,
+    ColumnarAnswers,
     RowwiseAnswer,
     RowwiseAnswers,
-    SharedAnswer,
-    SharedAnswers,
 )
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
@@ -100,7 +99,7 @@ class Batch:
     """The result of one RPC: `rows` and, if they are ordered, `last_key`; or `row_count` and `checksum`."""
 
     has_more: bool = False
-    rows: RowwiseAnswer | ColumnarAnswer | SharedAnswer | None = None
+    rows: RowwiseAnswer | ColumnarAnswer | None = None
     last_key: bytes | None = None
     row_count: int = 0
     checksum: int = 0
@@ -256,7 +255,7 @@ class ServedScan:
         self._point: ReadPoint | None = point       # None after the last batch (V2)
         self._projection, self._selection, self._form = projection, selection, form
         self._cache_blocks = cache_blocks
-        self._answers: RowwiseAnswers | SharedAnswers | Checksums | None = None       # until it is planned (V4)
+        self._answers: RowwiseAnswers | ColumnarAnswers | Checksums | None = None       # until it is planned (V4)
         self._stores_at_once = 0
         self._cursor_bytes = len(projection.names) * _CURSOR_BYTES if point.view.flushed else 0
 
@@ -303,7 +302,7 @@ class ServedScan:
             self._point = None
         return batch
 
-    def _planned(self) -> RowwiseAnswers | SharedAnswers | Checksums:
+    def _planned(self) -> RowwiseAnswers | ColumnarAnswers | Checksums:
         assert self._point is not None
         scan = _scan_of(self._point, self._projection, self._selection, self._cache_blocks)
         self._stores_at_once, places = scan.stores_at_once, self._projection.places
@@ -313,7 +312,7 @@ class ServedScan:
         if self._form == "checksum":
             return Checksums(blocks, places)
         if self._form == "columnar":
-            return SharedAnswers(blocks, places=places)
+            return ColumnarAnswers(blocks, places=places, shares=True)
         return RowwiseAnswers(blocks, places=places, pad_unixtime=self._form == "padded")
 
     def _next_of_plan(self, size_bytes: int, rows_min: int, deadline: float) -> Batch:

@@ -146,6 +146,12 @@ def _may_hold(rowset: DiskRowSet, lower: bytes | None, upper: bytes | None, poin
     return points is None or any(low <= key <= high for key in points)
 
 
+def max_height(rowsets: Sequence[DiskRowSet], lower: bytes | None = None, upper: bytes | None = None) -> int:
+    """Return the most rowsets that overlap at one key, among those that a scan of [lower, upper) reads."""
+    ends = sorted(end for r in rowsets if _may_hold(r, lower, upper, None) for end in ((r.min_key, -1), (r.max_key, 1)))
+    return -min(accumulate(step for _, step in ends), default=0)
+
+
 def scan_stores(rowsets: Sequence[DiskRowSet], memory: Sequence[MemRowSet], layout: RowLayout, snapshot: Snapshot, *,
                 tablet_schema: Schema | None = None, ordered: bool = False, lower: bytes | None = None,
                 upper: bytes | None = None, batch_rows: int = BATCH_ROWS, since: Snapshot | None = None,
@@ -330,10 +336,7 @@ class TabletScan:
     @property
     def stores_at_once(self) -> int:
         """The most stores of which the scan holds a block at the same time."""
-        if not self._merged:
-            return 1
-        ends = sorted(end for r in self._rowsets for end in ((r.min_key, -1), (r.max_key, 1)))
-        return len(self._memory) - min(accumulate(step for _, step in ends), default=0)
+        return len(self._memory) + max_height(self._rowsets) if self._merged else 1
 
     def open_files(self) -> None:
         """Open all the scan's files now, so that it can continue after their blocks are deleted."""

@@ -61,47 +61,27 @@ class ColumnarAnswer:
     """A ColumnarRowBlockPB: for each column, its values or offsets, variable-length data and non-null bitmap."""
 
     row_count: int
-    columns: Sequence[tuple[memoryview, memoryview | None, memoryview | None]]
+    columns: Sequence[tuple[Sidecar, Sidecar | None, memoryview | None]]
 
     @property
-    def sidecars(self) -> list[memoryview]:
+    def sidecars(self) -> list[Sidecar]:
         """The sidecars, in the order that Kudu's servers use."""
         return [part for column in self.columns for part in column if part is not None]
 
     @property
     def size_bytes(self) -> int:
-        return sum(len(sidecar) for sidecar in self.sidecars)
+        return sum([sum(map(len, part)) if isinstance(part, list) else len(part) for part in self.sidecars])
 
     def describe(self, message: Any, first_sidecar: int = 0) -> None:
         """Fill an empty kudu.ColumnarRowBlockPB. `first_sidecar` is the index of its first sidecar in the RPC."""
-        _describe_columns(self.row_count, self.columns, message, first_sidecar)
-
-
-@dataclass(frozen=True, slots=True)
-class SharedAnswer:
-    """A ColumnarAnswer whose sidecars may be lists of buffers, which point into the scan's blocks."""
-
-    row_count: int
-    columns: Sequence[tuple[Sidecar, Sidecar | None, memoryview | None]]
-    size_bytes: int
-
-    @property
-    def sidecars(self) -> list[Sidecar]:
-        return [part for column in self.columns for part in column if part is not None]
-
-    def describe(self, message: Any) -> None:
-        _describe_columns(self.row_count, self.columns, message, 0)
-
-
-def _describe_columns(row_count: int, columns: Sequence[Sequence[object]], message: Any, first_sidecar: int) -> None:
-    message.num_rows = row_count
-    number = first_sidecar
-    for column in columns:
-        described = message.columns.add()
-        for name, part in zip(_COLUMN_PARTS, column, strict=True):
-            if part is not None:
-                setattr(described, name, number)
-                number += 1
+        message.num_rows = self.row_count
+        number = first_sidecar
+        for column in self.columns:
+            described = message.columns.add()
+            for name, part in zip(_COLUMN_PARTS, column, strict=True):
+                if part is not None:
+                    setattr(described, name, number)
+                    number += 1
 
 
 class Blocks(Protocol):
@@ -122,7 +102,7 @@ class _Encoder(Protocol):
     def add(self, block: ColumnBlock, first: int, bytes_max: int, rows_max: int | None = None) -> int: ...
 
 
-_Response = TypeVar("_Response", RowwiseAnswer, ColumnarAnswer, SharedAnswer)
+_Response = TypeVar("_Response", RowwiseAnswer, ColumnarAnswer)
 
 
 class BlockCursor:
@@ -239,23 +219,12 @@ class ColumnarAnswers(_Responses[ColumnarAnswer]):
     Args:
         scan: The source of the blocks.
         places: The indexes of the scan's columns to send, in order. Defaults to all.
+        shares: Whether a sidecar may be a list of buffers that point into the scan's blocks, which saves a copy.
     """
 
-    def __init__(self, scan: Blocks, *, places: Sequence[int] | None = None) -> None:
-        self._columns = ColumnarEncoder(scan.schema, places=places)
+    def __init__(self, scan: Blocks, *, places: Sequence[int] | None = None, shares: bool = False) -> None:
+        self._columns = ColumnarEncoder(scan.schema, places=places, shares=shares)
         super().__init__(scan, self._columns)
 
     def _taken(self) -> ColumnarAnswer:
         return ColumnarAnswer(*self._columns.take())
-
-
-class SharedAnswers(_Responses[SharedAnswer]):
-    """As ColumnarAnswers, for a server, which sends long runs of cells straight from their blocks."""
-
-    def __init__(self, scan: Blocks, *, places: Sequence[int]) -> None:
-        self._columns = ColumnarEncoder(scan.schema, places=places, shares=True)
-        super().__init__(scan, self._columns)
-
-    def _taken(self) -> SharedAnswer:
-        size_bytes = self._columns.size_bytes
-        return SharedAnswer(*self._columns.take(), size_bytes)

@@ -21,7 +21,6 @@ from kudu_storage.tablet.scans.wire_blocks import (
     ColumnarAnswers,
     RowwiseAnswer,
     RowwiseAnswers,
-    SharedAnswers,
 )
 
 BIG = 1 << 30
@@ -296,7 +295,7 @@ def test_shared_sidecars_have_the_bytes_of_copied_ones(size_bytes: int) -> None:
                                             for row in range(count)])
             for count, null in ((3, 1), (4501, -1), (5, -1), (4500, 77), (4503, -1), (2, -1))])
 
-    shared = list(SharedAnswers(blocks(), places=range(4)).all(size_bytes))     # they alone keep their blocks alive
+    shared = list(ColumnarAnswers(blocks(), shares=True).all(size_bytes))       # they alone keep their blocks alive
     copied = list(ColumnarAnswers(blocks()).all(size_bytes))
     assert any(isinstance(sidecar, list) for response in shared for sidecar in response.sidecars)
     for one, other in zip(shared, copied, strict=True):
@@ -306,5 +305,5 @@ def test_shared_sidecars_have_the_bytes_of_copied_ones(size_bytes: int) -> None:
 
 def test_a_response_does_not_hold_a_block_of_which_it_sends_little() -> None:
     block = ColumnBlock.from_tuples(SMALL, [(row, row, "a long text", True) for row in range(5000)])
-    assert isinstance(SharedAnswers(Given(SMALL, [block]), places=[0]).next().sidecars[0], memoryview)
-    assert isinstance(SharedAnswers(Given(SMALL, [block]), places=[0, 2]).next().sidecars[0], list)
+    assert isinstance(ColumnarAnswers(Given(SMALL, [block]), places=[0], shares=True).next().sidecars[0], memoryview)
+    assert isinstance(ColumnarAnswers(Given(SMALL, [block]), places=[0, 2], shares=True).next().sidecars[0], list)
