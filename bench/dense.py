@@ -1,13 +1,14 @@
 """A table that is much larger than its server's memory limit: our tablet server beside Kudu's, in turn.
 
-    python bench/dense.py [--seconds 90] [--limit 512] [--rounds 3] [--table random|ordered|lineitem] [--replicas 1]
-                          [--cold] [--skip upserts reads restart] [--engines ours real]
+    python bench/dense.py [--seconds 90 | --rows 25] [--limit 512] [--rounds 3] [--table random|ordered|lineitem]
+                          [--replicas 1] [--cold] [--skip upserts reads restart] [--engines ours real]
     python bench/dense.py --growth 250 --engines ours --rounds 1
 
 One client inserts batches of 50,000 rows into eight hash partitions for a fixed time, and waits for each batch. Then
 come upserts, scans, reads by key, and a restart after SIGKILL, while the server goes on compacting. --cold evicts the
-servers' files from the page cache before each of these. --growth inserts so many million rows instead, and also reads
-the table when it has a tenth of them. Needs numpy and pyarrow, and tpchgen-cli for lineitem.
+servers' files from the page cache before each of these. --rows inserts so many million rows instead, so that both
+servers read the same table. --growth does too, and also reads the table when it has a tenth of them.
+Needs numpy and pyarrow, and tpchgen-cli for lineitem.
 """
 from __future__ import annotations
 
@@ -190,7 +191,8 @@ def measure(engine: str, source: Generated | LineItems, options: argparse.Namesp
         if options.growth:
             early = run.insert(lambda _: run.row_count < options.growth * 1e5) | run.read() | run.usage()
             figures = {f"a tenth: {name}": value for name, value in early.items()}
-        figures |= run.insert(lambda s: run.row_count < options.growth * 1e6 if options.growth else s < options.seconds)
+        millions = options.growth or options.rows
+        figures |= run.insert(lambda s: run.row_count < millions * 1e6 if millions else s < options.seconds)
         for name, step in ("upserts", run.upsert), ("reads", run.read), ("restart", run.restart):
             if name not in options.skip:
                 figures |= step()
@@ -199,8 +201,10 @@ def measure(engine: str, source: Generated | LineItems, options: argparse.Namesp
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seconds", type=float, default=90)
-    parser.add_argument("--growth", type=float, metavar="MILLION_ROWS")
+    size = parser.add_mutually_exclusive_group()
+    size.add_argument("--seconds", type=float, default=90)
+    size.add_argument("--rows", type=float, metavar="MILLION_ROWS")
+    size.add_argument("--growth", type=float, metavar="MILLION_ROWS")
     parser.add_argument("--limit", type=int, default=512, metavar="MIB")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--table", choices=["random", "ordered", "lineitem"], default="random")
