@@ -619,12 +619,14 @@ class LogBlockManager(BlockStore):
         return found is not None and found[0].name == container and found[1].offset == offset
 
     def check_blocks(self, block_ids: Iterable[int]) -> None:
+        if not (self.report.damaged or self.report.malformed):
+            super().check_blocks(block_ids)     # It lists them only if a directory has failed.
+            return
         wanted = tuple(block_ids)
         super().check_blocks(wanted)
-        if self.report.damaged or self.report.malformed:
-            with uninterrupted, self._lock:
-                for block_id in wanted:
-                    self._find(block_id)
+        with uninterrupted, self._lock:
+            for block_id in wanted:
+                self._find(block_id)
 
     def _check_directory_of(self, block_id: int) -> None:
         with uninterrupted, self._lock, contextlib.suppress(NoSuchBlock):

@@ -82,6 +82,8 @@ def minor_compaction(rowset: RowSetDeltas) -> DeltaCompaction | None:
 
 def major_compaction(rowset: RowSetDeltas) -> DeltaCompaction | None:
     """Choose a major compaction if the REDO files are large enough relative to the columns that they change."""
+    if not rowset.redos:
+        return None
     columns = sorted({column for file in rowset.redos for column in file.update_counts})
     redo_bytes = sum(file.file_bytes for file in rowset.redos)
     base_bytes = sum(rowset.column_bytes.get(column, 0) for column in columns)

@@ -513,7 +513,7 @@ class Maintenance:
 
     def deltas_of(self, flushed: FlushedRowSet) -> delta_policy.RowSetDeltas:
         """Return the statistics of a rowset's delta files. Raises the errors of opening blocks."""
-        return self.sizes.deltas(flushed, self._files(flushed))
+        return self.sizes.deltas(flushed, self._files)
 
     # -- pieces --------------------------------------------------------------------------------------------------------
     @contextlib.contextmanager
