@@ -133,7 +133,8 @@ cdef int _find_all(KeysAhead self, RowStores stores, Batch* batch) except -1 nog
         wanted, key = _wanted(self, batch, i), &batch.sorted.keys[i]
         place = <KeyPlace*> self.places.data + wanted.number
         if wanted.store != NULL:
-            place.row = (<RowStore> wanted.store.store).finder.find_next(key.data, key.size, batch.sorted.hashes[i])
+            place.row = (<RowStore> wanted.store.store).finder.find_next(key.data, key.size, batch.sorted.hashes[i],
+                                                                         True)
             place.store = wanted.store if place.row >= 0 else NULL
         elif by_rowset:
             unplaced += 1

@@ -1,6 +1,6 @@
 """Verified, decompressed blocks of column files, shared by all readers of a process. See block_cache.pyx."""
 from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from kudu_storage._native.base.posix cimport pthread_mutex_t
 
@@ -17,6 +17,7 @@ cdef struct CachedBlock:
     CachedBlock* newer          # neighbours in its queue
     CachedBlock* older
     bint is_protected
+    uint32_t dependent_count    # of the blocks that the cache is charged for and that need this one
 
 cdef CachedBlock* cached_block_new(uint64_t file_id, uint64_t offset, size_t size) noexcept nogil   # NULL: memory
 cdef void cached_block_retain(CachedBlock* block) noexcept nogil
@@ -35,6 +36,7 @@ cdef class BlockCache:
     cdef size_t capacity_bytes
     cdef BlockQueue probation
     cdef BlockQueue protected
+    cdef size_t needed_bytes
     cdef int64_t hits
     cdef int64_t misses
     cdef int64_t evicted

@@ -5,10 +5,10 @@ Two queues, each from newest to oldest (a segmented LRU):
            probation's oldest leave the cache
 A scan that reads each block once fills probation only and cannot push out what is read again and again. A reader keeps
 its own reference while it decodes a block, so that one visit is one lookup.
- K1  probation.bytes + protected.bytes <= capacity_bytes (bytes of evicted blocks that are in use are their users').
+ K1  probation.bytes + protected.bytes + needed_bytes <= capacity_bytes. Evicted blocks in use count as their users'.
  K2  protected.bytes <= capacity_bytes * 4 / 5.
  K3  Each block is in one queue and one hash bucket, or in neither.
- K4  A block is also charged for the block that it needs, which it keeps in memory even after that one was evicted.
+ K4  needed_bytes counts each block once that cached blocks need: they keep it in memory even if it was evicted.
 The mutex is held for pointer moves only: no I/O, no GIL, no freeing of large memory under it.
 """
 from libc.stdlib cimport calloc, free, malloc
@@ -58,11 +58,27 @@ cdef void cached_block_release(CachedBlock* block) noexcept nogil:
 
 
 cdef inline size_t charge(const CachedBlock* block) noexcept nogil:
-    cdef size_t total = 0
-    while block != NULL:
-        total += block.size + PADDING + sizeof(CachedBlock)
-        block = block.needs
-    return total
+    return block.size + PADDING + sizeof(CachedBlock)
+
+
+cdef size_t charge_with_needs(const CachedBlock* block) noexcept nogil:
+    return 0 if block == NULL else charge(block) + charge_with_needs(block.needs)
+
+
+cdef size_t add_dependent(CachedBlock* needed) noexcept nogil:
+    """Return the bytes that are needed only now (K4)."""
+    if needed == NULL:
+        return 0
+    needed.dependent_count += 1
+    return charge(needed) + add_dependent(needed.needs) if needed.dependent_count == 1 else 0
+
+
+cdef size_t remove_dependent(CachedBlock* needed) noexcept nogil:
+    """Return the bytes that are no longer needed (K4)."""
+    if needed == NULL:
+        return 0
+    needed.dependent_count -= 1
+    return 0 if needed.dependent_count else charge(needed) + remove_dependent(needed.needs)
 
 
 cdef void queue_push(BlockQueue* queue, CachedBlock* block) noexcept nogil:
@@ -157,12 +173,13 @@ cdef class BlockCache:
         cdef CachedBlock* leaving = NULL
         cdef CachedBlock* oldest
         cdef CachedBlock** slot
-        if charge(block) > self.capacity_bytes:
+        if charge_with_needs(block) > self.capacity_bytes:
             return
         pthread_mutex_lock(&self.mutex)
         slot = self._slot(block.file_id, block.offset)
         if slot[0] == NULL:
-            while self.probation.bytes + self.protected.bytes + charge(block) > self.capacity_bytes:
+            self.needed_bytes += add_dependent(block.needs)
+            while self.probation.bytes + self.protected.bytes + self.needed_bytes + charge(block) > self.capacity_bytes:
                 oldest = self.probation.oldest if self.probation.oldest != NULL else self.protected.oldest
                 self._unlink(oldest)
                 oldest.chain = leaving
@@ -181,6 +198,7 @@ cdef class BlockCache:
         cdef CachedBlock** slot = self._slot(block.file_id, block.offset)
         slot[0] = block.chain
         queue_remove(&self.protected if block.is_protected else &self.probation, block)
+        self.needed_bytes -= remove_dependent(block.needs)
         self.count -= 1
 
     cdef CachedBlock* _take(self, bint everything, uint64_t file_id) noexcept nogil:
@@ -222,10 +240,11 @@ cdef class BlockCache:
         """Counts since the start, and what is held now."""
         pthread_mutex_lock(&self.mutex)
         hits, misses, evicted = self.hits, self.misses, self.evicted
-        blocks, probation, protected = self.count, self.probation.bytes, self.protected.bytes
+        blocks, protected = self.count, self.protected.bytes
+        total = self.probation.bytes + self.protected.bytes + self.needed_bytes
         pthread_mutex_unlock(&self.mutex)
         return {"hits": hits, "misses": misses, "evicted": evicted, "blocks": blocks,
-                "bytes": probation + protected, "protected_bytes": protected, "capacity_bytes": self.capacity_bytes}
+                "bytes": total, "protected_bytes": protected, "capacity_bytes": self.capacity_bytes}
 
     def check(self):
         """K1 to K3, derived afresh."""
@@ -249,6 +268,6 @@ cdef class BlockCache:
                 raise InternalError("K1: a queue's bytes do not add up")
         if total != self.count or queued != total:
             raise InternalError("K3: buckets and queues hold different numbers of blocks")
-        if self.probation.bytes + self.protected.bytes > self.capacity_bytes \
+        if self.probation.bytes + self.protected.bytes + self.needed_bytes > self.capacity_bytes \
                 or self.protected.bytes > self.capacity_bytes // 5 * 4:
             raise InternalError("K1, K2: the block cache exceeds its capacity")

@@ -65,7 +65,7 @@ cdef class ColumnCursor:
         if self.block != NULL or self.dictionary_block != NULL:
             cached_block_release(self.block)
             cached_block_release(self.dictionary_block)
-            self.block, self.dictionary_block, self.dictionary, self.block_index = NULL, NULL, NULL, -1
+            self.block, self.dictionary_block, self.dictionary = NULL, NULL, NULL
             decoder_free(&self.decoder)
             decoder_init(&self.decoder, &self.reader.shape)
 

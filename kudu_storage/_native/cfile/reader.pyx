@@ -787,7 +787,8 @@ cdef class CFileReader:
         cdef const Dictionary* words
         if not self.has_dictionary:
             raise InvalidArgument("this column file has no dictionary", path=self.name)
-        block = self.fetch_dictionary()
+        with nogil:
+            block = self.fetch_dictionary()
         words = dictionary_of(block)
         try:
             return [words.data[words.offsets[i]:words.offsets[i + 1]] for i in range(words.count)]

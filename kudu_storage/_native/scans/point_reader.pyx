@@ -127,6 +127,13 @@ cdef class KeyedStores:
             free(ranges)
         return 0
 
+    cdef int _release(self) except -1:
+        """Release the blocks that lookups have kept."""
+        for found in self.places or ():
+            if isinstance(found, StoredRows):
+                (<StoredRows> found).release()
+        return 0
+
     cdef StoredRows _rows_at(self, Py_ssize_t place, bint waits):
         found = self.places[place]
         if not isinstance(found, StoredRows):
@@ -195,19 +202,23 @@ cdef class PointReader:
         cdef list encoded = [self._encode(key) for key in keys]
         cdef list found = [None] * len(encoded)
         cdef Asked* asked = <Asked*> calloc(<size_t> len(encoded) + 1, sizeof(Asked))
+        cdef bint keeps = len(stores.rowsets) < min(len(encoded), KEYS_A_TURN)      # else few keys share a block
         cdef Py_ssize_t i
         if asked == NULL:
             raise MemoryError()
         try:
             _in_key_order(encoded, asked)
             for i in range(len(encoded)):
-                found[asked[i].place] = self._find(stores, &snapshot.info, <bytes> encoded[asked[i].place], True, None)
+                found[asked[i].place] = self._find(stores, &snapshot.info, <bytes> encoded[asked[i].place], True, None,
+                                                   keeps)
                 if i % KEYS_A_TURN == KEYS_A_TURN - 1:
                     PyErr_CheckSignals()
                     with nogil:
                         pass
         finally:
             free(asked)
+            if keeps:
+                stores._release()
         return found
 
     # -- keys ------------------------------------------------------------------------------------------------------
@@ -228,8 +239,12 @@ cdef class PointReader:
         return self.keys.encode(key)
 
     # -- rows ------------------------------------------------------------------------------------------------------
-    cdef object _find(self, KeyedStores stores, const SnapshotInfo* snapshot, bytes key, bint wanted, ColumnBlock into):
-        """The row, or None. Not `wanted`: anything but None, if there is one. `into` is for a BlockReader."""
+    cdef object _find(self, KeyedStores stores, const SnapshotInfo* snapshot, bytes key, bint wanted, ColumnBlock into,
+                      bint keeps=False):
+        """The row, or None. Not `wanted`: anything but None, if there is one. `into` is for a BlockReader.
+
+        With `keeps`, each rowset holds its last filter and block of keys for the next key.
+        """
         cdef FoundCell* cells
         cdef MemRowSet rows
         if stores.layout is not self.layout:
@@ -242,12 +257,12 @@ cdef class PointReader:
             for rows in stores.memory:
                 if rows.row_count and find_in_memory(rows, &self.layout.info, snapshot, key, cells):
                     return self._row(cells, None, 0, into) if wanted else True
-            return self._find_on_disk(stores, snapshot, key, cells, wanted, into)
+            return self._find_on_disk(stores, snapshot, key, cells, wanted, into, keeps)
         finally:
             free(cells)
 
     cdef object _find_on_disk(self, KeyedStores stores, const SnapshotInfo* snapshot, bytes key, FoundCell* cells,
-                              bint wanted, ColumnBlock into):
+                              bint wanted, ColumnBlock into, bint keeps):
         cdef const uint8_t* data = <const uint8_t*> PyBytes_AS_STRING(key)
         cdef size_t size = PyBytes_GET_SIZE(key)
         cdef uint64_t key_hash
@@ -263,7 +278,7 @@ cdef class PointReader:
         while place and ranges_reach(stores.ranges, place - 1, data, size):
             place -= 1
             rows = stores._rows_at(place, self.waits)
-            row = rows.find(data, size, key_hash, self.waits)
+            row = rows.find(data, size, key_hash, self.waits, keeps)
             if row >= 0:
                 found = self._read(rows, <uint64_t> row, snapshot, cells, wanted, into)
                 if found is not None:

@@ -32,8 +32,9 @@ cdef class StoredRows:
     cdef list deltas                        # a DeltaFinder for each delta file, REDO files oldest first
     cdef DeltaMemStore memory
     cdef DeltaMemStore flushing             # the one before `memory`, or None
-    # The row of a key, dead or live, or KEY_ABSENT.
-    cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits) except -2
+    # The row of a key, dead or live, or KEY_ABSENT. If it `keeps` its blocks for the next key, call release() soon.
+    cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits, bint keeps) except -2
+    cdef void release(self) noexcept
     # Whether the row is live at the snapshot; cells that deltas change are filled, and point into `found`, others are unset.
     cdef bint settle(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found, FoundCell* cells,
                      bint waits) except -1

@@ -63,23 +63,29 @@ cdef class StoredRows:
                 check_column_file(file, column, self.row_count)
                 file.prepare_rows()
 
-    cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits) except -2:
+    cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits, bint keeps) except -2:
         cdef KeyFinder finder = self.idle
         cdef int64_t row
         self.idle = None
         if finder is None:
             finder = KeyFinder(*self.finder_arguments)
         finder.was_found = False        # or the bloom filter is skipped, and a block of keys read in vain
-        row = finder.find_at_once(key, size, key_hash)
+        row = finder.find_next(key, size, key_hash, False)
         if row == KEY_WAITS and waits:
             with nogil:
-                row = finder.find(key, size, key_hash)
+                row = finder.find_next(key, size, key_hash, True)
         elif row == KEY_WAITS and thread_has_allowance():
-            row = finder.find(key, size, key_hash)
+            row = finder.find_next(key, size, key_hash, True)
+        if not keeps:
+            finder.release()
         self.idle = finder
         if row == KEY_WAITS:
             raise BlockingIOError()
         return row
+
+    cdef void release(self) noexcept:
+        if self.idle is not None:
+            self.idle.release()
 
     def first_row_at_once(self, bytes key not None):
         cdef KeyFinder finder = self.idle

@@ -33,17 +33,15 @@ cdef class KeyFinder:
     cdef CachedBlock* keys                  # the unpacked block; NULL: the cursor stands on it
     cdef int64_t keys_index                 # of the block in the value index; -1: none yet
     cdef uint64_t near                      # a row in `keys`
-    # The row, or KEY_ABSENT: the rowset has no such key. `key_hash`: city_hash64 of the key. It holds no block afterwards.
+    # The row, or KEY_ABSENT: the rowset has no such key. `key_hash`: city_hash64 of the key. No block stays held.
     cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2 nogil
-    # The same for a caller that holds the GIL: KEY_WAITS where that would have to read a file.
-    cdef int64_t find_at_once(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2 nogil
-    # For a caller with many keys in order. These two keep their blocks for the next key, until release().
-    cdef int64_t find_next(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2 nogil
+    # These two keep their blocks for the next key, until release(). Without `waits`, they return KEY_WAITS where they
+    # would have to read a file.
+    cdef int64_t find_next(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits) except -2 nogil
     cdef int64_t find_in_index(self, const uint8_t* key, size_t size, bint waits) except -2 nogil   # skips the filter
     cdef void release(self) noexcept nogil
     # Has the kernel read the blocks of keys that the batch's keys at these ascending positions need.
     cdef void prefetch(self, const SortedKeys* batch, const uint32_t* positions, size_t count) noexcept nogil
-    cdef int64_t _find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits) except -2 nogil
     cdef int64_t _open_keys(self, const uint8_t* key, size_t size, bint waits) except -2 nogil
     # The first row whose key is not below `key`; the row count where there is none.
     cdef int64_t find_bound(self, const uint8_t* key, size_t size) except -1 nogil

@@ -80,18 +80,9 @@ cdef class KeyFinder:
 
     cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2 nogil:
         try:
-            return self._find(key, size, key_hash, True)
+            return self.find_next(key, size, key_hash, True)
         finally:
             self.release()
-
-    cdef int64_t find_at_once(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2 nogil:
-        try:
-            return self._find(key, size, key_hash, False)
-        finally:
-            self.release()
-
-    cdef int64_t find_next(self, const uint8_t* key, size_t size, uint64_t key_hash) except -2 nogil:
-        return self._find(key, size, key_hash, True)
 
     cdef void release(self) noexcept nogil:
         cached_block_release(self.filter.block)
@@ -119,7 +110,7 @@ cdef class KeyFinder:
             end = pointer.offset + pointer.size
         self.index.prefetch(first, end - first)
 
-    cdef int64_t _find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits) except -2 nogil:
+    cdef int64_t find_next(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits) except -2 nogil:
         cdef int answer
         cdef int64_t row
         if compare_bytes(key, size, self.low, self.low_bytes) < 0 or compare_bytes(key, size, self.high, self.high_bytes) > 0:
@@ -179,7 +170,7 @@ cdef class KeyFinder:
         cdef size_t size = PyBytes_GET_SIZE(key)
         cdef int64_t row
         with nogil:
-            row = self.find_next(data, size, city_hash64(data, size))
+            row = self.find_next(data, size, city_hash64(data, size), True)
         return None if row < 0 else row
 
     def first_row(self, bytes key not None):

@@ -23,11 +23,12 @@ cdef enum:
 
 cdef bint is_cached(CFileReader reader, uint64_t offset) noexcept nogil:
     cdef CachedBlock* body = NULL if reader.cache is None else reader.cache.find(reader.file_id, offset)
-    cdef bint found = body != NULL and (
-        not has_codewords(&reader.shape, body.data, body.size)
-        or reader.cache.holds(reader.file_id, dictionary_offset(reader.dictionary_pointer.offset)))
+    cdef bint is_coded = body != NULL and has_codewords(&reader.shape, body.data, body.size)
     cached_block_release(body)
-    return found
+    if is_coded:
+        body = reader.cache.find(reader.file_id, dictionary_offset(reader.dictionary_pointer.offset))
+        cached_block_release(body)
+    return body != NULL
 
 
 cdef bint needs_file(CFileReader reader, uint64_t offset) noexcept nogil:

@@ -33,6 +33,10 @@ def get(tablet):
             assert tablet.get(key_of(rowset, row))[1] == TEXTS[row].as_py()
 
 
+def get_many(tablet):
+    assert all(tablet.get_many([key_of(rowset, row) for rowset in range(ROWSET_COUNT) for row in range(5)]))
+
+
 def insert_duplicates(tablet):
     for count in ROWSET_COUNT * 20, 1:      # The keys of a large write are looked up together.
         keys = [key_of(number % ROWSET_COUNT, number) for number in range(ROWSET_COUNT * 20)]
@@ -52,8 +56,19 @@ def folder(tmp_path_factory):
     return path
 
 
+def test_blocks_of_codewords_share_the_charge_for_their_dictionary(tmp_path):
+    rows = pa.table({"id": range(200_000), "text": TEXTS.take([row % 4000 for row in range(200_000)])})
+    with Tablet.create(tmp_path / "t", kudu.schema_builder_from(rows, "id").build(), durability="os",
+                       maintenance="manual") as tablet:
+        tablet.insert_arrow(rows)
+        tablet.flush()
+        assert all(tablet.get_many(range(0, len(rows), 100)))
+        # Unpacked, a row has 12 bytes. The 13 blocks of codewords would add 13 if each counted the dictionary.
+        assert 12 * len(rows) < tablet.maintenance.cache_stats()["bytes"] < 20 * len(rows)
+
+
 @pytest.mark.skipif(not IS_TOLD, reason="counting what is allocated takes mallinfo2(), of glibc 2.33")
-@pytest.mark.parametrize("use", [scan, get, insert_duplicates])
+@pytest.mark.parametrize("use", [scan, get, get_many, insert_duplicates])
 def test_using_all_rowsets_leaves_no_more_than_the_cache_holds(folder, use):
     for cache_bytes in 0, CACHE_BYTES:      # The first round also fills the process's pools of buffers.
         with Tablet.open(folder, durability="os", maintenance="manual", block_cache_size=cache_bytes) as tablet:
