@@ -17,7 +17,7 @@ cdef struct CachedBlock:
     CachedBlock* newer          # neighbours in its queue
     CachedBlock* older
     bint is_protected
-    uint32_t dependent_count    # of the blocks that the cache is charged for and that need this one
+    uint32_t[2] dependent_counts    # of the blocks that need this one: of all in the cache, and of the protected ones
 
 cdef CachedBlock* cached_block_new(uint64_t file_id, uint64_t offset, size_t size) noexcept nogil   # NULL: memory
 cdef void cached_block_retain(CachedBlock* block) noexcept nogil
@@ -37,6 +37,7 @@ cdef class BlockCache:
     cdef BlockQueue probation
     cdef BlockQueue protected
     cdef size_t needed_bytes
+    cdef size_t protected_needed_bytes
     cdef int64_t hits
     cdef int64_t misses
     cdef int64_t evicted

@@ -6,9 +6,10 @@ Two queues, each from newest to oldest (a segmented LRU):
 A scan that reads each block once fills probation only and cannot push out what is read again and again. A reader keeps
 its own reference while it decodes a block, so that one visit is one lookup.
  K1  probation.bytes + protected.bytes + needed_bytes <= capacity_bytes. Evicted blocks in use count as their users'.
- K2  protected.bytes <= capacity_bytes * 4 / 5.
+ K2  protected.bytes + protected_needed_bytes <= capacity_bytes * 4 / 5.
  K3  Each block is in one queue and one hash bucket, or in neither.
  K4  needed_bytes counts each block once that cached blocks need: they keep it in memory even if it was evicted.
+     protected_needed_bytes does the same for the protected blocks.
 The mutex is held for pointer moves only: no I/O, no GIL, no freeing of large memory under it.
 """
 from libc.stdlib cimport calloc, free, malloc
@@ -25,6 +26,8 @@ cdef int64_t _last_file_id = 0
 
 cdef enum:
     PADDING = 16                # block.pxd: BLOCK_PADDING_BYTES
+    ALL = 0                     # indexes of CachedBlock.dependent_counts
+    PROTECTED = 1
     BUCKETS_MIN = 1024
     BYTES_PER_BUCKET = 4096     # the size of Kudu's bloom filters, which can be most of the blocks
 
@@ -65,20 +68,20 @@ cdef size_t charge_with_needs(const CachedBlock* block) noexcept nogil:
     return 0 if block == NULL else charge(block) + charge_with_needs(block.needs)
 
 
-cdef size_t add_dependent(CachedBlock* needed) noexcept nogil:
+cdef size_t add_dependent(CachedBlock* needed, int among) noexcept nogil:
     """Return the bytes that are needed only now (K4)."""
     if needed == NULL:
         return 0
-    needed.dependent_count += 1
-    return charge(needed) + add_dependent(needed.needs) if needed.dependent_count == 1 else 0
+    needed.dependent_counts[among] += 1
+    return charge(needed) + add_dependent(needed.needs, among) if needed.dependent_counts[among] == 1 else 0
 
 
-cdef size_t remove_dependent(CachedBlock* needed) noexcept nogil:
+cdef size_t remove_dependent(CachedBlock* needed, int among) noexcept nogil:
     """Return the bytes that are no longer needed (K4)."""
     if needed == NULL:
         return 0
-    needed.dependent_count -= 1
-    return 0 if needed.dependent_count else charge(needed) + remove_dependent(needed.needs)
+    needed.dependent_counts[among] -= 1
+    return 0 if needed.dependent_counts[among] else charge(needed) + remove_dependent(needed.needs, among)
 
 
 cdef void queue_push(BlockQueue* queue, CachedBlock* block) noexcept nogil:
@@ -161,11 +164,14 @@ cdef class BlockCache:
     cdef void _promote(self, CachedBlock* block) noexcept nogil:
         cdef CachedBlock* demoted
         queue_remove(&self.protected if block.is_protected else &self.probation, block)
+        if not block.is_protected:
+            self.protected_needed_bytes += add_dependent(block.needs, PROTECTED)
         block.is_protected = True
         queue_push(&self.protected, block)
-        while self.protected.bytes > self.capacity_bytes // 5 * 4:
+        while self.protected.bytes + self.protected_needed_bytes > self.capacity_bytes // 5 * 4:
             demoted = self.protected.oldest
             queue_remove(&self.protected, demoted)
+            self.protected_needed_bytes -= remove_dependent(demoted.needs, PROTECTED)
             demoted.is_protected = False
             queue_push(&self.probation, demoted)
 
@@ -178,7 +184,7 @@ cdef class BlockCache:
         pthread_mutex_lock(&self.mutex)
         slot = self._slot(block.file_id, block.offset)
         if slot[0] == NULL:
-            self.needed_bytes += add_dependent(block.needs)
+            self.needed_bytes += add_dependent(block.needs, ALL)
             while self.probation.bytes + self.protected.bytes + self.needed_bytes + charge(block) > self.capacity_bytes:
                 oldest = self.probation.oldest if self.probation.oldest != NULL else self.protected.oldest
                 self._unlink(oldest)
@@ -198,7 +204,9 @@ cdef class BlockCache:
         cdef CachedBlock** slot = self._slot(block.file_id, block.offset)
         slot[0] = block.chain
         queue_remove(&self.protected if block.is_protected else &self.probation, block)
-        self.needed_bytes -= remove_dependent(block.needs)
+        self.needed_bytes -= remove_dependent(block.needs, ALL)
+        if block.is_protected:
+            self.protected_needed_bytes -= remove_dependent(block.needs, PROTECTED)
         self.count -= 1
 
     cdef CachedBlock* _take(self, bint everything, uint64_t file_id) noexcept nogil:
@@ -240,16 +248,18 @@ cdef class BlockCache:
         """Counts since the start, and what is held now."""
         pthread_mutex_lock(&self.mutex)
         hits, misses, evicted = self.hits, self.misses, self.evicted
-        blocks, protected = self.count, self.protected.bytes
+        blocks, protected = self.count, self.protected.bytes + self.protected_needed_bytes
         total = self.probation.bytes + self.protected.bytes + self.needed_bytes
         pthread_mutex_unlock(&self.mutex)
         return {"hits": hits, "misses": misses, "evicted": evicted, "blocks": blocks,
                 "bytes": total, "protected_bytes": protected, "capacity_bytes": self.capacity_bytes}
 
     def check(self):
-        """K1 to K3, derived afresh."""
+        """K1 to K4, derived afresh."""
         cdef size_t total = 0, bytes = 0, queued = 0, i
         cdef CachedBlock* block
+        cdef CachedBlock* needed
+        needs = {False: {}, True: {}}       # charges by address, for each queue
         for i in range(self.bucket_mask + 1):
             block = self.buckets[i]
             while block != NULL:
@@ -261,13 +271,20 @@ cdef class BlockCache:
             while block != NULL:
                 queued += 1
                 bytes += charge(block)
+                needed = block.needs
+                while needed != NULL:
+                    needs[is_protected][<size_t> needed] = charge(needed)
+                    needed = needed.needs
                 if block.is_protected != is_protected:
                     raise InternalError("K3: a cached block is in the wrong queue")
                 block = block.older
             if bytes != (self.protected.bytes if is_protected else self.probation.bytes):
                 raise InternalError("K1: a queue's bytes do not add up")
+        if self.needed_bytes != sum((needs[False] | needs[True]).values()) \
+                or self.protected_needed_bytes != sum(needs[True].values()):
+            raise InternalError("K4: the bytes of needed blocks do not add up")
         if total != self.count or queued != total:
             raise InternalError("K3: buckets and queues hold different numbers of blocks")
         if self.probation.bytes + self.protected.bytes + self.needed_bytes > self.capacity_bytes \
-                or self.protected.bytes > self.capacity_bytes // 5 * 4:
+                or self.protected.bytes + self.protected_needed_bytes > self.capacity_bytes // 5 * 4:
             raise InternalError("K1, K2: the block cache exceeds its capacity")

@@ -56,6 +56,21 @@ def test_a_scan_does_not_push_out_what_is_read_again_and_again() -> None:
     cache.check()
 
 
+def test_hot_dictionaries_leave_room_for_new_blocks() -> None:
+    cache = BlockCache(200_000)
+    words = cfiles.written_column(one_column("STRING", *(f"{row:0200}" for row in range(100)), nullable=False))
+    for reader in [reader_with(cache, words) for _ in range(20)]:
+        for _ in range(2):
+            ColumnCursor(reader).read_block()
+            cache.check()
+    assert cache.stats()["protected_bytes"] > 100_000
+    reader = reader_with(cache)
+    ColumnCursor(reader).read_block(0, 4000)
+    misses = cache.stats()["misses"]
+    ColumnCursor(reader).read_block(0, 4000)
+    assert cache.stats()["misses"] == misses
+
+
 def test_readers_of_one_file_share_and_those_of_others_do_not() -> None:
     cache = BlockCache(1 << 20)
     cfiles.all_cells(reader_with(cache, cache_id=7))
