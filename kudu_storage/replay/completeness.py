@@ -1,9 +1,12 @@
 """Determines whether replay has recovered all rows of a replica, and if not, why. Does no I/O."""
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Iterator
 from typing import Final
 
 from kudu_storage.common.opid import OpId
+from kudu_storage.protos import pb
 from kudu_storage.replay.read_replica import ReadReplica
 from kudu_storage.replay.rowsets_on_disk import is_flushed
 from kudu_storage.wal.report import Problem
@@ -38,11 +41,26 @@ def check_completeness(read: ReadReplica) -> None:
 def lacks_an_alter(read: ReadReplica) -> bool:
     """Return whether an applied ALTER is older than this log, yet not reflected in the schema that the log began with.
 
-    A server writes the superblock before the ALTER's COMMIT, and each ALTER increments the version. So none is missing
-    if the log's schema versions reach the superblock's without a gap.
+    A server writes the superblock before the ALTER's COMMIT. So none is missing if the log's ALTERs reach the
+    superblock's version, including one whose COMMIT a crash prevented.
     """
-    return read.replayer.orphan_alter is not None \
-        and (read.superblock is None or read.superblock.schema_version > read.schemas.version)
+    if read.replayer.orphan_alter is None:
+        return False
+    if read.superblock is None:
+        return True
+    version = read.superblock.schema_version
+    return version > read.schemas.version and (read.schemas.has_version_before(version)
+                                               or version not in _pending_versions(read))
+
+
+def _pending_versions(read: ReadReplica) -> Iterator[int]:
+    """Yield the schema versions of the ALTERs that are in the log and not applied."""
+    from google.protobuf.message import DecodeError
+
+    for _, _, op_type, _, request, _ in read.replayer.window.operations():
+        if op_type == _ALTER_SCHEMA_OP and request is not None:
+            with contextlib.suppress(DecodeError):      # The applier reports it.
+                yield pb.AlterSchemaRequestPB.FromString(request).schema_version
 
 
 def _missing_beginning(read: ReadReplica) -> Problem | None:

@@ -33,13 +33,16 @@ class LogSchemas:
         highest_column_id: The highest id in any schema of the log, or -1.
     """
 
-    def __init__(self, choice: Choice, headers: Sequence[HeaderSchema]) -> None:
-        """Raises as RowLayout does for an impossible schema."""
+    def __init__(self, choice: Choice, headers: Sequence[HeaderSchema], stored_version: int | None = None) -> None:
+        """`stored_version` is that of the superblock. Raises as RowLayout does for an impossible schema."""
         self.version = choice.version
         self.first = self.layout = RowLayout(choice.schema)
         self.highest_column_id = max((_highest_id(header.schema) for header in headers), default=-1)
         self.table_name: str | None = None
         self._choice = choice
+        self._seen_versions = {header.version for header in headers}
+        if stored_version is not None:
+            self._seen_versions.add(stored_version)
         self._alters: list[Schema] = []
         self._clients: list[Schema] = []        # of writes before the first ALTER
 
@@ -64,11 +67,18 @@ class LogSchemas:
             raise SchemaUntrusted(
                 f"an ALTER sets schema version {version}, but the log was already at version {self.version}: a segment "
                 "header or the tablet metadata does not belong to this log")
-        if orphan is not None and version != self.version + 1:
+        if orphan is not None and not self._alters and self.has_version_before(version):
             raise SchemaUntrusted(f"an ALTER sets schema version {version} after version {self.version}; the log lacks "
                                   f"the change made by operation {OpId(*orphan)}")
         return AlteredSchema(RowLayout(schema), version,
                              message.new_table_name if message.HasField("new_table_name") else None)
+
+    def has_version_before(self, version: int) -> bool:
+        """Return whether a header or the superblock has a version between the current one and `version`.
+
+        A gap in the numbers alone means nothing: a master sends only the latest schema to a replica that missed some.
+        """
+        return any(self.version < seen < version for seen in self._seen_versions)
 
     def take(self, altered: AlteredSchema) -> None:
         """Switch to the altered schema."""
@@ -105,7 +115,7 @@ def begin_schemas(segments: Sequence[Segment], superblock: Superblock | None, pr
                                 "the header's schema (it has no checksum) differs from what the other files say",
                                 "no action is needed, because the schema of the other files is used"))
     try:
-        return LogSchemas(choice, headers)
+        return LogSchemas(choice, headers, None if known is None else known[0])
     except KuduStorageError as error:
         problems.append(Problem(error.kind, None, None, error.detail, error.advice))
         return None

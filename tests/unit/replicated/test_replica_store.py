@@ -58,6 +58,29 @@ def test_a_schema_change_that_the_superblock_has_and_no_commit_is_finished(follo
     assert follower.rows() == [(1, "one", None), (2, "two", 2)]
 
 
+@pytest.mark.parametrize(("version", "has_commit"), [(3, True), (2, False), (3, False)])
+def test_a_commit_that_outlives_its_schema_change_does_not_hinder_the_next_change(follower, monkeypatch, version,
+                                                                                  has_commit):
+    def apply_and_lose_commit():
+        monkeypatch.setattr(follower.store.applier, "_commit", lambda _: None)
+        follower.apply()
+
+    follower.append(inserts((1, "one")))
+    follower.apply()
+    follower.append(alter_request(WIDE, 1))
+    apply_and_lose_commit()
+    follower.open()
+    follower.append(inserts((2, "two", 2), schema=WIDE))
+    follower.apply()        # The first COMMIT is in a new segment.
+    follower.store.maintenance.flush_memory()
+    assert follower.store.kept.collect_log() > 0
+    follower.append(alter_request(wider(WIDE, "m"), version))
+    follower.apply() if has_commit else apply_and_lose_commit()
+    follower.open()
+    follower.apply()
+    assert follower.rows() == [(1, "one", None, None), (2, "two", 2, None)]
+
+
 def test_a_superblock_older_than_its_log_is_brought_level(follower):
     path = Path(follower.store.metadata.path)
     before = path.read_bytes()
