@@ -77,7 +77,9 @@ def test_the_first_page_agrees_with_ksck_while_servers_die_and_return(cluster):
     cluster.kill(second)
     page = page_once_it_agrees_with_ksck(cluster, "UNAVAILABLE")
     since = {row["name"]: row["since_at"] for row in page["trouble"]}
-    assert page["health"]["since_at"] == since[MARKUP] == since[second.address] > since[first.address]
+    # These are the last heartbeats, which may be in either order if both servers died within one interval.
+    earlier, later = sorted((since[first.address], since[second.address]))
+    assert page["health"]["since_at"] == since[MARKUP] == later > earlier
 
     cluster.restart(first, second)
     page_once_it_agrees_with_ksck(cluster, "HEALTHY")
