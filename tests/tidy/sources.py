@@ -9,8 +9,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("kudu_storage", "consensus")
+GENERATED_STUB = ROOT / "kudu_storage/protos/pb.pyi"       # A build writes it, so a fresh clone does not have it.
 SOURCES_AND_STUBS = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*")
-                           if path.suffix in {".py", ".pyx", ".pxd", ".pyi"} and path.name != "pb.pyi")      # generated
+                           if path.suffix in {".py", ".pyx", ".pxd", ".pyi"} and path != GENERATED_STUB)
 SOURCES = [path for path in SOURCES_AND_STUBS if path.suffix != ".pyi"]
 _CYTHON_IMPORT = re.compile(r"^[ ]*(?:from ([\w.]+) )?c?import (\([^)]*\)|[\w., \t]+$)", re.MULTILINE)
 

@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from tidy.sources import ROOT, SOURCES_AND_STUBS, name_of
+from tidy.sources import GENERATED_STUB, PACKAGES, ROOT, SOURCES_AND_STUBS, name_of
 
 PAGES = [ROOT / "README.md", *sorted(page for folder in ("docs", "bench") for page in (ROOT / folder).rglob("*.md"))]
 
@@ -94,8 +94,8 @@ def test_a_summary_is_the_first_line_of_a_docstring() -> None:
 
 def test_cited_files_exist() -> None:
     """A citation is the end of a file's path, with as many folders as its writer likes."""
-    files = [*ROOT.glob("*.py"), *(path for folder in ("kudu_storage", "consensus", "tests", "bench", "docs")
-                                   for path in (ROOT / folder).rglob("*.p*"))]
+    files = [*ROOT.glob("*.py"), GENERATED_STUB,
+             *(path for name in (*PACKAGES, "tests", "bench", "docs") for path in (ROOT / name).rglob("*.p*"))]
     names = {"/".join(parts[first:]) for path in files for parts in [path.relative_to(ROOT).parts]
              for first in range(len(parts))}
     missing = []
