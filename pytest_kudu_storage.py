@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from consensus.local.cluster import LocalCluster
-    from consensus.local.fixtures import Clusters
+    from kudu_servers.local.cluster import LocalCluster
+    from kudu_servers.local.fixtures import Clusters
     from kudu_storage.client import Table
 
 
@@ -25,7 +25,7 @@ class _AsInstalled:
     @staticmethod
     def find_spec(name: str, path: Sequence[str] | None = None, target: object = None) -> ModuleSpec | None:
         package = name.partition(".")[0]
-        if not path or package not in ("kudu_storage", "consensus"):
+        if not path or package not in ("kudu_storage", "consensus", "kudu_servers"):
             return None
         ours = os.path.join(os.path.dirname(os.path.realpath(__file__)), package, "")
         is_ours = os.path.join(os.path.realpath(path[0]), "").startswith(ours)      # a project may have its own
@@ -46,7 +46,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "kudu(tservers=3, masters=1, engine='ours', flags={}, ...): the cluster that "
-                                       "kudu_cluster gives; takes the arguments of consensus.local.LocalCluster")
+                                       "kudu_cluster gives; takes the arguments of kudu_servers.local.LocalCluster")
 
 
 @pytest.fixture(scope="session")
@@ -54,7 +54,7 @@ def _kudu_clusters(pytestconfig: pytest.Config) -> Iterator[Clusters]:
     from kudu_storage.common.shadowing import importing_consensus
 
     with importing_consensus():
-        from consensus.local.fixtures import Clusters
+        from kudu_servers.local.fixtures import Clusters
 
     clusters = Clusters(pytestconfig.getoption("kudu_engine"))
     pytestconfig.pluginmanager.register(clusters)
@@ -81,6 +81,6 @@ def kudu_session_cluster(_kudu_clusters: Clusters) -> LocalCluster:
 @pytest.fixture
 def kudu_table(kudu_cluster: LocalCluster, request: pytest.FixtureRequest) -> Iterator[Callable[..., Table]]:
     """Makes tables that are dropped after the test: kudu_table({"id": "int64 key", "v": "string"}, buckets=2)."""
-    from consensus.local.fixtures import table_maker
+    from kudu_servers.local.fixtures import table_maker
 
     yield from table_maker(kudu_cluster, request.node.name)

@@ -26,6 +26,7 @@ from setuptools.command.build_ext import build_ext
 from setuptools.command.build_py import build_py
 
 ROOT = Path(__file__).parent
+PACKAGES = ("kudu_storage", "consensus", "kudu_servers")
 DEBUG = os.environ.get("KUDU_STORAGE_DEBUG") == "1"
 SANITIZE = os.environ.get("KUDU_STORAGE_SANITIZE", "")
 GENERATED = Path(os.environ.get("KUDU_STORAGE_CYTHON_DIR", "build/cython"))
@@ -36,7 +37,7 @@ SHARED_SOURCE = Path(*SHARED.split("."))
 STUB_GENERATOR = "kudu_storage/protos/stub_generator.py"
 # Cython marks the code that runs once, at import. Optimising it takes a seventh of the compiler's time.
 COLD = ("CYTHON_SMALL_CODE", '__attribute__((cold, optimize("O0")))')
-CIMPORT = re.compile(r"^\s*from\s+((?:kudu_storage|consensus)[\w.]*)\s+cimport\s+(\w*)", re.MULTILINE)
+CIMPORT = re.compile(r"^\s*from\s+((?:kudu_storage|consensus|kudu_servers)[\w.]*)\s+cimport\s+(\w*)", re.MULTILINE)
 DIRECTIVES = {
     "language_level": 3,
     "boundscheck": DEBUG,
@@ -242,7 +243,7 @@ def native_modules() -> list[Extension]:
     spends four seconds of one processor on the search for cimported files.
     """
     # The largest come first, so that no processor is left alone with one of them at the end.
-    found = sorted((path for package in ("kudu_storage", "consensus") for path in (ROOT / package).rglob("*.pyx")),
+    found = sorted((path for package in PACKAGES for path in (ROOT / package).rglob("*.pyx")),
                    key=lambda source: (-source.stat().st_size, source))
     sources = [SHARED_SOURCE, *(path.relative_to(ROOT) for path in found)]
     made_by = GENERATED / "made-by"

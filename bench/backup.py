@@ -21,8 +21,8 @@ from pyarrow import compute
 from rounds import Figures, print_rounds
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 from kudu_storage.backup import backup_table, restore_table
 
 COLUMNS = {"id": "int64 key", "time": "unixtime_micros", "host": "string", "value": "double", "status": "int32"}

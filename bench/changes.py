@@ -19,8 +19,8 @@ from real_kudu import processor_seconds
 from rounds import Figures, print_rounds
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 from kudu_storage.changes import Checkpoint, Upserted
 
 COLUMNS = {"id": "int64 key", "count": "int64", "price": "double", "name": "string"}

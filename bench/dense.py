@@ -30,7 +30,7 @@ from real_kudu import processor_seconds, programs
 from rounds import Figures, print_rounds
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
+from kudu_servers.local import LocalCluster
 
 BATCH_ROWS = 50_000
 TEXT_BYTES = 64

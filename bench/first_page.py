@@ -19,8 +19,8 @@ import urllib.request
 from real_kudu import processor_seconds
 from rounds import Figures, print_rounds
 
-from consensus.local import LocalCluster, LocalServer
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster, LocalServer
+from kudu_servers.local.tables import create_table
 
 # isort: split
 from master_calls import SimulatedServer

@@ -36,11 +36,11 @@ def measure_up(engine: str, masters: int) -> dict[str, float]:
 
 def measure_fixture(engine: str, masters: int) -> dict[str, float]:
     began = time.monotonic()
-    from consensus.local import LocalCluster
+    from kudu_servers.local import LocalCluster
 
     with LocalCluster(3, masters=masters, engine=engine, tserver_flags=FLAGS[engine], partitions=True) as cluster:
         figures = {"fixture, s": time.monotonic() - began}
-        from consensus.local.tables import create_table
+        from kudu_servers.local.tables import create_table
 
         with cluster.connect() as client:
             began = time.monotonic()

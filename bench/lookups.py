@@ -24,8 +24,8 @@ from real_kudu import oracle, processor_seconds, programs
 from rounds import Figures, print_rounds
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 
 KEY_COUNT = 1000
 TABLETS = 4

@@ -23,8 +23,8 @@ from pathlib import Path
 
 from rounds import Figures, print_rounds
 
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/support"))
 from oracle import require_kudu, wait_for

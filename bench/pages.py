@@ -21,7 +21,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/support"))
 
 from tablet_calls import Caller
 
-from consensus.tserver.server import TabletServer
+from kudu_servers.tserver.server import TabletServer
 
 PATHS = ("", "tablets", "tablets?format=json", "log-anchors", "metrics", "metrics?metrics=rows_inserted",
          *["metrics_prometheus"] * 3, *["metrics_prometheus?names=own"] * 30,

@@ -22,7 +22,7 @@ from pathlib import Path
 from real_kudu import MIB, NO_MAINTENANCE, Took, load, oracle, programs
 from rounds import spread
 
-from consensus.tablet_copy import TabletCopyService
+from kudu_servers.tablet_copy import TabletCopyService
 from kudu_storage import Tablet
 from kudu_storage import client as kudu_client
 from kudu_storage.copies.held_files import StoppedReplica

@@ -23,7 +23,7 @@ import pyarrow.parquet
 from rounds import Figures, print_rounds
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
+from kudu_servers.local import LocalCluster
 from kudu_storage.directories import Directories
 
 KEYS = {"lineitem": ["l_orderkey", "l_linenumber"], "orders": ["o_orderkey"], "partsupp": ["ps_partkey", "ps_suppkey"],

@@ -37,8 +37,8 @@ sys.path[:0] = [str(ROOT / "tests/support")]
 from maven import class_path  # noqa: E402
 from oracle import VERSION, wait_for  # noqa: E402
 
-from consensus.local import LocalCluster, LocalServer  # noqa: E402
-from consensus.local.probes import Probe  # noqa: E402
+from kudu_servers.local import LocalCluster, LocalServer  # noqa: E402
+from kudu_servers.local.probes import Probe  # noqa: E402
 
 JARS = (f"org.apache.kudu:kudu-client:{VERSION}", "site.ycsb:core:0.17.0", "org.slf4j:slf4j-simple:1.7.36")
 BINDING = "kudu/src/main/java/site/ycsb/db/KuduYCSBClient.java"

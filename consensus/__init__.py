@@ -20,12 +20,12 @@ from kudu_storage.errors import (
 )
 
 if TYPE_CHECKING:
-    from consensus.local.cluster import LocalCluster
-    from consensus.master.server import Master
     from consensus.replica.replica import RaftReplica
     from consensus.replica.state_machine import StateMachine
     from consensus.transport.memory import MemoryNetwork
-    from consensus.tserver.server import TabletServer
+    from kudu_servers.local.cluster import LocalCluster
+    from kudu_servers.master.server import Master
+    from kudu_servers.tserver.server import TabletServer
 
 __all__ = ["Aborted", "LocalCluster", "Master", "MemoryNetwork", "NotLeader", "ProposalsFull", "RaftReplica",
            "ReplicaClosed", "ReplicaFailed", "RequestDenied", "StateMachine", "TabletServer", "Timeout",
@@ -33,8 +33,8 @@ __all__ = ["Aborted", "LocalCluster", "Master", "MemoryNetwork", "NotLeader", "P
 
 _MODULES = ("raft", "tablet_copy", "transport")
 _LAZY = {"RaftReplica": "consensus.replica.replica", "StateMachine": "consensus.replica.state_machine",
-         "MemoryNetwork": "consensus.transport.memory", "TabletServer": "consensus.tserver.server",
-         "Master": "consensus.master.server", "LocalCluster": "consensus.local.cluster"}
+         "MemoryNetwork": "consensus.transport.memory", "TabletServer": "kudu_servers.tserver.server",
+         "Master": "kudu_servers.master.server", "LocalCluster": "kudu_servers.local.cluster"}
 
 
 def __getattr__(name: str) -> Any:

@@ -1,6 +1,6 @@
 """Transfers state machine snapshots over Kudu RPC to followers that can no longer catch up from the leader's log.
 
-Kudu has no such RPC, since its replicas are copied as files (consensus/tablet_copy). This is a separate service beside
+Kudu has no such RPC, since its replicas are copied as files (kudu_servers/tablet_copy). This is a separate service beside
 ConsensusService.
 
     Install   32 tablet id | u32 snapshot's CRC-32C | u64 its size | u64 offset | u32 chunk's CRC-32C | the chunk

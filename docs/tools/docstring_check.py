@@ -16,7 +16,7 @@ _log = logging.getLogger("mkdocs.hooks.docstring_check")
 
 def on_post_build(**_: object) -> None:
     loader = griffe.GriffeLoader(search_paths=[ROOT], allow_inspection=False)
-    for package in ("kudu_storage", "consensus"):
+    for package in ("kudu_storage", "consensus", "kudu_servers"):
         loader.load(package)
     names = [name for page in ROOT.glob("docs/reference/*.md") for name in _REFERENCE.findall(page.read_text())]
     for path in sorted({path for name in names for path in _undocumented(loader.modules_collection[name])}):

@@ -5,9 +5,9 @@ import html
 import re
 from collections.abc import Iterable, Sequence
 
-from consensus.master.rules.flags import FLAGS as MASTER_FLAGS
-from consensus.server.flags import Flag, text_of
-from consensus.tserver.flags import FLAGS as TSERVER_FLAGS
+from kudu_servers.base.flags import Flag, text_of
+from kudu_servers.master.rules.flags import FLAGS as MASTER_FLAGS
+from kudu_servers.tserver.flags import FLAGS as TSERVER_FLAGS
 
 INTRODUCTION = """\
 # Server flags

@@ -1,7 +1,7 @@
 """Loads the online commands that other packages register as entry points, because this package must not import them.
 
     [project.entry-points."kudu_storage.commands"]
-    "local_replica.copy_from_remote" = "consensus.tablet_copy.command:copy_from_remote"
+    "local_replica.copy_from_remote" = "kudu_servers.commands.tablet_copy:copy_from_remote"
 """
 from __future__ import annotations
 

@@ -343,7 +343,7 @@ class Tablet(TabletReading):
         return self._port.log
 
     def hold_files(self, owner: str) -> HeldFiles:
-        """Pin the tablet's current files for a tablet copy (`consensus.tablet_copy`).
+        """Pin the tablet's current files for a tablet copy (`kudu_servers.tablet_copy`).
 
         They stay readable while the tablet runs, until they are released or the tablet is closed. `owner` names the
         holder in `stats()["anchors"]`.

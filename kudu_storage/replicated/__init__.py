@@ -1,6 +1,6 @@
 """The storage of a replicated tablet: bootstrap, applying committed operations, maintenance. No sockets, no loop.
 
-consensus.tablet is the other half, and imports the native parts from here.
+kudu_servers.tablet_replica is the other half, and imports the native parts from here.
 """
 from kudu_storage._native.applying.log_follower import Applied
 from kudu_storage._native.applying.proposals import Proposal, append_proposals

@@ -2,7 +2,7 @@
 import pytest
 from crash_disk import CrashedFolder, each_state, fates
 
-from consensus.server.directories import open_directories
+from kudu_servers.base.directories import open_directories
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.file_system import format_file_system

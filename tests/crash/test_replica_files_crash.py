@@ -9,7 +9,7 @@ from copies import filled, rows_checksum
 from crash_disk import CrashedFolder, Fate, each_state, fates
 from effort import some
 
-from consensus.tablet_manager.files import ReplicaFiles, Stored
+from kudu_servers.tablet_manager.files import ReplicaFiles, Stored
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.opid import OpId
 from kudu_storage.copies.rules import DELETED, TOMBSTONED, emptied

@@ -10,7 +10,7 @@ from collections import Counter
 import pytest
 from secured import DAY, SERVICE, authority, introduced, opened, running_realm, showing, token
 
-from consensus.security.certificates import identity_in
+from kudu_servers.security.certificates import identity_in
 from kudu_storage.errors import AuthenticationRefused, BadFormat, RpcError
 from kudu_storage.rpc import ConnectionOptions
 from kudu_storage.rpc.core.framing import (

@@ -13,8 +13,8 @@ from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.tablet_copy import CopyOptions, copy_tablet
-from consensus.tablet_copy.wire import SERVICE, Chunk, check_piece, decode_piece, encode_piece
+from kudu_servers.tablet_copy import CopyOptions, copy_tablet
+from kudu_servers.tablet_copy.wire import SERVICE, Chunk, check_piece, decode_piece, encode_piece
 from kudu_storage import Tablet
 from kudu_storage.common.tablet_files import block
 from kudu_storage.errors import CopyRefused, KuduStorageError, RemoteError, RequestRefused

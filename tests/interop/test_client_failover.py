@@ -17,7 +17,7 @@ from mirror import Mirror
 from oracle import MiniCluster, Server, require_kudu, wait_for
 
 import kudu_storage.client as kudu
-from consensus.local.tables import create_table
+from kudu_servers.local.tables import create_table
 from kudu_storage.changes import Checkpoint
 from kudu_storage.errors import ServerTooBusy
 from kudu_storage.rpc.proxy import Proxy

@@ -12,11 +12,11 @@ import pytest
 from flagged_servers import LOCAL, operating
 from waiting import WAIT_S, in_loop
 
-from consensus.master import Master
-from consensus.master.rules.flags import FLAGS as MASTER_FLAGS
-from consensus.server.flags import Flag
-from consensus.tserver.flags import FLAGS as TSERVER_FLAGS
-from consensus.tserver.server import TabletServer
+from kudu_servers.base.flags import Flag
+from kudu_servers.master import Master
+from kudu_servers.master.rules.flags import FLAGS as MASTER_FLAGS
+from kudu_servers.tserver.flags import FLAGS as TSERVER_FLAGS
+from kudu_servers.tserver.server import TabletServer
 
 TYPES = {"bool": bool, "string": str, "double": float, "int32": int, "uint32": int, "int64": int, "uint64": int}
 # The manual gives our defaults for these.

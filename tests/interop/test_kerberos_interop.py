@@ -14,7 +14,7 @@ from master_answers import told_by
 from secured import SERVICE, Realm, running_realm
 
 import kudu_storage.client as kudu
-from consensus.local.kdc import REALM
+from kudu_servers.local.kdc import REALM
 from kudu_storage.errors import (
     AuthenticationRefused,
     KerberosUnavailable,

@@ -13,7 +13,7 @@ import pytest
 from master_calls import COLUMNS, LOWER, SPLIT, UPPER, Fields, MasterCaller, hashed, named, random_range, rows, step
 from waiting import in_loop, until_answer
 
-from consensus.master import Master
+from kudu_servers.master import Master
 
 # No tablet servers are needed: tablets wait for them.
 FLAGS = ("--catalog_manager_check_ts_count_for_create_table=false", "--max_num_columns=12")

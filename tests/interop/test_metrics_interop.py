@@ -10,9 +10,9 @@ import pytest
 from oracle import require_kudu, wait_for
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
-from consensus.pages.kudu_metrics.definitions import DEFINITIONS
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
+from kudu_servers.pages.kudu_metrics.definitions import DEFINITIONS
 
 pytestmark = pytest.mark.interop
 ALIKE = ("hostname", "partition", "table_name")       # attributes

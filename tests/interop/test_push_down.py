@@ -11,8 +11,8 @@ from generated_filters import COLUMNS, TYPES, Filter, as_expression, as_sql, ran
 from oracle import MiniCluster, require_kudu
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table, schema_of
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table, schema_of
 from kudu_storage import Tablet
 from kudu_storage.query.connection import connect
 

@@ -12,7 +12,8 @@ import pytest
 from copies import copy_until, cutting
 from taking_turns import ours, people, running, theirs, write_some
 
-from consensus.tablet_copy import (
+from consensus.transport import Endpoint
+from kudu_servers.tablet_copy import (
     CopyOptions,
     CopyReport,
     FolderCopier,
@@ -20,8 +21,7 @@ from consensus.tablet_copy import (
     copy_tablet,
     service,
 )
-from consensus.tablet_copy.remote import Patience
-from consensus.transport import Endpoint
+from kudu_servers.tablet_copy.remote import Patience
 from kudu_storage import Tablet
 from kudu_storage.errors import CopyRefused
 from kudu_storage.fs.blocks import open_block_manager

@@ -14,7 +14,7 @@ import oracle
 import pytest
 from oracle import wait_for
 
-from consensus.tserver.server import TabletServer
+from kudu_servers.tserver.server import TabletServer
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.blocks import open_block_manager

@@ -9,8 +9,8 @@ import pytest
 from waiting import in_loop
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import schema_of
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import schema_of
 from kudu_storage.client import aio, alterer
 from kudu_storage.errors import RowExists
 from kudu_storage.query.scannable import Scannable

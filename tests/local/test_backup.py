@@ -19,7 +19,7 @@ from oracle import wait_for
 from table_histories import all_types, altered, contents, counted, hashed_ranges, ranges, rows_of, write
 
 import kudu_storage.client as kudu
-from consensus.local.tables import create_table
+from kudu_servers.local.tables import create_table
 from kudu_storage.backup import backing_up, backup_table, restore_table, restoring
 from kudu_storage.backup.parts import PartWriter
 from kudu_storage.client.cluster import statuses

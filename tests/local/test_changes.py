@@ -13,7 +13,7 @@ from oracle import wait_for
 from waiting import WAIT_S, in_loop
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
+from kudu_servers.local import LocalCluster
 from kudu_storage.changes import Checkpoint, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.client import aio
 from kudu_storage.client.cluster import change_feed, change_watch

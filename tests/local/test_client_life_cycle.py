@@ -20,8 +20,8 @@ from interrupts import interrupted, line_count
 from oracle import wait_for
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 from kudu_storage import Tablet
 from kudu_storage.client import aio
 from kudu_storage.errors import CalledWithin, WrongLoop

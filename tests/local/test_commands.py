@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from oracle import wait_for
 
-from consensus.local import LocalCluster
+from kudu_servers.local import LocalCluster
 from kudu_storage.cli.main import main
 from kudu_storage.client import connect
 from kudu_storage.errors import ServerFailed
@@ -111,7 +111,7 @@ def test_an_ignored_flag_is_shown(tmp_path: Path, capfd: pytest.CaptureFixture[s
 def test_forks_of_the_owner_neither_end_the_cluster_nor_keep_it(temporary: Path) -> None:
     program = """if True:
         import os, sys
-        from consensus.local import LocalCluster
+        from kudu_servers.local import LocalCluster
         with LocalCluster(0) as cluster:
             os.waitpid(os.fork() or sys.exit(), 0)
             if os.fork():

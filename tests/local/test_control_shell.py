@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from consensus.local.control_shell import MESSAGE_BYTES_MAX, serve
-from consensus.local.issuer import Issuer
-from consensus.security.options import SecurityOptions
-from consensus.security.web_tokens import JwtVerifier
+from kudu_servers.local.control_shell import MESSAGE_BYTES_MAX, serve
+from kudu_servers.local.issuer import Issuer
+from kudu_servers.security.options import SecurityOptions
+from kudu_servers.security.web_tokens import JwtVerifier
 from kudu_storage.client import connect
 from kudu_storage.errors import AuthenticationRefused, InvalidArgument
 

@@ -15,8 +15,8 @@ from commands import succeeds
 from oracle import cache_dir, wait_for
 from ports import reserve_port
 
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 
 VARIABLES = {"$job": "kudu", "$instance": ".*", "$table": ".*", "$__rate_interval": "5m"}
 HOST = 'job="kudu", instance="a"'

@@ -9,9 +9,9 @@ import pytest
 from commands import run_ours, succeeds
 from oracle import require_kudu, wait_for
 
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
-from consensus.master import Master
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
+from kudu_servers.master import Master
 
 ODD_NAME = "-it's $(a) table"
 KEY = {"id": "int64 key"}

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from oracle import require_kudu, wait_for
 
-from consensus.local import LocalCluster
-from consensus.local.fixtures import table_maker
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.fixtures import table_maker
+from kudu_servers.local.tables import create_table
 from kudu_storage.client import Table
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, RowErrors, ServerFailed, Timeout
 

@@ -17,8 +17,8 @@ from ports import reserve_port
 from web_pages import MARKUP, MARKUP_SHOWN, Document
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 from kudu_storage.protos import pb
 
 

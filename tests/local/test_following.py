@@ -17,7 +17,7 @@ from oracle import wait_for
 from table_histories import all_types, altered, contents, counted, hashed_ranges, rows_of, write
 
 import kudu_storage.client as kudu
-from consensus.local.tables import create_table
+from kudu_servers.local.tables import create_table
 from kudu_storage.backup import copy_state, following
 from kudu_storage.backup.copy_state import StateRow
 from kudu_storage.backup.following import Follower

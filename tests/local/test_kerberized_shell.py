@@ -9,7 +9,7 @@ import sys
 import pytest
 from secured import kerberos_home
 
-from consensus.local.kdc import MiniKdc
+from kudu_servers.local.kdc import MiniKdc
 from kudu_storage.client import connect
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotAuthorized, NotFound
 

@@ -10,8 +10,8 @@ from commands import run_ours
 from oracle import wait_for
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 from kudu_storage.changes import Upserted
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.tablet_scan import TabletScan

@@ -17,8 +17,8 @@ from scanned_table import every_type, key_of, record
 from waiting import in_loop, until
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 from kudu_storage import Tablet
 from kudu_storage.client import aio
 from kudu_storage.client.cluster import lookups

@@ -12,7 +12,7 @@ import pytest
 from oracle import wait_for
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
+from kudu_servers.local import LocalCluster
 from kudu_storage.common.limits import MIB
 
 LIMIT = 160 * MIB

@@ -10,9 +10,9 @@ from oracle import wait_for
 from ports import reserve_address
 from steady_writer import SteadyWriter
 
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
-from consensus.tserver.relocation import DUPLICATE_FILE
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
+from kudu_servers.tserver.relocation import DUPLICATE_FILE
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 
 TABLES = {"replicated": 3, "single": 1}     # by replication factor

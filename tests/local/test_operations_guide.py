@@ -21,7 +21,7 @@ from oracle import wait_for
 from ports import reserve_address
 from steady_writer import SteadyWriter
 
-from consensus.local.engines import find_engine
+from kudu_servers.local.engines import find_engine
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs/operations.md").read_text()
 FILES = dict(re.findall(r"^```ini\n# (\S+)\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL))

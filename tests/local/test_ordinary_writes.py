@@ -13,7 +13,7 @@ from commands import Ended, run_ours
 from oracle import require_kudu
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
+from kudu_servers.local import LocalCluster
 from kudu_storage.client import aio
 from kudu_storage.errors import InvalidArgument
 

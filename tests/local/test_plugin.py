@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.local.tables import schema_of
+from kudu_servers.local.tables import schema_of
 from kudu_storage.errors import InvalidArgument
 
 GUIDE = Path(__file__).resolve().parents[2] / "docs/testing.md"

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.local import LocalCluster
+from kudu_servers.local import LocalCluster
 from kudu_storage.errors import InvalidArgument
 
 LEAKING = """

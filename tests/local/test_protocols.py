@@ -13,8 +13,8 @@ import pytest
 from oracle import wait_for
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table, schema_of
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table, schema_of
 from kudu_storage import Tablet
 from kudu_storage.errors import KuduStorageError, RowErrors
 from kudu_storage.table.protocols import BatchProtocol, RowErrorProtocol, ScannerProtocol, SessionProtocol

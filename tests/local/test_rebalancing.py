@@ -14,8 +14,8 @@ from oracle import require_kudu, wait_for
 from steady_writer import SteadyWriter
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 from kudu_storage.client.administration import rebalancer
 from kudu_storage.client.administration.membership import Membership
 from kudu_storage.client.cluster import statuses

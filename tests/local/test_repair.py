@@ -9,9 +9,9 @@ import pytest
 from commands import refusal, run_ours, succeeds
 from oracle import require_kudu, wait_for
 
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
-from consensus.tserver.server import TabletServer
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
+from kudu_servers.tserver.server import TabletServer
 
 UNKNOWN = "f" * 32
 DRY_RUN = "This was a dry run: nothing was changed."

@@ -8,8 +8,8 @@ import pytest
 from oracle import require_kudu
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 from kudu_storage.errors import ConnectionLost
 from kudu_storage.rpc.proxy import Proxy
 

@@ -24,7 +24,7 @@ from oracle import REAL_FLAGS, SERVER_FLAGS, require_kudu, wait_for
 from ports import reserve_port
 from steady_writer import SteadyWriter
 
-from consensus.local.layout import LocalServer
+from kudu_servers.local.layout import LocalServer
 
 EAGER_FLUSHES = ["--flush_threshold_mb=0", "--flush_threshold_secs=1"]
 

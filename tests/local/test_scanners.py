@@ -16,8 +16,8 @@ from oracle import wait_for
 from waiting import WAIT_S, in_loop, until
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 from kudu_storage.client import aio
 from kudu_storage.client.cluster.keep_alive import KeepAlive
 from kudu_storage.client.cluster.table_scan import TableScan

@@ -6,8 +6,8 @@ from commands import refusal, run_ours, succeeds
 from oracle import require_kudu, wait_for
 from secured import SERVICE, running_realm
 
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 
 
 @pytest.mark.parametrize("engine", ["ours", pytest.param("real", marks=pytest.mark.interop)])

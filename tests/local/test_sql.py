@@ -18,8 +18,8 @@ from typing import Any
 import pytest
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 from kudu_storage.client.cluster.tablet_scan import TabletScan
 from kudu_storage.client.scan_source import TableSource
 from kudu_storage.errors import InvalidArgument, MissingExtra, ReadOnly, Unsupported

@@ -9,8 +9,8 @@ import pytest
 from commands import refusal, run_ours, succeeds
 from oracle import require_kudu, wait_for
 
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 
 COLUMNS = {"id": "int64 key", "n": "int32", "s": "string"}
 HISTORY = "kudu.table.history_max_age_sec"

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
+from kudu_servers.local import LocalCluster
 
 
 @pytest.fixture(scope="module")

@@ -5,8 +5,8 @@ import pytest
 from commands import run_ours
 from oracle import REAL_FLAGS, require_kudu, wait_for
 
-from consensus.local import LocalCluster
-from consensus.local.tables import create_table
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 
 ENGINES = ["ours", pytest.param("real", marks=pytest.mark.interop)]
 

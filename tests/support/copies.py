@@ -12,8 +12,15 @@ from typing import Any
 
 from tablet_model import Model, model_schema, random_operation, write_batch
 
-from consensus.tablet_copy import CopyOptions, CopyProgress, CopyReport, SourceOptions, TabletCopyService, copy_tablet
-from consensus.tablet_copy.remote import Patience
+from kudu_servers.tablet_copy import (
+    CopyOptions,
+    CopyProgress,
+    CopyReport,
+    SourceOptions,
+    TabletCopyService,
+    copy_tablet,
+)
+from kudu_servers.tablet_copy.remote import Patience
 from kudu_storage import Tablet
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.file_system import format_file_system

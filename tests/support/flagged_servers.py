@@ -9,9 +9,9 @@ from typing import Any
 from master_calls import MasterCaller
 from tablet_calls import COLUMNS, Caller, tablet_id
 
-from consensus.master import Master
-from consensus.server.lifecycle import Server
-from consensus.tserver.server import TabletServer
+from kudu_servers.base.lifecycle import Server
+from kudu_servers.master import Master
+from kudu_servers.tserver.server import TabletServer
 
 LOCAL = {"rpc_bind_addresses": "127.0.0.1:0", "webserver_enabled": False}
 

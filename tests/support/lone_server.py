@@ -9,7 +9,7 @@ from typing import Any
 from tablet_calls import Caller, tablet_id
 from waiting import until
 
-from consensus.tserver.server import TabletServer
+from kudu_servers.tserver.server import TabletServer
 
 ALONE = ("--tserver_master_addrs=", "--rpc_bind_addresses=127.0.0.1:0")
 ONE = tablet_id(1).decode()

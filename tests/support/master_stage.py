@@ -9,9 +9,9 @@ from master_calls import SERVICE, MasterCaller, SimulatedServer
 from ports import reserve_address
 from waiting import until, until_answer
 
-from consensus.master import Master
 from consensus.transport.addresses import split_address
-from consensus.tserver.server import TabletServer
+from kudu_servers.master import Master
+from kudu_servers.tserver.server import TabletServer
 from kudu_storage.rpc import ConnectionOptions, Proxy, connect
 from kudu_storage.rpc.proxy import typed_method
 

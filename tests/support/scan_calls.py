@@ -9,9 +9,9 @@ from typing import Any
 
 from scanned_table import COLUMNAR, DELETED, PADDED
 
-from consensus.tablet.counts import ScanCounts
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
-from consensus.tserver.scans import ScanOptions, ScanService
+from kudu_servers.tablet_replica.counts import ScanCounts
+from kudu_servers.tserver.scans import ScanOptions, ScanService
 from kudu_storage import Tablet
 from kudu_storage._native.columns.kudu_columnar import decode_columnar
 from kudu_storage._native.columns.kudu_rowwise import decode_rowwise

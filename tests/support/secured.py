@@ -13,11 +13,11 @@ from typing import Any
 import oracle
 import pytest
 
-from consensus.local.kdc import MiniKdc
-from consensus.security.certificates import CertificateAuthority
-from consensus.security.keyring import Keyring
-from consensus.security.options import SecurityOptions
-from consensus.security.tokens import SigningKey
+from kudu_servers.local.kdc import MiniKdc
+from kudu_servers.security.certificates import CertificateAuthority
+from kudu_servers.security.keyring import Keyring
+from kudu_servers.security.options import SecurityOptions
+from kudu_servers.security.tokens import SigningKey
 from kudu_storage.errors import NotFound
 from kudu_storage.rpc import (
     ConnectionOptions,

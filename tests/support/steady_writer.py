@@ -4,7 +4,7 @@ from __future__ import annotations
 import threading
 import time
 
-from consensus.local import LocalCluster
+from kudu_servers.local import LocalCluster
 
 
 class SteadyWriter:

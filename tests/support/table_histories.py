@@ -10,7 +10,7 @@ from dataclasses import replace
 from decimal import Decimal
 
 import kudu_storage.client as kudu
-from consensus.local.tables import create_table
+from kudu_servers.local.tables import create_table
 from kudu_storage.backup.definition import definition_of
 
 UTC = datetime.UTC

@@ -11,12 +11,12 @@ from write_requests import SCHEMA, TABLET, fill_config
 from consensus.raft.inputs import Quiesce
 from consensus.raft.messages import RunElection
 from consensus.raft.timing import MS, TABLET_TIMING
-from consensus.tablet import responses
-from consensus.tablet.bootstrap import open_tablet
-from consensus.tablet.replicated import ReplicatedTablet
-from consensus.tablet.shared import Shared, TabletOptions
 from consensus.transport import Endpoint, TransportOptions
-from consensus.tserver.writes import write_handler
+from kudu_servers.tablet_replica import responses
+from kudu_servers.tablet_replica.bootstrap import open_tablet
+from kudu_servers.tablet_replica.replicated import ReplicatedTablet
+from kudu_servers.tablet_replica.shared import Shared, TabletOptions
+from kudu_servers.tserver.writes import write_handler
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
 from kudu_storage.fs.file_system import format_file_system, server_instance

@@ -8,7 +8,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 def native_modules() -> list[str]:
     return sorted(".".join(p.relative_to(ROOT).with_suffix("").parts)
-                  for package in ("kudu_storage", "consensus") for p in (ROOT / package).rglob("*.pyx"))
+                  for package in ("kudu_storage", "consensus", "kudu_servers") for p in (ROOT / package).rglob("*.pyx"))
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PACKAGES = ("kudu_storage", "consensus")
+PACKAGES = ("kudu_storage", "consensus", "kudu_servers")
 GENERATED_STUB = ROOT / "kudu_storage/protos/pb.pyi"       # A build writes it, so a fresh clone does not have it.
 SOURCES_AND_STUBS = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*")
                            if path.suffix in {".py", ".pyx", ".pxd", ".pyi"} and path != GENERATED_STUB)

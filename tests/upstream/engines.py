@@ -17,7 +17,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from consensus.local import LocalCluster
+from kudu_servers.local import LocalCluster
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/engines.md"
 RECIPES = ("trino", "flink")

@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from consensus.master.rules.flags import FLAGS as MASTER_FLAGS
-from consensus.tserver.flags import FLAGS as TSERVER_FLAGS
+from kudu_servers.master.rules.flags import FLAGS as MASTER_FLAGS
+from kudu_servers.tserver.flags import FLAGS as TSERVER_FLAGS
 from kudu_storage.cli.online.connection import Connection
 from kudu_storage.client.administration.single_server import SingleServer
 from kudu_storage.client.cluster.addresses import parse_addresses

@@ -22,17 +22,17 @@ _bug("bootstrap_by_timestamps", "Bootstrap decides by timestamps which writes ar
      ("kudu_storage/tablet/stores/disk_rowset.py",
       "return any(finder.has_change_since(row, timestamp) for finder in self._delta_finders())", "return True"))
 _bug("early_read_latest", "A restarted replica serves READ_LATEST before its pending operations are decided.",
-     ("consensus/tserver/scans/new_scan.py", "in (READ_LATEST, READ_YOUR_WRITES) and not",
+     ("kudu_servers/tserver/scans/new_scan.py", "in (READ_LATEST, READ_YOUR_WRITES) and not",
       "== READ_YOUR_WRITES and not"))
 _bug("stale_read_your_writes", "READ_YOUR_WRITES on a restarted replica reads 10 s before its last write.",
-     ("consensus/tserver/scans/new_scan.py", "in (READ_LATEST, READ_YOUR_WRITES) and not", "== READ_LATEST and not"),
-     ("consensus/tserver/scans/new_scan.py", "self.tablet.oldest_read_time, ", ""),
+     ("kudu_servers/tserver/scans/new_scan.py", "in (READ_LATEST, READ_YOUR_WRITES) and not", "== READ_LATEST and not"),
+     ("kudu_servers/tserver/scans/new_scan.py", "self.tablet.oldest_read_time, ", ""),
      ("kudu_storage/replicated/recovery.py", "recovered.clean_timestamp + 1 if recovered.clean_timestamp else 0",
       "max(recovered.applied_timestamp - (10_000_000 << 12), 0)"))
 _bug("forgotten_clock", "A restarted server forgets how far its hybrid clock was ahead, so a snapshot can change.",
-     ("consensus/server/clock_bound.py", "keep_bound(self._file.forget(), self._raise)", "keep_bound(0, None)"),
-     ("consensus/server/clock_bound.py", "if self._is_restart and wait_s > 0:", "if False:"),
-     ("consensus/tablet/bootstrap.py", "replace(recovered, floor=shared.clock.resume())", "recovered"))
+     ("kudu_servers/base/clock_bound.py", "keep_bound(self._file.forget(), self._raise)", "keep_bound(0, None)"),
+     ("kudu_servers/base/clock_bound.py", "if self._is_restart and wait_s > 0:", "if False:"),
+     ("kudu_servers/tablet_replica/bootstrap.py", "replace(recovered, floor=shared.clock.resume())", "recovered"))
 _bug("reused_ids", "Bootstrap takes the counter of an auto-incrementing column from the live rows.",
      ("kudu_storage/replicated/recovery.py", "    recovered.rows.share()\n", """\
     recovered.rows.share()
@@ -44,9 +44,9 @@ _bug("reused_ids", "Bootstrap takes the counter of an auto-incrementing column f
         rows._auto_counter = max(map(highest_number, blocks_of_ids), default=0)
 """))
 _bug("second_cluster", "Empty masters take one that is opening its catalog for empty, and it accepts their group.",
-     ("consensus/master/group.py", "if other.is_empty or other.config is not None:", "if True:"),
-     ("consensus/master/group.py", "not has_new_uuid and any(one.term for one in met)", "False"),
-     ("consensus/master/peers.py", "if not members or uuid in members or uuid in self._confirmed:", "if True:"))
+     ("kudu_servers/master/group.py", "if other.is_empty or other.config is not None:", "if True:"),
+     ("kudu_servers/master/group.py", "not has_new_uuid and any(one.term for one in met)", "False"),
+     ("kudu_servers/master/peers.py", "if not members or uuid in members or uuid in self._confirmed:", "if True:"))
 
 # -- servers that never recover ----------------------------------------------------------------------------------------
 _bug("silent_connection", "A connection that has gone silent is kept.",
@@ -57,15 +57,15 @@ _bug("stale_address", "A host name is not resolved again.",
       "found = self._first if self.addresses else await asyncio.shield(self._start_lookup())\n"
       "        self._first = found"))
 _bug("failed_for_ever", "A replica that failed for lack of space or descriptors is never reopened.",
-     ("consensus/tablet_manager/backoff.py", "return isinstance(error, OSError) or is_shortage(error)", "return False"))
+     ("kudu_servers/tablet_manager/backoff.py", "return isinstance(error, OSError) or is_shortage(error)", "return False"))
 _bug("no_reserve", "The flags for reserved disk space have no effect.",
-     ("consensus/server/space.py", "in disks if left_bytes <= 0)", "in disks if False)"),
-     ("consensus/server/space.py", 'directory.reserved_bytes = self._flags["fs_data_dirs_reserved_bytes"]', "pass"))
+     ("kudu_servers/base/space.py", "in disks if left_bytes <= 0)", "in disks if False)"),
+     ("kudu_servers/base/space.py", 'directory.reserved_bytes = self._flags["fs_data_dirs_reserved_bytes"]', "pass"))
 _bug("leaderless_after_rebuild", "The master believes no report about a tablet that unsafe_rebuild stored.",
-     ("consensus/master/rules/reports.py", "return reporter in known.members + told.members",
+     ("kudu_servers/master/rules/reports.py", "return reporter in known.members + told.members",
       "return bool(known.members) and reporter in known.members + told.members"))
 _bug("unused_new_disk", "A replaced data disk is never used.",
-     ("consensus/server/directories.py", "        _add_new_data_roots(roots, disk)\n", "        pass\n"))
+     ("kudu_servers/base/directories.py", "        _add_new_data_roots(roots, disk)\n", "        pass\n"))
 _bug("kept_blocks", "Replaced blocks are deleted only by a later maintenance step, which a quiet tablet never has.",
      ("kudu_storage/tablet/maintenance/policies.py", "if facts.orphaned_bytes:", "if False:"),
      ("kudu_storage/tablet/maintenance/operations.py", "return self.orphans.delete_unused()\n", """\
@@ -75,17 +75,17 @@ earlier, self._unused = getattr(self, "_unused", set()), self.orphans.unused()
 _bug("kept_deleted_rows", "Deleted rows keep their disk space while their rowset has a live row.",
      ("kudu_storage/tablet/maintenance/delta_policy.py", "return garbage if garbage >=", "return 0 if garbage >="))
 _bug("refused_after_clock_fix", "A server that once started with its clock ahead is refused after it is corrected.",
-     ("consensus/master/state/tservers.py", "instance_seqno and not before.is_doubtful:", "instance_seqno:"),
-     ("consensus/tserver/server.py", "if base.clock.is_held_back():", "if False:"))
+     ("kudu_servers/master/state/tservers.py", "instance_seqno and not before.is_doubtful:", "instance_seqno:"),
+     ("kudu_servers/tserver/server.py", "if base.clock.is_held_back():", "if False:"))
 _bug("future_timestamps", "A server with its clock ahead gives clients timestamps that all other servers refuse.",
-     ("consensus/tserver/clock_check.py", "self._clock.hold_back(", "abs("),
+     ("kudu_servers/tserver/clock_check.py", "self._clock.hold_back(", "abs("),
      (f"{_CLIENT}/propagation.py", "if ahead_us <= AHEAD_US_MAX // 2:", "if True:"))
 _bug("signed_timestamps", "Replicas refuse each other's timestamps from May 2041 on.",
      ("consensus/transport/extras.py", "= 2**64 - 2**48", "= 2**63 - 1"))
 _bug("expired_certificate", "A server that was down past its certificate's life does not rejoin.",
-     ("consensus/security/own_certificate.py", "if time.time() < self._expires_at:", "if True:"))
+     ("kudu_servers/security/own_certificate.py", "if time.time() < self._expires_at:", "if True:"))
 _bug("scanner_dies_with_replica", "A running scan dies when its replica is moved or dropped.",
-     ("consensus/tserver/scans/scanners.py", " == tablet_id and scanner.scan is None)", " == tablet_id)"))
+     ("kudu_servers/tserver/scans/scanners.py", " == tablet_id and scanner.scan is None)", " == tablet_id)"))
 
 # -- the client --------------------------------------------------------------------------------------------------------
 _bug("retry_as_proof", "A refusal after a retry is taken for proof that this client created or dropped the table.",

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, wait
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from consensus.server.process import run_until_signal
+from kudu_servers.base.process import run_until_signal
 from sim.cluster.processes import ProcessEnded
 
 if TYPE_CHECKING:

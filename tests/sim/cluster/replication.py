@@ -4,9 +4,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from consensus.master.server import Master
 from consensus.raft.status import Status
-from consensus.tablet_manager.files import MASTERS_TABLET
+from kudu_servers.master.server import Master
+from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_storage.fs.superblock import READY
 from sim.cluster.cluster import Cluster, Server
 from sim.cluster.probes import probe

@@ -12,7 +12,7 @@ import socket
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from consensus.server import lifecycle, memory
+from kudu_servers.base import lifecycle, memory
 from kudu_storage.cli.plugged import ENTRY_POINTS
 from kudu_storage.tablet.scans import served_scan
 

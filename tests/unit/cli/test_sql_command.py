@@ -13,7 +13,7 @@ import pytest
 from commands import refusal, run_ours, succeeds
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
+from kudu_servers.local import LocalCluster
 from kudu_storage import Tablet
 from kudu_storage.cli.sql.statements import split, statements_in
 from kudu_storage.cli.sql.terminal_text import table_pages

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from consensus.local.tables import schema_of
+from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
 from kudu_storage.errors import InvalidArgument
 

@@ -11,7 +11,7 @@ import wal_format
 from stopped import golden_servers
 
 import kudu_storage.client as kudu
-from consensus.local import LocalCluster
+from kudu_servers.local import LocalCluster
 from kudu_storage import Tablet
 from kudu_storage._native.columns.row_checksum import checksum
 from kudu_storage.common.opid import OpId

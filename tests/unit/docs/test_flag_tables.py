@@ -5,8 +5,8 @@ import re
 import runpy
 from pathlib import Path
 
-from consensus.master.rules.flags import FLAGS as MASTER_FLAGS
-from consensus.tserver.flags import FLAGS as TSERVER_FLAGS
+from kudu_servers.master.rules.flags import FLAGS as MASTER_FLAGS
+from kudu_servers.tserver.flags import FLAGS as TSERVER_FLAGS
 
 PAGE: str = runpy.run_path(str(Path(__file__).resolve().parents[3] / "docs/tools/flag_tables.py"))["flags_page"]()
 

@@ -16,7 +16,7 @@ from mirror import Mirror, kinds
 from waiting import in_loop
 
 import kudu_storage.client as kudu
-from consensus.local.tables import schema_of
+from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
 from kudu_storage._native.scans.rowset import RowSetReader
 from kudu_storage.changes import Checkpoint, RangeDropped, Upserted

@@ -3,8 +3,8 @@ import asyncio
 
 from waiting import in_loop
 
-from consensus.master import Master
-from consensus.master.leader.signal import Signal
+from kudu_servers.master import Master
+from kudu_servers.master.leader.signal import Signal
 
 
 @in_loop

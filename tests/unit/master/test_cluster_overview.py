@@ -13,14 +13,14 @@ from waiting import in_loop, until, until_answer
 from web_pages import MARKUP, Document, crawl, json_at, text_at
 
 import kudu_storage.client as kudu
-from consensus.master import Master
-from consensus.master.state import load_history, tservers
 from consensus.raft.progress import Progress
 from consensus.raft.status import PeerStatus
 from consensus.replica.log_marks import LogMarks
 from consensus.replica.status import lag
 from consensus.transport.vitals import LAGS_MAX, Lag, Vitals, put_vitals, vitals_of
-from consensus.tserver.server import TabletServer
+from kudu_servers.master import Master
+from kudu_servers.master.state import load_history, tservers
+from kudu_servers.tserver.server import TabletServer
 from kudu_storage.client import aio
 from kudu_storage.common.durations import Durations
 from kudu_storage.errors import CorruptionError

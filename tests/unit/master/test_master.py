@@ -15,10 +15,10 @@ from master_stage import NO_SERVERS, Stage
 from ports import reserve_address
 from waiting import in_loop, until, until_answer
 
-from consensus.master import Master
-from consensus.master.group import host_port
-from consensus.master.rules.entries import copy_of
-from consensus.master.rules.replication import Health
+from kudu_servers.master import Master
+from kudu_servers.master.group import host_port
+from kudu_servers.master.rules.entries import copy_of
+from kudu_servers.master.rules.replication import Health
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import (
     ConnectionLost,

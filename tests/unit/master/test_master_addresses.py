@@ -12,12 +12,12 @@ from master_stage import Stage
 from ports import reserve_address
 from waiting import in_loop, until
 
-from consensus.master.group import host_port
-from consensus.master.state import tservers
 from consensus.transport.addresses import split_address
 from consensus.transport.extras import announced_of, cursor_of, put_cursor
-from consensus.tserver.relocation import DUPLICATE_FILE
-from consensus.tserver.server import TabletServer
+from kudu_servers.master.group import host_port
+from kudu_servers.master.state import tservers
+from kudu_servers.tserver.relocation import DUPLICATE_FILE
+from kudu_servers.tserver.server import TabletServer
 from kudu_storage.errors import InvalidArgument, RemoteError
 from kudu_storage.protos import pb
 from kudu_storage.rpc import Proxy

@@ -3,7 +3,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from consensus.master.state import tservers
+from kudu_servers.master.state import tservers
 from kudu_storage.protos import pb
 
 

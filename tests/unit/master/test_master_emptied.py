@@ -13,9 +13,9 @@ from master_calls import COLUMNS
 from master_stage import NO_SERVERS, Stage
 from waiting import in_loop, until
 
-from consensus.master import Master, group
-from consensus.tablet_manager import replica
-from consensus.tablet_manager.files import MASTERS_TABLET
+from kudu_servers.master import Master, group
+from kudu_servers.tablet_manager import replica
+from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_storage.errors import InvalidArgument
 
 

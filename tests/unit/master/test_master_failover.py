@@ -5,8 +5,8 @@ import pytest
 from master_stage import Stage
 from waiting import in_loop, until
 
-from consensus.master import service
-from consensus.master.state import tservers
+from kudu_servers.master import service
+from kudu_servers.master.state import tservers
 
 
 @pytest.mark.parametrize("is_replaced", [True, False])

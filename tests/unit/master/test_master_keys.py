@@ -16,10 +16,10 @@ from ports import reserve_address
 from secured import DAY, opened
 from waiting import until, until_answer
 
-from consensus.master import Master, security
-from consensus.master.state.sys_catalog import Entry
-from consensus.security import own_certificate
-from consensus.security.certificates import server_key, signing_request
+from kudu_servers.master import Master, security
+from kudu_servers.master.state.sys_catalog import Entry
+from kudu_servers.security import own_certificate
+from kudu_servers.security.certificates import server_key, signing_request
 from kudu_storage.errors import BadFormat, RemoteError
 from kudu_storage.rpc import ConnectionOptions, Credentials
 from kudu_storage.rpc.negotiation import Identity

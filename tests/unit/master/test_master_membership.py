@@ -7,9 +7,9 @@ from pathlib import Path
 from master_stage import Stage
 from waiting import in_loop, until, until_answer
 
-from consensus.master.rules.entries import copy_of
 from consensus.raft.configuration import Change, ChangeType
 from consensus.raft.inputs import ChangeConfig, Quiesce
+from kudu_servers.master.rules.entries import copy_of
 from kudu_storage.client import aio
 
 

@@ -12,8 +12,8 @@ from waiting import in_loop, until_answer
 from web_pages import MARKUP, MARKUP_SHOWN, Document, crawl, fetch, json_at, samples_at, text_at, value_of
 
 import kudu_storage.client as kudu
-from consensus.master import Master
-from consensus.tserver.server import TabletServer
+from kudu_servers.master import Master
+from kudu_servers.tserver.server import TabletServer
 from kudu_storage.client import aio
 
 ANY_PORT = "--rpc_bind_addresses=127.0.0.1:0"

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from master_calls import ABOVE, COLUMNS, UP_TO, hashed, named, request, rows, step
 
-from consensus.master.rules import reports, tables
-from consensus.master.rules.entries import TabletEntry
-from consensus.master.rules.placement import Candidate, Placer
-from consensus.master.rules.replication import (
+from kudu_servers.master.rules import reports, tables
+from kudu_servers.master.rules.entries import TabletEntry
+from kudu_servers.master.rules.placement import Candidate, Placer
+from kudu_servers.master.rules.replication import (
     Facts,
     Health,
     Replica,
@@ -21,8 +21,8 @@ from consensus.master.rules.replication import (
     needs_another,
     to_evict,
 )
-from consensus.master.rules.reports import Known
-from consensus.master.rules.schemas import Limits
+from kudu_servers.master.rules.reports import Known
+from kudu_servers.master.rules.schemas import Limits
 from kudu_storage.common.partition import PartitionSchema
 from kudu_storage.common.schema import Schema
 from kudu_storage.protos import message_class

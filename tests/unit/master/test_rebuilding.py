@@ -4,10 +4,10 @@ from __future__ import annotations
 from crash_disk import CrashedFolder, each_state, fates
 from effort import some
 
-from consensus.master.offline_catalog import check_no_catalog, create_catalog, update_catalog
-from consensus.master.rules.partitions import rules_message
-from consensus.master.rules.rebuilding import Reported, rebuild
-from consensus.master.state.sys_catalog import Entry, parse_entries
+from kudu_servers.master.offline_catalog import check_no_catalog, create_catalog, update_catalog
+from kudu_servers.master.rules.partitions import rules_message
+from kudu_servers.master.rules.rebuilding import Reported, rebuild
+from kudu_servers.master.state.sys_catalog import Entry, parse_entries
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.partition import HashDimension, PartitionSchema, RangeHashSchema
 from kudu_storage.common.schema import Schema

@@ -4,7 +4,7 @@ import asyncio
 import pytest
 from virtual_time import run
 
-from consensus.master.leader.retrying_tasks import RetryingTasks
+from kudu_servers.master.leader.retrying_tasks import RetryingTasks
 from kudu_storage.errors import DiskError
 
 

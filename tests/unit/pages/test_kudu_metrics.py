@@ -12,9 +12,9 @@ from tablet_calls import COLUMNS, Caller, tablet_id
 from waiting import in_loop, until_answer
 from web_pages import fetch, json_at, samples_at, text_at, value_of
 
-from consensus.pages.kudu_metrics.definitions import DEFINITIONS
-from consensus.pages.kudu_metrics.histograms import QUANTILES, estimates_s, quantiles_s
-from consensus.tserver.server import TabletServer
+from kudu_servers.pages.kudu_metrics.definitions import DEFINITIONS
+from kudu_servers.pages.kudu_metrics.histograms import QUANTILES, estimates_s, quantiles_s
+from kudu_servers.tserver.server import TabletServer
 from kudu_storage.common.durations import Durations
 from kudu_storage.errors import ServerTooBusy
 

@@ -26,9 +26,9 @@ from tablet_calls import COLUMNS, Caller, code, tablet_id
 from waiting import in_loop, until_answer
 from web_pages import MARKUP, MARKUP_SHOWN, Document, crawl, fetch, json_at, samples_at, text_at, value_of
 
-from consensus.pages.app import WAITING_MAX
-from consensus.pages.metrics import HELP
-from consensus.tserver.server import TabletServer
+from kudu_servers.pages.app import WAITING_MAX
+from kudu_servers.pages.metrics import HELP
+from kudu_servers.tserver.server import TabletServer
 from kudu_storage.errors import ConnectionLost, Contradiction, InvalidArgument, MissingExtra, Unsupported
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -250,7 +250,7 @@ async def test_a_page_that_waits_for_a_lock_holds_up_neither_the_server_nor_othe
 
 @in_loop
 async def test_forgotten_connections_make_room_for_new_ones(tmp_path, monkeypatch):
-    monkeypatch.setattr("consensus.server.web.CONNECTIONS_MAX", 4)
+    monkeypatch.setattr("kudu_servers.base.web.CONNECTIONS_MAX", 4)
     async with served(tmp_path, webserver_port=(port := reserve_port())) as (server, _):
         silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(4)]
         assert await text_at(server.pages_url + "healthz") == "OK"
@@ -344,7 +344,7 @@ async def test_a_port_in_use_stops_the_start_and_missing_libraries_do_not(tmp_pa
 
 _FRESH_PROCESS = """
 import asyncio, sys
-from consensus.tserver.server import TabletServer
+from kudu_servers.tserver.server import TabletServer
 from tablet_calls import Caller
 from waiting import until
 
@@ -354,7 +354,7 @@ async def main():
         await caller.create(1)
         await caller.write(1, range(3))
         print(server.pages_url[:17], *sys.modules.keys() & {
-            "consensus.pages", "jinja2", "opentelemetry", "prometheus_client", "starlette", "uvicorn"})
+            "kudu_servers.pages", "jinja2", "opentelemetry", "prometheus_client", "starlette", "uvicorn"})
 
         from opentelemetry import trace
         from opentelemetry.sdk.trace import TracerProvider, export

@@ -19,8 +19,8 @@ from waiting import until
 from consensus import MemoryNetwork, RaftReplica
 from consensus.raft.effects import Role, RoleChanged
 from consensus.replica import trail as module
-from consensus.replica.command import find_trails
 from consensus.replica.trail import TrailFile, read_trail
+from kudu_servers.commands.raft_trail import find_trails
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound
 
 

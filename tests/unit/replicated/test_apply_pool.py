@@ -9,7 +9,7 @@ from functools import partial
 
 from waiting import in_loop
 
-from consensus.tablet.apply_pool import ApplyPool
+from kudu_servers.tablet_replica.apply_pool import ApplyPool
 
 
 def outcome(pool, work):

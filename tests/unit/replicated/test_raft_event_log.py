@@ -10,7 +10,7 @@ from consensus.raft import Config, Peer, Raft, Recovered, RunElection, UpdateReq
 from consensus.raft import effects as fx
 from consensus.raft.inputs import LeaderLost, SendFailed, SendFailure, Start, Tick
 from consensus.raft.timing import TABLET_TIMING
-from consensus.tablet.raft_event_log import RaftEventLog
+from kudu_servers.tablet_replica.raft_event_log import RaftEventLog
 from kudu_storage.common.opid import MINIMUM_OPID
 
 FOLLOWING = "following leader b (db-b:7050) in term 2"

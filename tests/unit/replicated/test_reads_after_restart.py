@@ -14,14 +14,14 @@ from tablet_group import SERVICE, Node, group, level
 from waiting import WAIT_S, in_loop, until, until_answer
 from write_requests import TABLET, inserts
 
-from consensus.server import clock_bound
-from consensus.server.clock_bound import ClockBound
-from consensus.tablet import read_gate
-from consensus.tserver.scans.new_scan import READ_AT_SNAPSHOT, READ_LATEST, READ_YOUR_WRITES
-from consensus.tserver.scans.options import ScanOptions
-from consensus.tserver.scans.service import ScanService
-from consensus.tserver.server import TabletServer
-from consensus.tserver.writes import write_handler
+from kudu_servers.base import clock_bound
+from kudu_servers.base.clock_bound import ClockBound
+from kudu_servers.tablet_replica import read_gate
+from kudu_servers.tserver.scans.new_scan import READ_AT_SNAPSHOT, READ_LATEST, READ_YOUR_WRITES
+from kudu_servers.tserver.scans.options import ScanOptions
+from kudu_servers.tserver.scans.service import ScanService
+from kudu_servers.tserver.server import TabletServer
+from kudu_servers.tserver.writes import write_handler
 from kudu_storage.common.hybrid_clock import HybridClock, system_us
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.protos import message_class

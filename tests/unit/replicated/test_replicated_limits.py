@@ -12,8 +12,8 @@ from tablet_group import OPTIONS, group, level
 from waiting import WAIT_S, in_loop, until
 from write_requests import SCHEMA, STRING, alter_request, inserts, request_id, write_request
 
-from consensus.tablet import machine, memory_gate
 from consensus.transport.codes import AppStatus, TabletRefusal
+from kudu_servers.tablet_replica import machine, memory_gate
 from kudu_storage.common.limits import KIB, MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.common.row_codec import RowOp
 from kudu_storage.common.schema import ColumnSchema, Schema

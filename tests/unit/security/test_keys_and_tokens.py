@@ -8,9 +8,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 from secured import DAY, authority, signing_key, token
 
-from consensus.security.certificates import identity_in, server_key, signing_request
-from consensus.security.keys import DER
-from consensus.security.tokens import Rotation, TokenVerifier
+from kudu_servers.security.certificates import identity_in, server_key, signing_request
+from kudu_servers.security.keys import DER
+from kudu_servers.security.tokens import Rotation, TokenVerifier
 from kudu_storage.errors import AuthenticationRefused
 from kudu_storage.rpc.negotiation import Identity
 

@@ -14,11 +14,11 @@ import pytest
 from authority import Authority, run_openssl
 from secured import DAY, SERVICE, authority, introduced, opened, running_realm, showing, token, visit
 
-from consensus.local.kdc import REALM
-from consensus.security import certificates
-from consensus.security.keyring import Keyring
-from consensus.security.options import SecurityOptions
-from consensus.security.web_tokens import JwtVerifier
+from kudu_servers.local.kdc import REALM
+from kudu_servers.security import certificates
+from kudu_servers.security.keyring import Keyring
+from kudu_servers.security.options import SecurityOptions
+from kudu_servers.security.web_tokens import JwtVerifier
 from kudu_storage.errors import (
     AuthenticationRefused,
     BadFormat,
@@ -76,7 +76,7 @@ def test_keys_wait_for_the_first_client_that_encrypts():
 def test_unsecured_local_server_does_not_import_cryptography(tmp_path):
     program = """if True:
         import asyncio, sys
-        from consensus.tserver.server import TabletServer
+        from kudu_servers.tserver.server import TabletServer
         async def run():
             async with TabletServer(fs_wal_dir=sys.argv[1], tserver_master_addrs="", rpc_bind_addresses="127.0.0.1:0",
                                     webserver_port=0):

@@ -16,7 +16,7 @@ from ports import reserve_address
 from secured import DAY, authority, introduced, opened, visit
 from waiting import in_loop, until
 
-from consensus.security import certificates
+from kudu_servers.security import certificates
 from kudu_storage.errors import RemoteError
 from kudu_storage.rpc import ConnectionOptions, Credentials
 from kudu_storage.rpc.options import this_user

@@ -8,8 +8,8 @@ import pytest
 from secured import signing_key, token
 from write_requests import SCHEMA, TABLET, fill_config, write_request
 
-from consensus.tserver.server import TabletServer
-from consensus.tserver.services import ADMIN, DATA
+from kudu_servers.tserver.server import TabletServer
+from kudu_servers.tserver.services import ADMIN, DATA
 from kudu_storage.common.row_codec import RowOp
 from kudu_storage.errors import RemoteError
 from kudu_storage.rpc import ConnectionOptions, Proxy, RpcCode, connect

@@ -5,9 +5,9 @@ import asyncio
 
 import pytest
 
-from consensus.master import Master
 from consensus.transport.addresses import split_address
-from consensus.tserver.server import TabletServer
+from kudu_servers.master import Master
+from kudu_servers.tserver.server import TabletServer
 from kudu_storage.errors import RemoteError
 from kudu_storage.rpc import ConnectionOptions, Method, connect
 

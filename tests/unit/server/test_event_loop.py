@@ -14,7 +14,7 @@ from functools import partial
 
 import pytest
 
-from consensus.server.event_loop import ServerLoop
+from kudu_servers.base.event_loop import ServerLoop
 from kudu_storage._native.base.follow_ups import follow_up
 
 

@@ -12,8 +12,8 @@ from secured import SERVICE, introduced, opened, running_realm, showing, signing
 from tablet_calls import COLUMNS, code, tablet_id
 from waiting import in_loop, until
 
-from consensus.server.fault_flags import FAULT_FLAGS, negotiation_faults
-from consensus.server.flags import Flags
+from kudu_servers.base.fault_flags import FAULT_FLAGS, negotiation_faults
+from kudu_servers.base.flags import Flags
 from kudu_storage.errors import AuthenticationRefused, NegotiationFailed, RemoteError
 from kudu_storage.rpc import ConnectionOptions, RpcCode
 from kudu_storage.rpc.options import this_user

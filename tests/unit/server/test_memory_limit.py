@@ -9,11 +9,11 @@ import pytest
 from maintained import FakeTablet, ManualClock, rows_in_memory, tablet
 from virtual_time import run
 
-from consensus.server import memory
-from consensus.server.common_flags import COMMON_FLAGS
-from consensus.server.flags import Flags
-from consensus.server.process_memory import Usage
-from consensus.tablet.memory_gate import HOLD_S
+from kudu_servers.base import memory
+from kudu_servers.base.common_flags import COMMON_FLAGS
+from kudu_servers.base.flags import Flags
+from kudu_servers.base.process_memory import Usage
+from kudu_servers.tablet_replica.memory_gate import HOLD_S
 from kudu_storage.common.limits import MIB
 from kudu_storage.tablet import scheduler as scheduler_module
 from kudu_storage.tablet.scheduler import Scheduler

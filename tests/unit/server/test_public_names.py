@@ -6,8 +6,8 @@ import sys
 
 PROGRAM = """
 import sys, consensus
-homes = {"TabletServer": "consensus.tserver.server", "Master": "consensus.master.server",
-         "LocalCluster": "consensus.local.cluster"}
+homes = {"TabletServer": "kudu_servers.tserver.server", "Master": "kudu_servers.master.server",
+         "LocalCluster": "kudu_servers.local.cluster"}
 assert set(homes) <= set(dir(consensus)) and not set(homes.values()) & set(sys.modules)
 assert {name: getattr(consensus, name).__module__ for name in homes} == homes
 """

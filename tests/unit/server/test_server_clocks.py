@@ -15,10 +15,11 @@ from waiting import in_loop, until
 
 import kudu_storage.client as kudu
 from consensus.replica.clock import elapsed_us
-from consensus.server import base, generic
 from consensus.transport import krpc
-from consensus.tserver import clock_check
-from consensus.tserver.server import TabletServer
+from kudu_servers.base import generic
+from kudu_servers.base import server as base
+from kudu_servers.tserver import clock_check
+from kudu_servers.tserver.server import TabletServer
 from kudu_storage import Log
 from kudu_storage.client.administration.health import judge
 from kudu_storage.client.administration.survey import SurveySettings, survey

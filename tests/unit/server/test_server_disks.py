@@ -18,10 +18,10 @@ from lone_server import ONE, Served, serving
 from tablet_calls import COLUMNS, Caller, code, tablet_id
 from waiting import WAIT_S, in_loop, until, until_answer
 
-from consensus.server import space
-from consensus.tablet_manager import backoff, files
-from consensus.tablet_manager.backoff import Backoff, is_transient
-from consensus.tablet_manager.replica import State
+from kudu_servers.base import space
+from kudu_servers.tablet_manager import backoff, files
+from kudu_servers.tablet_manager.backoff import Backoff, is_transient
+from kudu_servers.tablet_manager.replica import State
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.row_codec import RowOp

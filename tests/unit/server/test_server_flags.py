@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from consensus.server.common_flags import COMMON_FLAGS, addresses_of
-from consensus.server.flags import Flags
+from kudu_servers.base.common_flags import COMMON_FLAGS, addresses_of
+from kudu_servers.base.flags import Flags
 from kudu_storage.errors import InvalidArgument, Unsupported
 
 TEXT = "# Zürich\n--fs_wal_dir=/data/a b\n\n--logtostderr\n--flush_threshold_mb=64\n"

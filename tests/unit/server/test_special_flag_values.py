@@ -8,9 +8,9 @@ import pytest
 from flagged_servers import tablet_server
 from waiting import in_loop, until
 
-from consensus.server.flags import Flags
-from consensus.server.security_flags import TLS_13_CIPHERS
-from consensus.tserver.flags import FLAGS
+from kudu_servers.base.flags import Flags
+from kudu_servers.base.security_flags import TLS_13_CIPHERS
+from kudu_servers.tserver.flags import FLAGS
 from kudu_storage.errors import ConnectionLost, InvalidArgument
 
 

@@ -16,7 +16,7 @@ import pytest
 from copies import filled, new_target, serving
 
 import kudu_storage.client as kudu
-from consensus.tablet_copy import copy_tablet
+from kudu_servers.tablet_copy import copy_tablet
 from kudu_storage import Tablet
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.consensus_metadata import Peer, rewrite_config

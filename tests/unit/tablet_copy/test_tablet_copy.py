@@ -15,12 +15,12 @@ from click.testing import CliRunner, Result
 from copies import OPTIONS, QUICK, SOURCE, Writer, copy_until, filled, new_target, rows_checksum, serving
 from tablet_model import model_schema
 
-from consensus.tablet_copy import CopyOptions, CopyReport, FolderCopier, SourceOptions, copy_tablet, service
-from consensus.tablet_copy.command import copy_from_remote
-from consensus.tablet_copy.local import copy_local_tablet
-from consensus.tablet_copy.remote import Patience, RemoteSource
 from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest
+from kudu_servers.commands.tablet_copy import copy_from_remote
+from kudu_servers.tablet_copy import CopyOptions, CopyReport, FolderCopier, SourceOptions, copy_tablet, service
+from kudu_servers.tablet_copy.local import copy_local_tablet
+from kudu_servers.tablet_copy.remote import Patience, RemoteSource
 from kudu_storage import Log, Tablet
 from kudu_storage.cli import plugged
 from kudu_storage.cli.local_replica import local_replica

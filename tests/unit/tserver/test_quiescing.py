@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 from waiting import in_loop, until
 
-from consensus.tablet_manager import quiescing
-from consensus.tablet_manager.quiescing import TRANSFERS_MAX, quiesce_replicas
+from kudu_servers.tablet_manager import quiescing
+from kudu_servers.tablet_manager.quiescing import TRANSFERS_MAX, quiesce_replicas
 
 
 def replica(is_leader, voter_count=3):

@@ -33,19 +33,19 @@ from scanned_table import (
 from waiting import until
 
 import kudu_storage.client as client
-from consensus.local.tables import schema_of
-from consensus.tablet.memory_gate import MemoryGate
-from consensus.tserver.scans import ScanOptions, scanners
-from consensus.tserver.scans import new_scan as new_scan_module
-from consensus.tserver.scans.new_scan import NewScan
-from consensus.tserver.scans.selections import (
+from kudu_servers.local.tables import schema_of
+from kudu_servers.tablet_replica.memory_gate import MemoryGate
+from kudu_servers.tserver.scans import ScanOptions, scanners
+from kudu_servers.tserver.scans import new_scan as new_scan_module
+from kudu_servers.tserver.scans.new_scan import NewScan
+from kudu_servers.tserver.scans.selections import (
     BOUND_BYTES_MAX,
     PREDICATE_COUNT_MAX,
     VALUE_BYTES,
     VALUE_COUNT_MAX,
     selection_of,
 )
-from consensus.tserver.scans.workers import Workers
+from kudu_servers.tserver.scans.workers import Workers
 from kudu_storage import Tablet
 from kudu_storage._native.cfile.reader import thread_reads
 from kudu_storage.common.hybrid_time import from_micros

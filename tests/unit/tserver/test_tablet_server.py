@@ -25,9 +25,9 @@ from tablet_calls import COLUMNS, SERVICES, Caller, code, tablet_id
 from waiting import WAIT_S, in_loop, until, until_answer
 from write_requests import request_id
 
-from consensus.tablet_manager.backoff import Backoff
-from consensus.tablet_manager.manager import TabletManager
-from consensus.tserver.server import TabletServer
+from kudu_servers.tablet_manager.backoff import Backoff
+from kudu_servers.tablet_manager.manager import TabletManager
+from kudu_servers.tserver.server import TabletServer
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import ConnectionLost, DirectoryLocked, InvalidArgument, NotFound, RemoteError, RequestRefused
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata

@@ -6,7 +6,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 
-from consensus.tablet_manager.files import MASTERS_TABLET
+from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_storage.rebalancing.layout import TabletLayout
 from kudu_storage.rebalancing.leaders import plan_transfers
 from sim.cluster.admin import command, flag_of, healing_time_s

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import random
 
-from consensus.tablet_manager.files import MASTERS_TABLET
+from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from sim.cluster.admin import command, healing_time_s
 from sim.cluster.checks.data import tables_are_as_in_the_model
 from sim.cluster.checks.healing import cluster_heals, healed_census

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from consensus.master.server import Master
+from kudu_servers.master.server import Master
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.replicated.log_retention import SCHEMA_OWNER
 from kudu_storage.tablet.maintenance.delta_policy import GARBAGE_SHARE_MIN

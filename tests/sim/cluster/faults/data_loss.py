@@ -9,7 +9,7 @@ import contextlib
 import random
 from collections.abc import Iterator
 
-from consensus.tablet_manager.files import MASTERS_TABLET
+from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from sim.cluster.admin import command, holding_redundancy, insist
 from sim.cluster.cluster import Server
 from sim.cluster.faults.choices import names, outage_s, wait_for_a_bad_moment

@@ -6,7 +6,7 @@ import random
 import time
 from typing import Any
 
-from consensus.tablet_manager.files import MASTERS_TABLET
+from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from sim.cluster.faults.choices import (
     claim_some,
     log_uniform,

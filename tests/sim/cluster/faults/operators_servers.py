@@ -4,7 +4,7 @@ from __future__ import annotations
 import functools
 import random
 
-from consensus.tablet_manager.files import MASTERS_TABLET
+from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_storage.client.administration.single_server import CONSENSUS
 from sim.cluster import admin
 from sim.cluster.admin import command, flag_of, holding_redundancy, insist, set_maintenance_mode

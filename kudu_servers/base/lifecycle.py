@@ -1,0 +1,115 @@
+"""The lifecycle of a server in this process: it is started once and shut down in order. Runs on one event loop."""
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from contextlib import AsyncExitStack, suppress
+from typing import Any, Self
+
+from consensus.transport.addresses import join_address
+from kudu_servers.base.process_memory import ProcessMemory
+from kudu_servers.base.server import ServerBase
+from kudu_storage.errors import InvalidArgument
+
+
+class Server(ABC):
+    """Base class of `TabletServer` and `Master`.
+
+    Attributes:
+        flags: The server's flags, indexed by name.
+        failure: The fatal error that the server has hit, or None.
+        should_stop: An event that is set on a fatal error. The owner must still call `stop()`.
+    """
+
+    def __init__(self, base: ServerBase) -> None:
+        self._base, self.flags = base, base.flags
+        self.failure: Exception | None = None
+        self.should_stop = asyncio.Event()
+        self._parts = AsyncExitStack()
+        self._starting: asyncio.Task[None] | None = None
+        self._stopping: asyncio.Task[None] | None = None
+
+    @property
+    def uuid(self) -> str:
+        """The server's permanent UUID. Available after `start()`."""
+        return self._base.uuid
+
+    @property
+    def address(self) -> str:
+        """The advertised RPC address, as `host:port`. Available after `start()`."""
+        return join_address(*self._base.advertised[0])
+
+    @property
+    def pages_url(self) -> str | None:
+        """The URL of the server's web pages, or None if it serves none. Available after `start()`."""
+        return self._base.web.url
+
+    def own_process(self) -> None:
+        """Declare that the process runs nothing but this server, as it does under the `run` commands.
+
+        The memory limit then covers the whole process, and the server tunes malloc. Call it before `start()`, and
+        before the process starts a thread.
+        """
+        with suppress(OSError):     # without /proc, the limit covers only unflushed rows and the block cache
+            self._base.memory.process = ProcessMemory()
+
+    def pages(self) -> Any:
+        """Return the web pages and metrics as an ASGI app, which another app can mount.
+
+        Raises:
+            InvalidArgument: The server has not been started.
+            MissingExtra: The extra `pages` is not installed.
+        """
+        self._base.web.require_app_possible()
+        return self._make_pages()
+
+    @abstractmethod
+    def _make_pages(self) -> Any:
+        """Import the pages' libraries and build the app. May be called from any thread."""
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
+
+    async def start(self) -> None:
+        """Start the server, and return once it listens for RPCs. `async with` calls this.
+
+        Raises:
+            DirectoryLocked: Another server or tool has one of the directories open.
+            ConnectionLost: The server cannot bind to its address.
+            InvalidArgument: The server was started before, or a directory does not belong to it.
+            DiskError: A directory cannot be read or written.
+        """
+        if self._starting is not None or self._stopping is not None:
+            raise InvalidArgument("a server can be started only once",
+                                  advice=f"a new {type(self).__name__} with the same flags")
+        self._starting = asyncio.create_task(self._start())
+        try:
+            await asyncio.shield(self._starting)    # a thread that is locking the directories cannot be cancelled
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def stop(self) -> None:
+        """Shut the server down, and return once its directories and ports are released.
+
+        Rows in memory are not flushed. The next start replays them from the WAL.
+        """
+        self._stopping = self._stopping or asyncio.create_task(self._stop())
+        await asyncio.shield(self._stopping)
+
+    async def _stop(self) -> None:
+        if self._starting is not None:
+            await asyncio.wait([self._starting])
+        await self._parts.aclose()
+
+    @abstractmethod
+    async def _start(self) -> None:
+        """Start the server's components, and push their cleanup onto `_parts`."""
+
+    def _give_up(self, error: Exception) -> None:
+        self.failure = error
+        self.should_stop.set()

@@ -1,0 +1,175 @@
+"""--memory_limit_hard_bytes: divides a server's memory among its parts, and keeps its process within it.
+
+L1  The budget of unflushed rows is what everything else leaves of the limit, by the kernel's count. So any growth,
+    whether or not it is accounted for, leads to flushes and then holds writes (tablet_replica/memory_gate.py).
+L2  Rows keep a sixteenth of the limit, so that memory which no flush can free slows writes but never stops them.
+L3  Freed memory is kept for reuse, because page faults cost. It is returned to the kernel when others need it.
+L4  The limit covers only unflushed rows and the block cache if the server runs inside another program, or if it is
+    too low for a process.
+Runs on one loop's thread, except for the methods that say otherwise.
+"""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from typing import TYPE_CHECKING, Final
+
+from kudu_servers.base.flags import Flags
+from kudu_servers.base.process_memory import ProcessMemory
+from kudu_servers.tablet_replica.memory_gate import MemoryGate
+from kudu_storage._native.base import arena, buffer_pool, heap
+from kudu_storage.common.limits import MIB
+from kudu_storage.rpc.large_frames import LargeFrames
+from kudu_storage.tablet.scheduler import Scheduler, default_budget_bytes, machine_bytes
+
+if TYPE_CHECKING:
+    from kudu_servers.tablet_replica.shared import Shared
+
+PROCESS_BYTES_MIN: Final = 128 * MIB    # an idle server has about half of it
+_MACHINE_SHARE: Final = 0.8             # as in Kudu; the rest is for the kernel and its page cache
+_MARGIN_SHARE: Final = 0.07             # for what grows faster than a flush frees memory
+_MARGIN_BYTES_MIN: Final = 16 * MIB
+_MERGE_INPUT_BYTES: Final = 2 * MIB     # a batch of a rowset, and the blocks of a few columns
+_SLACK_BYTES_MAX: Final = 64 * MIB
+_NO_LIMIT: Final = 1 << 62
+_BUSY_INTERVAL_S: Final = 0.02
+_IDLE_INTERVAL_S: Final = 1.0
+_IDLE_AFTER_S: Final = 3.0              # without a change in size
+_TRIM_INTERVAL_S: Final = 0.25
+_TRIM_TIME_SHARE: Final = 0.005
+_log = logging.getLogger(__name__)
+
+
+class MemoryLimit:
+    """The memory limit of one server. Implements memory_gate.Process.
+
+    Attributes:
+        limit_bytes: The limit of the process, or 0 if it has none (L4).
+        process: Set before start() if the process runs nothing but this server.
+    """
+
+    def __init__(self, flags: Flags, scheduler: Scheduler) -> None:
+        self.gate = MemoryGate(scheduler)
+        self.process: ProcessMemory | None = None
+        self.limit_bytes = self.cache_bytes = 0
+        self._flags, self._scheduler = flags, scheduler
+        self._machine_bytes, self._default_budget_bytes = machine_bytes(), default_budget_bytes()
+        self._shared: Shared | None = None
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Set the size of the block cache, and follow the flag from now on."""
+        limit = self._process_limit() or self._flags["memory_limit_hard_bytes"]
+        self.cache_bytes = min(self._flags["block_cache_capacity_mb"] * MIB, limit // 4 if limit > 0 else _NO_LIMIT)
+        self._flags.watch(self._apply_flag, ["memory_limit_hard_bytes"])
+        if self.process is not None:
+            self._task = asyncio.create_task(self._run(self.process))
+
+    def govern_tablets(self, shared: Shared) -> None:
+        """Include the caches of the server's tablets."""
+        self._shared = shared
+        self._limit_log_caches()
+
+    def govern_requests(self, large_frames: LargeFrames) -> None:
+        """Include the requests that are being received."""
+        def limit() -> None:
+            large_frames.bytes_max = self.limit_bytes // 32
+
+        self._flags.watch(limit, ["memory_limit_hard_bytes"])
+
+    def close(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+    def free_bytes(self) -> int:
+        """Measure how much the process may still allocate, not counting what its block cache is yet to take.
+
+        Spare chunks count as free, and are unmapped as soon as their place is needed (L3). Any thread may call it.
+        """
+        assert self.process is not None
+        cached = 0 if self._shared is None else self._shared.cache.stats()["bytes"]
+        spare = arena.spare_bytes()
+        free = self.limit_bytes - self._margin_bytes - self.process.resident_bytes() - (self.cache_bytes - cached)
+        if spare and free < self.gate.scan_bytes:
+            arena.drop_spare_chunks(self.gate.scan_bytes - free)
+        return free + spare
+
+    # -- shares --------------------------------------------------------------------------------------------------------
+    @property
+    def merge_input_count_max(self) -> int:
+        """The most rowsets that a compaction may read at once, in an eighth of the limit. 0: there is no limit."""
+        limit = self._process_limit()
+        return limit and max(4, limit // 8 // _MERGE_INPUT_BYTES)
+
+    @property
+    def _margin_bytes(self) -> int:
+        return max(int(self.limit_bytes * _MARGIN_SHARE), _MARGIN_BYTES_MIN)
+
+    def _process_limit(self) -> int:
+        limit: int = self._flags["memory_limit_hard_bytes"]
+        if self.process is None:
+            return 0
+        return int(self._machine_bytes * _MACHINE_SHARE) if not limit else limit if limit >= PROCESS_BYTES_MIN else 0
+
+    def _apply_flag(self) -> None:
+        flag, limit = self._flags["memory_limit_hard_bytes"], self._process_limit()
+        if limit:
+            self.limit_bytes, self.gate.process = limit, self
+            self._scheduler.follow(self._rows_budget)
+        else:
+            self._scheduler.memory_budget_bytes = (max(MIB, flag - self.cache_bytes) if flag > 0
+                                                   else _NO_LIMIT if flag < 0 else self._default_budget_bytes)
+            self.limit_bytes, self.gate.process = 0, None
+        self._limit_log_caches()
+        if self.process is not None:
+            arena.recycle_chunks(limit // 4)
+            buffer_pool.limit_kept((limit or _NO_LIMIT) // 64)
+            if limit:
+                _log.info("the memory limit of the process is %d MiB", limit // MIB)
+            elif flag > 0:
+                _log.warning("--memory_limit_hard_bytes is below %d MiB, too low for a process: it limits only "
+                             "unflushed rows and the block cache", PROCESS_BYTES_MIN // MIB)
+
+    def _limit_log_caches(self) -> None:
+        if self._shared is not None:
+            self._shared.log_caches.bytes_max = min(self._shared.options.log_cache_bytes,
+                                                    (self.limit_bytes or _NO_LIMIT) // 16)
+
+    def _rows_budget(self, rows_bytes: int) -> int:
+        """L1 and L2. Any thread may call it."""
+        return max(rows_bytes + self.free_bytes() - self.gate.scan_bytes, self.limit_bytes // 16)
+
+    # -- returning memory to the kernel (L3) ---------------------------------------------------------------------------
+    async def _run(self, process: ProcessMemory) -> None:
+        """Notice what grows without a request, such as a compaction, and give back what is no longer used."""
+        now = asyncio.get_running_loop().time
+        sizes, is_idle, idle_at, trimmed_at, pause_s = (0, 0), False, 0.0, 0.0, 0.0
+        while True:
+            self.gate.forget_finished()
+            before, sizes = sizes, (process.resident_bytes() // MIB, self._scheduler.used_bytes // MIB)
+            if sizes != before:
+                idle_at = now() + _IDLE_AFTER_S
+            was_idle, is_idle = is_idle, now() >= idle_at
+            if is_idle:
+                arena.drop_spare_chunks()
+            is_tight = bool(self.limit_bytes) and sizes[0] * MIB + self.gate.scan_bytes > self.limit_bytes // 2
+            if is_tight:
+                self._scheduler.recount()
+            # Trimming locks malloc's heaps, so it is rare unless the process has used up half of its margin.
+            is_urgent = sizes[0] * MIB > self.limit_bytes - self._margin_bytes // 2
+            if not was_idle and (is_idle or (is_tight and now() >= trimmed_at + pause_s / (10 if is_urgent else 1))):
+                with contextlib.suppress(RuntimeError, MemoryError):        # no thread can be started just now
+                    took_s = await asyncio.to_thread(self._trim, process)
+                    trimmed_at, pause_s = now(), max(_TRIM_INTERVAL_S, took_s / _TRIM_TIME_SHARE)
+            await asyncio.sleep(_BUSY_INTERVAL_S if is_tight and not is_idle else _IDLE_INTERVAL_S)
+
+    def _trim(self, process: ProcessMemory) -> float:
+        """Trim malloc's heaps if too much of them is free, and return the CPU time that it took. Runs in an executor.
+        """
+        began = time.thread_time()
+        usage, limit = process.usage(), self.limit_bytes or _NO_LIMIT
+        if usage.slack > min(limit // 16, _SLACK_BYTES_MAX) or usage.resident > limit - self._margin_bytes // 2:
+            heap.trim_malloc()
+        return time.thread_time() - began

@@ -1,0 +1,126 @@
+"""A server as a process in the foreground: its log, its limits, and signals.
+
+SIGTERM and SIGINT shut it down gracefully. A second signal ends it at once, which its files survive like any crash.
+"""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+import logging.handlers
+import os
+import queue
+import resource
+import signal
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Final
+
+from kudu_servers.base.directories import parse_umask, restrict_permissions
+from kudu_servers.base.event_loop import ServerLoop
+from kudu_servers.base.flags import Flags
+from kudu_servers.base.lifecycle import Server
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import DiskError
+
+_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+_LEVELS: Final = (logging.INFO, logging.WARNING, logging.ERROR, logging.CRITICAL)
+_FORMAT: Final = "%(levelname).1s%(asctime)s.%(msecs)03d %(module)s] %(message)s"
+_LOG_FILE_BYTES: Final = 100 * MIB
+_LOG_FILES_KEPT: Final = 9
+_OPEN_FILES_WANTED: Final = 8192        # a tablet takes a few, and so does each container of blocks
+# They wait for disks: votes of many tablets are synced side by side, however few cores there are.
+_EXECUTOR_THREADS: Final = 16
+# Each RPC in flight has about ten objects. With Python's default, a burst of RPCs starts collections that free nothing.
+_YOUNG_OBJECTS_MAX: Final = 5000
+_log = logging.getLogger(__name__)
+
+
+def run_until_signal(server: Server, flags: Flags, name: str) -> None:
+    """Run a server in the main thread until a signal. `name` names the log file. Raises the server's fatal error."""
+    os.umask(parse_umask(flags["umask"]))
+    server.own_process()
+    with _logging(flags, name):
+        _raise_open_files_limit()
+        gc.freeze()     # modules stay for good, so full collections need not look at them
+        gc.set_threshold(_YOUNG_OBJECTS_MAX)
+        with asyncio.Runner(loop_factory=ServerLoop) as runner:
+            runner.run(_serve(server))
+        _log.info("the server has stopped")
+
+
+async def _serve(server: Server) -> None:
+    loop, stopping = asyncio.get_running_loop(), server.should_stop
+    loop.set_default_executor(ThreadPoolExecutor(_EXECUTOR_THREADS, "server"))
+
+    def stop(received: signal.Signals) -> None:
+        _log.info("received %s: stopping; a second signal exits immediately", received.name)
+        stopping.set()
+        for number in _SIGNALS:
+            loop.remove_signal_handler(number)
+            signal.signal(number, signal.SIG_DFL)
+
+    for number in _SIGNALS:
+        loop.add_signal_handler(number, stop, number)
+    async with server:
+        await stopping.wait()
+    if server.failure is not None:
+        raise server.failure
+
+
+@contextlib.contextmanager
+def _logging(flags: Flags, name: str) -> Iterator[None]:
+    """Set up logging. A thread writes the lines, so that a slow terminal or disk does not stall the event loop."""
+    writers = _writers(flags, name)
+    for writer in writers:
+        writer.setFormatter(logging.Formatter(_FORMAT, "%Y%m%d %H:%M:%S"))
+    records: queue.SimpleQueue[logging.LogRecord] = queue.SimpleQueue()
+    handler, listener = logging.handlers.QueueHandler(records), logging.handlers.QueueListener(records, *writers)
+    root = logging.getLogger()
+    flags.watch(lambda: root.setLevel(logging.DEBUG if flags["v"] else _LEVELS[flags["minloglevel"]]))
+    logging.getLogger("uvicorn").setLevel(logging.WARNING)      # not a line for each scrape
+    root.addHandler(handler)
+    listener.start()
+    try:
+        yield
+    finally:
+        root.removeHandler(handler)
+        listener.stop()
+        for writer in writers:
+            writer.close()
+
+
+def _writers(flags: Flags, name: str) -> list[logging.Handler]:
+    """The current value of --logtostderr decides which of them writes a line."""
+    stderr = logging.StreamHandler()
+    if not flags["log_dir"]:
+        return [stderr]
+    file = _file_writer(flags, name)
+    stderr.addFilter(lambda _: flags["logtostderr"])
+    file.addFilter(lambda _: not flags["logtostderr"])
+    return [stderr, file]
+
+
+def _file_writer(flags: Flags, name: str) -> logging.Handler:
+    path = os.path.join(flags["log_dir"], f"{name}.log")
+    if os.path.isfile(path):        # an earlier run may have created it under another umask
+        restrict_permissions(Path(path), parse_umask(flags["umask"]))
+    try:
+        return logging.handlers.RotatingFileHandler(path, maxBytes=_LOG_FILE_BYTES, backupCount=_LOG_FILES_KEPT,
+                                                    encoding="utf-8", errors="backslashreplace",
+                                                    delay=flags["logtostderr"])
+    except OSError as error:
+        raise DiskError(f"cannot write the server's log file: {error.strerror}", path=path,
+                        advice="a --log_dir that exists, or --logtostderr") from error
+
+
+def _raise_open_files_limit() -> None:
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    with contextlib.suppress(OSError, ValueError):      # the warning below tells what is left
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    if 0 <= limit < _OPEN_FILES_WANTED:
+        _log.warning("this process may open %d files, enough for about %d tablets; raise `ulimit -Hn` for more",
+                     limit, limit // 8)

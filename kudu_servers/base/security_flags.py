@@ -1,0 +1,78 @@
+"""The flags that secure every server, and the options that they stand for. Pure."""
+from __future__ import annotations
+
+from dataclasses import fields
+from typing import Any, Final
+
+from kudu_servers.base.flags import Flag, Flags
+from kudu_servers.security.options import LEVELS, SecurityOptions
+
+# Kudu's default. It is also what OpenSSL offers, and Python cannot change that.
+TLS_13_CIPHERS: Final = "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
+_DEFAULTS: Final = SecurityOptions()
+_BY_NAME: Final = ("keytab_file", "enable_jwt_token_auth", "superuser_acl", "user_acl",
+                   "tserver_enforce_access_control")
+
+
+def _flag(name: str, text: str, **limits: Any) -> Flag:
+    return Flag(name, getattr(_DEFAULTS, name), text, protects=True, **limits)
+
+
+SECURITY_FLAGS: Final = (
+    _flag("rpc_authentication",
+          "Whether RPC connections must authenticate: disabled, optional or required. Only required rejects "
+          "unauthenticated clients; it needs --keytab_file.", choices=LEVELS),
+    _flag("rpc_encryption",
+          "Whether RPC connections use TLS: disabled, optional or required. With required, peers without TLS are "
+          "rejected.", choices=LEVELS),
+    _flag("rpc_encrypt_loopback_connections",
+          "Encrypt loopback RPC connections. By default they use TLS only for authentication."),
+    _flag("rpc_tls_min_protocol",
+          "Lowest TLS version for RPC connections: TLSv1.2 or TLSv1.3. Older versions are never used."),
+    _flag("rpc_tls_excluded_protocols", "Comma-separated TLS versions not to use for RPC connections."),
+    _flag("rpc_tls_ciphers", "TLSv1.2 ciphers for RPC connections, in OpenSSL's notation."),
+    _flag("rpc_certificate_file",
+          "PEM file with this server's certificate chain for RPC connections. Default: a certificate signed by the "
+          "masters' CA."),
+    _flag("rpc_private_key_file", "PEM file with the private key of --rpc_certificate_file."),
+    _flag("rpc_ca_certificate_file", "PEM file with the certificate of the CA that issued --rpc_certificate_file."),
+    _flag("rpc_private_key_password_cmd",
+          "Command that prints the password of --rpc_private_key_file. It is run without a shell.", sensitive=True),
+    _flag("ipki_server_key_size",
+          "Size in bits of the RSA key that this server generates for its certificate. A value below 2048 selects an "
+          "elliptic-curve key (P-256) instead.", most=16384),
+    Flag("rpc_trace_negotiation", False, "Log the steps and the outcome of every incoming connection's negotiation.",
+         runtime=True),
+    _flag("keytab_file", "Kerberos keytab with this server's credentials."),
+    _flag("principal",
+          "Kerberos principal of this server. _HOST is replaced by the machine's fully qualified domain name."),
+    _flag("use_system_auth_to_local",
+          "Map Kerberos principals to user names with the auth_to_local rules of krb5.conf."),
+    _flag("allow_world_readable_credentials", "Accept a keytab or a private key file that is world-readable."),
+    _flag("enable_jwt_token_auth",
+          "Let clients authenticate with JSON Web Tokens (JWT). Requires --jwks_file_path or --jwks_url."),
+    _flag("jwks_file_path", "File with the JSON Web Key Set (JWKS) that verifies clients' JWTs."),
+    _flag("jwks_url", "URL of the JSON Web Key Set (JWKS) that verifies clients' JWTs, instead of --jwks_file_path."),
+    _flag("jwks_update_frequency_s", "Seconds after which the cached JSON Web Key Set (JWKS) is reloaded.", least=1),
+    Flag("jwks_verify_server_certificate", True,
+         lacking="fetching the JWKS without verifying the server's certificate"),
+    Flag("rpc_tls_ciphersuites", TLS_13_CIPHERS, lacking="configurable TLSv1.3 cipher suites"),
+)
+
+
+def security_options(flags: Flags) -> SecurityOptions:
+    """Raises InvalidArgument."""
+    return SecurityOptions(**{each.name: flags[each.name] for each in fields(SecurityOptions)
+                              if each.name in flags.known})
+
+
+def unenforced_access_flags(flags: Flags) -> list[str]:
+    """Return the given access flags that cannot be enforced, because authentication is not required."""
+    if flags["rpc_authentication"] == "required":
+        return []
+    return [name for name in _BY_NAME if name in flags.given and flags[name] != flags.known[name].default]
+
+
+def mentions_tls(flags: Flags) -> bool:
+    """Whether a flag about TLS was given, even with its default value."""
+    return any(name.startswith(("rpc_encryption", "rpc_tls_")) for name in flags.given)

@@ -1,0 +1,28 @@
+"""The master: the catalog of tables, and the placement and re-replication of replicas. See docs/internals/master.md.
+
+    server, command   `Master` and `master run`
+    service           Kudu's MasterService
+    catalog_manager   this master's replica of the system catalog, and its role as leader or follower
+    group, peers      the masters' Raft configuration: creating, joining and leaving it
+    security          the certificate authority and the token signing keys
+    offline_catalog, rebuild_command      `master unsafe_rebuild`
+    state/            the system catalog's rows, and the registered tablet servers
+    leader/           the state and tasks that only the leader has, for one term
+    rules/            the flags, and all decisions as pure functions
+"""
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from kudu_servers.master.server import Master
+
+__all__ = ["Master"]
+
+
+def __getattr__(name: str) -> Any:
+    """The server is imported when it is asked for, so that the command's help does not wait for it."""
+    if name != "Master":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from kudu_servers.master.server import Master
+    return Master

@@ -1,0 +1,276 @@
+"""The catalog manager: runs this master's replica of the system catalog, and reacts when it leads, follows or fails.
+
+    no replica --created or copied--> follower <--> leader: one `Leader` for each term
+                                         ^--reopened-- failed on a disk error;  corrupt: the master exits
+
+ S1  A leader serves requests only after it has applied and loaded everything that earlier terms wrote.
+ S2  A single master keeps serving lookups while its disk is full, since no other master can have changed the catalog.
+ S3  Only a member of the masters' configuration can write to the catalog or replace it by a copy (master/peers.P1).
+Runs on the event loop; an executor does the file I/O.
+"""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from typing import Final
+
+from consensus.transport.addresses import split_address
+from consensus.transport.codes import AppStatus, CopyDenial, TabletRefusal
+from consensus.transport.configs import config_from
+from consensus.transport.ports import CopyRequest
+from kudu_servers.base.access import Callers
+from kudu_servers.base.flags import Flags
+from kudu_servers.base.replica_flags import tablet_options
+from kudu_servers.base.server import ServerBase
+from kudu_servers.master.group import Group
+from kudu_servers.master.leader.background_tasks import run_background_tasks
+from kudu_servers.master.leader.signal import Signal
+from kudu_servers.master.leader.term import Leader
+from kudu_servers.master.peers import PeerCheck
+from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, not_leading
+from kudu_servers.master.security import ClusterKeys
+from kudu_servers.master.state.sys_catalog import Entry, SysCatalog, new_superblock
+from kudu_servers.master.state.tservers import TServers
+from kudu_servers.tablet_copy.client import CopyOptions
+from kudu_servers.tablet_copy.service import SourceOptions, TabletCopyService
+from kudu_servers.tablet_manager.backoff import is_transient
+from kudu_servers.tablet_manager.files import MASTERS_TABLET, ReplicaFiles, Stored
+from kudu_servers.tablet_manager.manager import TabletManager
+from kudu_servers.tablet_manager.replica import Host
+from kudu_servers.tablet_replica.replicated import ReplicatedTablet
+from kudu_servers.tablet_replica.shared import TabletOptions
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.fs.consensus_metadata import write_consensus_metadata
+
+_TICK_S: Final = 1.0
+_log = logging.getLogger(__name__)
+
+
+class CatalogManager:
+    """The counterpart of Kudu's CatalogManager. It keeps a `Leader` for each term in which this master leads.
+
+    It implements TabletCopier. `changed` is signalled when the replica's state or `leader` changes.
+    """
+
+    def __init__(self, base: ServerBase) -> None:
+        self.base, self.group, self.tservers = base, Group(base), TServers(base)
+        self.keys = ClusterKeys(base.flags, base.keyring)
+        self.cluster_id = ""
+        self._peers = PeerCheck(self.group, self._members, lambda: self.cluster_id)
+        self.changed = Signal()
+        self._leader: Leader | None = None      # the latest that has served
+        self._disk_error = ""                 # from a failure until the replica works again
+        self._is_alone = False
+        self._role_task: asyncio.Task[None] | None = None
+        self._cancelled_role_task: asyncio.Task[None] | None = None
+
+    # -- where it stands -----------------------------------------------------------------------------------------------
+    @property
+    def tablet(self) -> ReplicatedTablet | None:
+        return self.manager.find(MASTERS_TABLET)
+
+    @property
+    def leader(self) -> Leader | None:
+        """The `Leader` that serves lookups on this master (S2), or None."""
+        leader = self._leader
+        return leader if leader is not None and (leader.leads or self._is_alone) else None
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether this master serves as the leader, or knows which other master does."""
+        tablet = self.tablet
+        return self.leader is not None or (
+            tablet is not None and tablet.member.raft.state.leader_id not in (None, self.base.uuid))
+
+    def running(self) -> ReplicatedTablet:
+        """Return the catalog's replica. Raises MasterRefusal if it is not running."""
+        tablet = self.tablet or (self.leader.rows.tablet if self.leader else None)
+        if tablet is None:
+            raise MasterRefusal(f"Catalog manager is not initialized. State: {self._disk_error or 'Starting'}",
+                                AppStatus.SERVICE_UNAVAILABLE, MasterError.CATALOG_MANAGER_NOT_INITIALIZED)
+        return tablet
+
+    def leading(self) -> Leader:
+        """Return `leader`. Raises MasterRefusal if this master is not the leader, or is not ready yet."""
+        if self.leader is not None:
+            return self.leader
+        if self.tablet is None or self.tablet.is_leader:
+            raise not_leading(self._disk_error or "Leader not yet ready to serve requests")
+        raise not_leading(f"Not the leader. Local UUID: {self.base.uuid}, leader: "
+                          f"{self.tablet.member.raft.state.leader_id or 'not known'}", AppStatus.ILLEGAL_STATE)
+
+    def check_disk(self) -> None:
+        """Raise MasterRefusal if the only master cannot write, so that clients do not look for another leader."""
+        if self._disk_error and self._is_alone:
+            raise MasterRefusal(self._disk_error, AppStatus.IO_ERROR)
+
+    def _members(self) -> dict[str, str]:
+        """Return the masters' addresses by uuid, from the committed and active configurations.
+
+        Empty without a catalog.
+        """
+        replica = self.manager.replicas.get(MASTERS_TABLET)
+        if self.tablet is not None:
+            configs = self.tablet.member.raft.state.configs
+            peers = configs.committed.peers + configs.active.peers
+        elif replica is not None and replica.stored.consensus is not None:
+            peers = config_from(replica.stored.consensus.committed_config, self.base.endpoint.names).peers
+        else:
+            return {}
+        return {peer.peer_id: peer.address for peer in peers}
+
+    # -- putting it together -------------------------------------------------------------------------------------------
+    async def open(self, parts: contextlib.AsyncExitStack) -> None:
+        """Find the replica before the server listens. Raises InvalidArgument for another server's directory."""
+        base = self.base
+        await asyncio.to_thread(self.keys.open)
+        files = ReplicaFiles(base.roots, base.tenant.blocks, disk=base.disk)
+        found = await asyncio.to_thread(self._find, files)
+        shared = base.share(_catalog_options(base.flags))
+        base.flags.watch(lambda: shared.set_options(_catalog_options(base.flags)))
+        parts.callback(shared.close)
+        executor = ThreadPoolExecutor(2, "catalog")
+        parts.callback(executor.shutdown, wait=False)
+        parts.push_async_callback(self._peers.close)
+        self.manager = TabletManager(Host(shared, files, executor, self, self._replica_changed, self._release), found,
+                                     opens_max=1, copies_max=1, copy_options=CopyOptions(), check_id=_check_id)
+        base.endpoint.service.why_absent = self.manager.why_absent
+        base.endpoint.service.why_refused = self._peers.refusal
+        self._source = TabletCopyService(self.manager.find, base.uuid, SourceOptions(),
+                                         on_damage=self.manager.report_corruption)
+        parts.push_async_callback(self._source.close)
+        parts.push_async_callback(self.manager.close)
+        base.serve(self._source.service(), Callers.SERVERS)
+
+    def _find(self, files: ReplicaFiles) -> dict[str, Stored]:
+        found = files.find_all()
+        if set(found) - {MASTERS_TABLET}:
+            raise InvalidArgument("this directory belongs to a tablet server", path=str(self.base.roots.wal_root),
+                                  advice="a master's directory, or a new one")
+        stored = found.get(MASTERS_TABLET, Stored())
+        if stored.error is not None:
+            raise stored.error
+        if stored.consensus is not None:
+            peers = stored.consensus.committed_config.peers
+            self.group.check_stored(stored.consensus.committed_config)
+            if self.group.listed and len(peers) == 1 and not peers[0].HasField("last_known_addr"):
+                # A single master needs an address before a second can join it.
+                peers[0].last_known_addr.host, peers[0].last_known_addr.port = split_address(self.group.listed[0])
+                write_consensus_metadata(files.consensus_path(MASTERS_TABLET), stored.consensus, disk=self.base.disk)
+        return found
+
+    async def start_tablet_copy(self, request: CopyRequest) -> CopyDenial | None:
+        if self._is_alone or self._peers.refusal(request.source_uuid) is not None:
+            raise InvalidArgument("the system catalog can be copied only from a master in this master's Raft "
+                                  "configuration")      # S3
+        if not self.manager.replicas and not self.group.is_joining:
+            return CopyDenial.UNDER_WAY     # it is creating the group, and will have a replica in a moment
+        return await self.manager.start_tablet_copy(request)
+
+    def _replica_changed(self, _: str) -> None:
+        if self.tablet is not None:
+            self._is_alone = self.tablet.member.raft.state.configs.active.voters == (self.base.uuid,)
+        elif self._failure() is not None:
+            self._disk_error = f"the master cannot write its catalog: {self._failure()}"
+        self.changed.notify()
+
+    def _failure(self) -> BaseException | None:
+        replica = self.manager.replicas.get(MASTERS_TABLET)
+        return None if replica is None else replica.failure
+
+    async def _release(self, tablet_id: str) -> None:
+        await self._end_role_task()
+        await self._source.drop_tablet(tablet_id)
+
+    # -- its life ------------------------------------------------------------------------------------------------------
+    async def run(self, *, has_new_uuid: bool) -> None:
+        """Run until cancelled, or raise a fatal error. See Group.first_config() for `has_new_uuid`."""
+        self.manager.start()
+        if not self.manager.replicas:
+            config = await self.group.first_config(has_new_uuid=has_new_uuid)
+            if config is not None:
+                await self.manager.create(new_superblock(), config)
+        while True:
+            await self.changed.until(lambda: self.tablet or self._failure(), None)
+            failure = self._failure()
+            if self.tablet is not None:
+                await self._run_role(self.tablet)
+            elif is_transient(failure):     # the manager opens the replica again
+                await self.changed.until(lambda: not is_transient(self._failure()), None)
+            elif failure is not None:
+                raise failure
+
+    async def _run_role(self, tablet: ReplicatedTablet) -> None:
+        """Act as the leader or a follower until the replica's role changes."""
+        def role() -> tuple[bool, int]:
+            return self.tablet is tablet, tablet.member.raft.state.term if tablet.is_leader else 0
+
+        rows, first_role = SysCatalog(tablet, self.base.flags["max_cell_size_bytes"]), role()
+        duty = self._role_task = asyncio.create_task(self._lead(rows) if tablet.is_leader else self._follow(rows))
+        duty.add_done_callback(lambda _: self.changed.notify())
+        try:
+            await self.changed.until(lambda: duty.done() or role() != first_role, None)
+        finally:
+            await self._end_role_task()
+        error = None if duty.cancelled() else duty.exception()
+        if isinstance(error, (MasterRefusal, TabletRefusal)):
+            await self.changed.until(lambda: role() != first_role, _TICK_S)
+        elif error is not None:
+            tablet.fail(error)
+
+    async def _end_role_task(self) -> None:
+        if (task := self._role_task) is not None:
+            # Once only, so that the duty can clean up. cancelling() would also count a timeout within the duty, which
+            # takes its cancellation back.
+            if task is not self._cancelled_role_task:
+                self._cancelled_role_task = task
+                task.cancel()
+            await asyncio.wait([task])
+            if task is self._role_task:     # an ended task keeps its replica, which may be closed, in memory
+                self._role_task = self._cancelled_role_task = None
+
+    async def _lead(self, rows: SysCatalog) -> None:
+        leader = Leader(self.base, self.tservers, rows)
+        tasks: list[asyncio.Task[None]] = []
+        try:
+            await leader.load()
+            await self.keys.refresh(rows, True)
+            self._leader, self.cluster_id, self._disk_error = leader, leader.catalog.cluster_id, ""
+            self.changed.notify()
+            _log.info("this master is now the leader of cluster %s in term %d, with %d tables", self.cluster_id,
+                      leader.term, len(leader.catalog.by_name))
+            tasks = [asyncio.create_task(run_background_tasks(leader)),
+                     asyncio.create_task(self._refresh_keys_forever(rows, True))]
+            await asyncio.gather(*tasks)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(leader.close(), *tasks, return_exceptions=True)
+
+    async def _follow(self, rows: SysCatalog) -> None:
+        if not self._is_alone:
+            self._leader, self._disk_error = None, ""
+        pause_s = 0.02
+        while not self.cluster_id:
+            await asyncio.sleep(pause_s := min(2 * pause_s, _TICK_S))
+            self.cluster_id = "".join(entry.cluster_id for entry in (await rows.read(Entry.CLUSTER_ID)).values())
+        await self._refresh_keys_forever(rows, False)
+
+    async def _refresh_keys_forever(self, rows: SysCatalog, leads: bool) -> None:
+        while True:
+            with contextlib.suppress(MasterRefusal):        # the leadership is being handed over
+                await self.keys.refresh(rows, leads)
+            await self.keys.rest(_TICK_S)
+
+
+def _catalog_options(flags: Flags) -> TabletOptions:
+    options = tablet_options(flags)
+    return replace(options, timing=replace(options.timing, rest_us=0, copies_to_lagging_peers=True))
+
+
+def _check_id(tablet_id: str) -> None:
+    if tablet_id != MASTERS_TABLET:
+        raise InvalidArgument(f"a master hosts only the system catalog tablet, {MASTERS_TABLET}")

@@ -1,0 +1,176 @@
+"""DDL and operators' changes of the catalog. Each is one write, and the caller holds the leader's lock.
+
+All functions raise MasterRefusal. May not touch: files, sockets.
+"""
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Iterable
+
+from google.protobuf.message import Message
+
+from consensus.transport.codes import AppStatus
+from kudu_servers.base.generic import printable
+from kudu_servers.master.leader.catalog import Table, Tablet
+from kudu_servers.master.leader.term import Leader, new_id
+from kudu_servers.master.rules import tables
+from kudu_servers.master.rules.entries import (
+    MAINTENANCE_MODE,
+    TableState,
+    TabletState,
+    ended,
+    in_state,
+    is_soft_deleted,
+)
+from kudu_servers.master.rules.flags import limits_of
+from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, table_not_found
+from kudu_servers.master.state.sys_catalog import Change, Entry, entry_class
+from kudu_storage.common.schema_rules import NAME_BYTES_MAX
+from kudu_storage.protos import pb
+from kudu_storage.rpc.services import CallRefused
+
+_log = logging.getLogger(__name__)
+
+
+async def create_table(leader: Leader, message: pb.CreateTableRequestPB, response: pb.CreateTableResponsePB,
+                       user: str) -> None:
+    plan = await asyncio.to_thread(tables.create, message, user, limits_of(leader.flags),
+                                   len(leader.tasks.candidates()), _now())
+    _check_free(leader, plan.table.name)
+    response.table_id = new_id()
+    await leader.commit(await _planned(leader, response.table_id, plan))
+    _log.info("user %r created %s with %d tablets", user, leader.catalog.tables[response.table_id], len(plan.tablets))
+
+
+async def alter_table(leader: Leader, message: pb.AlterTableRequestPB, response: pb.AlterTableResponsePB,
+                      user: str) -> None:
+    table = _find(leader, message)
+    _check_not_soft_deleted(table, "altered")
+    before = table.entry
+    ranges = {(tablet.partition.range_start, tablet.partition.range_end) for tablet in table.tablets}
+    plan = await asyncio.to_thread(tables.alter, before, ranges, message, limits_of(leader.flags),
+                                   len(leader.tasks.candidates()), _now())
+    if message.HasField("new_table_name"):
+        _check_free(leader, plan.table.name)
+    dropped = [tablet for tablet in table.tablets if tablet.partition.range_start in plan.dropped]
+    await leader.commit([*await _planned(leader, table.id, plan), *_deleted(dropped, "Partition dropped")])
+    response.table_id = table.id
+    _log.info("user %r altered %s: version %d, %d tablets added, %d dropped", user, table, plan.table.version,
+              len(plan.tablets), len(dropped))
+
+
+async def delete_table(leader: Leader, message: pb.DeleteTableRequestPB, _: Message, user: str) -> None:
+    table = _find(leader, message)
+    reserve_s = message.reserve_seconds if message.HasField("reserve_seconds") else \
+        leader.flags["default_deleted_table_reserve_seconds"]
+    if reserve_s:
+        _check_not_soft_deleted(table, "soft deleted again")
+        await leader.commit([(Entry.TABLE, table.id, tables.soft_delete(table.entry, reserve_s, _now())),
+                             *_moved(table, TabletState.RUNNING, TabletState.SOFT_DELETED, "table soft-deleted")])
+    else:
+        await leader.commit(removal(table))
+    _log.info("user %r deleted %s%s", user, table, f"; it can be recalled for {reserve_s} s" if reserve_s else "")
+
+
+async def recall_table(leader: Leader, message: pb.RecallDeletedTableRequestPB, _: Message, user: str) -> None:
+    table = leader.catalog.find(message.table, or_removed=True)
+    if not is_soft_deleted(table.entry):
+        raise table_not_found(f"the table {printable(table.id)} soft-deleted state false, expired state false, "
+                              "can't recall")
+    entry = tables.recall(table.entry, message, limits_of(leader.flags))
+    if leader.catalog.by_name.get(entry.name) is not table:
+        _check_free(leader, entry.name)
+    await leader.commit([(Entry.TABLE, table.id, entry),
+                         *_moved(table, TabletState.SOFT_DELETED, TabletState.RUNNING, "Table recalled")])
+    _log.info("user %r recalled %s", user, table)
+
+
+async def replace_tablet(leader: Leader, message: pb.ReplaceTabletRequestPB, response: pb.ReplaceTabletResponsePB,
+                         user: str) -> None:
+    tablet, name = leader.catalog.tablets.get(message.tablet_id), printable(message.tablet_id[:80])
+    if tablet is None or tablet.is_gone:
+        raise MasterRefusal(f"Unknown tablet {name}" if tablet is None else f"Tablet {name} already deleted",
+                            AppStatus.NOT_FOUND)
+    changes = await replacement(leader, [tablet], TabletState.DELETED)
+    await leader.commit(changes)
+    response.replacement_tablet_id = changes[0][1]
+    _log.warning("user %r replaced %s with an empty tablet", user, tablet)
+
+
+async def change_tserver_state(leader: Leader, message: pb.ChangeTServerStateRequestPB, _: Message, user: str) -> None:
+    """Enter or leave maintenance mode. Like Kudu, this rejects a bad request with an RPC error (CallRefused)."""
+    change, name = message.change, printable(message.change.uuid)
+    server, enters = name.encode(), change.change == change.ENTER_MAINTENANCE_MODE
+    if not 0 < len(server) <= NAME_BYTES_MAX or not change.change:
+        raise CallRefused("Invalid argument: the request must have a state change and a UUID of at most "
+                          f"{NAME_BYTES_MAX} bytes")
+    if enters == (server in leader.catalog.in_maintenance):
+        return
+    if enters and server not in leader.tservers.by_uuid and \
+            message.handle_missing_tserver != message.ALLOW_MISSING_TSERVER:
+        raise CallRefused(f"Not found: Requested tserver {name} has not been registered")
+    entry = entry_class(Entry.TSERVER_STATE)(state=MAINTENANCE_MODE, timestamp_secs=_now()) if enters else None
+    await leader.commit([(Entry.TSERVER_STATE, server, entry)])
+    leader.tasks.rereplicate_all()
+    _log.info("user %r %s maintenance mode for tablet server %r", user, "enabled" if enters else "disabled", name)
+
+
+def removal(table: Table) -> list[Change]:
+    entry = ended(table.entry, TableState.REMOVED, "Table deleted", _now())
+    entry.ClearField("fully_applied_schema")
+    return [(Entry.TABLE, table.id, entry), *_deleted(table.tablets, "Table deleted")]
+
+
+async def replacement(leader: Leader, tablets: list[Tablet], state: TabletState) -> list[Change]:
+    """Return the changes that replace tablets of one table by empty ones. The old ones come last, in `state`."""
+    new, old = [], []
+    for tablet in tablets:
+        tablet_id, entry = new_id(), in_state(tablet.entry, TabletState.PREPARING, "Replacement")
+        entry.ClearField("consensus_state")
+        new.append((tablet_id, entry))
+        old.append((Entry.TABLET, tablet.id, ended(tablet.entry, state, f"Replaced by {tablet_id.decode()}", _now())))
+    shunned = {server for tablet in tablets for server in tablet.shunned | tablet.failed}
+    return [*await leader.placed(new, tablets[0].table.entry.num_replicas, shunned), *old]
+
+
+async def _planned(leader: Leader, table_id: bytes, plan: tables.Plan) -> list[Change]:
+    leader.rows.check_entry_size(plan.table)
+    for entry in plan.tablets:
+        entry.table_id = table_id
+    return [(Entry.TABLE, table_id, plan.table),
+            *await leader.placed(((new_id(), entry) for entry in plan.tablets), plan.table.num_replicas)]
+
+
+def _deleted(tablets: Iterable[Tablet], why: str) -> list[Change]:
+    return [(Entry.TABLET, tablet.id, ended(tablet.entry, TabletState.DELETED, why, _now())) for tablet in tablets]
+
+
+def _moved(table: Table, before: TabletState, after: TabletState, why: str) -> list[Change]:
+    return [(Entry.TABLET, tablet.id, in_state(tablet.entry, after, why)) for tablet in table.tablets
+            if tablet.entry.state == before]
+
+
+def _find(leader: Leader, message: pb.AlterTableRequestPB | pb.DeleteTableRequestPB) -> Table:
+    table = leader.catalog.find(message.table, or_removed=True)
+    if table.is_removed:
+        raise table_not_found(f"the table was deleted: {printable(table.entry.state_msg)}")
+    return table
+
+
+def _check_free(leader: Leader, name: bytes) -> None:
+    other = leader.catalog.by_name.get(name)
+    if other is not None:
+        raise MasterRefusal(f"table {other.name} already exists with id {printable(other.id)}",
+                            AppStatus.ALREADY_PRESENT, MasterError.TABLE_ALREADY_PRESENT)
+
+
+def _check_not_soft_deleted(table: Table, verb: str) -> None:
+    if is_soft_deleted(table.entry):
+        raise MasterRefusal(f"soft_deleted table {table.name} should not be {verb}",
+                            code=MasterError.TABLE_SOFT_DELETED)
+
+
+def _now() -> int:
+    return int(time.time())

@@ -1,0 +1,215 @@
+"""The cluster's certificate authority (CA) and token signing keys, stored in the catalog in Kudu's format.
+
+ M1  A key signs only after it was read back from the catalog, so every later leader honours its signatures.
+ M2  Only refresh() accesses the catalog, and it is cancelled when the master's role changes. So a former leader never
+     overwrites its successor's keys.
+ M3  A token is issued only over a confidential connection. A caller that authenticated with a token or a JWT gets
+     neither a token nor a certificate, since either would outlive what it presented.
+ M4  A master without keys of its own does none of this until a caller needs it (keyring.K2).
+Runs on the event loop; an executor generates and loads private keys.
+"""
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+import time
+from typing import TYPE_CHECKING, Any, Final
+
+from kudu_servers.base.flags import Flags
+from kudu_servers.master.leader.signal import Signal
+from kudu_servers.master.rules.flags import AUTHZ_TOKENS
+from kudu_servers.master.state.sys_catalog import Change, Entry, SysCatalog, entry_class
+from kudu_servers.security.keyring import INSTALL, NO_KEYS_WANTED, Keyring
+from kudu_servers.security.secrets import password_from
+from kudu_storage.errors import AuthenticationRefused, BadFormat, Unsupported
+from kudu_storage.protos import pb
+from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.rpc.services import CallRefused, Peer, Request
+
+if TYPE_CHECKING:
+    from kudu_servers.security.certificates import CertificateAuthority
+    from kudu_servers.security.tokens import SigningKey
+
+_CA_ID: Final = b"root-ca-info"
+_PASSWORD_FLAGS: Final = ("ipki_private_key_password_cmd", "tsk_private_key_password_cmd")
+_TOKEN_FLAGS: Final = ("authn_token_validity_seconds", "authz_token_validity_seconds", "tsk_rotation_seconds")
+_BEARER_CREDENTIALS: Final = ("token", "jwt")       # values of Identity.authentication (M3)
+_WAIT_S: Final = 3.0        # how long a caller waits for keys that are being generated
+_log = logging.getLogger(__name__)
+
+
+class ClusterKeys:
+    """One master's CA and signing keys. It issues nothing if the keyring cannot generate keys."""
+
+    def __init__(self, flags: Flags, keyring: Keyring) -> None:
+        self._flags, self._keyring = flags, keyring
+        self._authority: CertificateAuthority | None = None
+        self._keys: dict[int, SigningKey] = {}
+        self._loaded_index: int | None = None       # the catalog's applied index when the keys were read
+        self._is_asked = self._has_logged_expiry = False
+        self._changed = Signal()
+
+    def open(self) -> None:
+        """Check the flags and run the password commands. Blocks. Raises InvalidArgument or Unsupported."""
+        flags = self._flags
+        self._ca_password, self._key_password = (password_from(name, flags[name]) for name in _PASSWORD_FLAGS)
+        for name in (*_PASSWORD_FLAGS, *_TOKEN_FLAGS):
+            if flags[name] != flags.known[name].default:
+                if not self._keyring.can_make_keys:
+                    raise Unsupported(f"--{name} needs the package cryptography", advice=INSTALL)
+                self._keyring.make_keys()
+
+    # -- in the catalog ------------------------------------------------------------------------------------------------
+    async def refresh(self, catalog: SysCatalog, leads: bool) -> None:
+        """Load the keys, and on the leader generate those that are due. Raises MasterRefusal or BadFormat.
+
+        This runs before a new leader serves requests, and periodically on every master.
+        """
+        keyring, is_asked, self._is_asked = self._keyring, self._is_asked, False
+        if is_asked:
+            await asyncio.to_thread(keyring.make_keys)
+        if keyring.tokens is None:
+            return
+        from kudu_servers.security.tokens import Rotation
+        authn_s, authz_s, rotation_s = (self._flags[name] for name in _TOKEN_FLAGS)
+        self._rotation = Rotation(rotation_s, max(authn_s, authz_s))
+        await self._load(catalog)
+        is_change_due = self._authority is None or self._rotation.needs_key(self._expiries, int(time.time()))
+        if leads and is_change_due and (changes := await asyncio.to_thread(self._changes_due)):
+            await catalog.write(changes)
+            await self._load(catalog)
+        self._changed.notify()
+
+    async def rest(self, seconds: float) -> None:
+        """Wait between two refreshes. Returns early if a caller is waiting for keys."""
+        await self._changed.until(lambda: self._is_asked, seconds)
+
+    async def _read(self, catalog: SysCatalog) -> None:
+        from kudu_servers.security.certificates import CertificateAuthority
+        from kudu_servers.security.tokens import SigningKey
+        authority, keys = self._authority, {}
+        if authority is None and (stored := (await catalog.read(Entry.CERT_AUTHORITY)).get(_CA_ID)) is not None:
+            authority = await asyncio.to_thread(CertificateAuthority, stored.private_key, stored.certificate,
+                                                self._ca_password)
+        for entry in (await catalog.read(Entry.TSK)).values():
+            number = entry.tsk.key_seq_num
+            keys[number] = self._keys.get(number) or await asyncio.to_thread(SigningKey, entry.tsk, self._key_password)
+        self._authority, self._keys = authority, keys
+        self._keyring.add_signing_keys(key.published for key in keys.values())
+
+    async def _load(self, catalog: SysCatalog) -> None:
+        """Read the keys if the catalog has changed, and renew this master's own certificate if that is due."""
+        if (index := catalog.tablet.rows.applied_index) != self._loaded_index:
+            await self._read(catalog)
+            self._loaded_index = index
+        authority, keyring = self._authority, self._keyring
+        keyring.drop_expired_certificate()
+        if authority is not None and keyring.request and self._can_sign(authority):
+            with keyring.warning_once():
+                life_s = self._flags["ipki_server_cert_expiration_seconds"]
+                keyring.certify(authority.sign(keyring.request, keyring.identity, life_s), [authority.certificate])
+
+    def _can_sign(self, authority: CertificateAuthority) -> bool:
+        """Whether the CA is unexpired. As in Kudu, it is never replaced: a wrong clock could discard a valid one."""
+        has_expired = time.time() >= authority.expires_at.timestamp()
+        if has_expired and not self._has_logged_expiry:
+            _log.error("the cluster's CA certificate expired at %s, so this master signs no server certificates; "
+                       "clients cannot authenticate with tokens to servers that have none", authority.expires_at)
+        self._has_logged_expiry = has_expired
+        return not has_expired
+
+    def _changes_due(self) -> list[Change]:
+        """Generate the CA and the token signing key that are due, and return the catalog changes.
+
+        Expired keys are deleted only when a new one is added, so that no key number is reused.
+        """
+        from kudu_servers.security.certificates import CertificateAuthority
+        from kudu_servers.security.tokens import SigningKey
+        flags, now, expiries = self._flags, int(time.time()), self._expiries
+        changes: list[Change] = []
+        if self._authority is None:
+            made = CertificateAuthority.new(flags["ipki_ca_cert_expiration_seconds"], flags["ipki_ca_key_size"],
+                                            self._ca_password)
+            changes.append((Entry.CERT_AUTHORITY, _CA_ID, entry_class(Entry.CERT_AUTHORITY)(
+                private_key=made.private_key, certificate=made.certificate)))
+            _log.info("generated a new certificate authority (CA) for the cluster")
+        if self._rotation.needs_key(expiries, now):
+            key = SigningKey.new(max(expiries, default=-1) + 1, self._rotation.expiry_of_new(now),
+                                 flags["tsk_num_rsa_bits"], self._key_password)
+            changes.append((Entry.TSK, _entry_id(key.number), entry_class(Entry.TSK)(tsk=key.stored)))
+            changes += [(Entry.TSK, _entry_id(number), None) for number, end in expiries.items() if end < now]
+            _log.info("generated token signing key (TSK) %d", key.number)
+        return changes
+
+    @property
+    def _expiries(self) -> dict[int, int]:
+        return {number: key.expires for number, key in self._keys.items()}
+
+    def _signer(self) -> SigningKey | None:
+        number = self._rotation.signer(self._expiries, int(time.time())) if self._keys else None
+        return None if number is None else self._keys[number]
+
+    async def _until_ready(self) -> None:
+        """Wait a limited time for a token signing key, if this master can generate keys and has none yet."""
+        if self._keyring.can_make_keys and self._signer() is None:
+            self._is_asked = True
+            self._changed.notify()
+            await self._changed.until(self._signer, _WAIT_S)
+
+    # -- for callers ---------------------------------------------------------------------------------------------------
+    async def ca_pem(self) -> str:
+        """Return the CA's certificate, or "" if there is none yet."""
+        await self._until_ready()
+        return "" if self._authority is None else ssl.DER_cert_to_PEM_cert(self._authority.certificate)
+
+    async def fill(self, method: str, message: Any, response: Any, request: Request) -> None:
+        """Add keys and tokens to a response to ConnectToMaster, GetTableSchema or TSHeartbeat. Raises CallRefused."""
+        insists = AUTHZ_TOKENS in request.required_flags
+        if not (self._keyring.tokens is not None or insists or (method == "TSHeartbeat" and _wants_keys(message))):
+            return
+        await self._until_ready()
+        authority, signer, peer = self._authority, self._signer(), request.peer
+        if authority is None or signer is None:
+            if insists:
+                raise CallRefused("Service unavailable: no token signing key yet", code=RpcCode.ERROR_SERVER_TOO_BUSY)
+        elif method == "TSHeartbeat":
+            self._fill_heartbeat(authority, message, response, peer)
+        elif method == "GetTableSchema":
+            everything = {f"{name}_privilege": True for name in ("scan", "insert", "update", "delete")}
+            response.authz_token.CopyFrom(signer.sign(self._expiry("authz"), authz={
+                "username": peer.user, "table_privilege": {"table_id": response.table_id, **everything}}))
+        else:
+            own = self._keyring.certificate
+            response.ca_cert_der.extend([authority.certificate, *(own.external_cas if own else ())])
+            if peer.is_confidential and peer.identity.authentication not in _BEARER_CREDENTIALS:
+                response.authn_token.CopyFrom(signer.sign(self._expiry("authn"), authn={"username": peer.user}))
+
+    def _expiry(self, kind: str) -> int:
+        return int(time.time() + self._flags[f"{kind}_token_validity_seconds"])
+
+    def _fill_heartbeat(self, authority: CertificateAuthority, message: pb.TSHeartbeatRequestPB,
+                        response: pb.TSHeartbeatResponsePB, peer: Peer) -> None:
+        if message.HasField("csr_der") and self._can_sign(authority):
+            if peer.identity.authentication in _BEARER_CREDENTIALS:
+                raise CallRefused("Not authorized: a client that authenticated with a token cannot request a "
+                                  "certificate")
+            try:
+                response.signed_cert_der = authority.sign(message.csr_der, peer.identity,
+                                                          self._flags["ipki_server_cert_expiration_seconds"])
+            except (AuthenticationRefused, BadFormat) as error:
+                raise CallRefused(f"Not authorized: invalid CSR: {error}") from None
+            response.ca_cert_der.append(authority.certificate)
+            _log.info("signed a certificate for user %r at %s", peer.user, peer.peer_text)
+        if _wants_keys(message):
+            response.tsks.extend(key.published for number, key in self._keys.items()
+                                 if number > message.latest_tsk_seq_num)
+
+
+def _wants_keys(heartbeat: pb.TSHeartbeatRequestPB) -> bool:
+    return bool(heartbeat.HasField("latest_tsk_seq_num") and heartbeat.latest_tsk_seq_num != NO_KEYS_WANTED)
+
+
+def _entry_id(number: int) -> bytes:
+    """Encode a key's number as its entry id, in the key encoding of an INT64 column."""
+    return (number + (1 << 63)).to_bytes(8, "big")

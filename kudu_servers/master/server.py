@@ -1,0 +1,106 @@
+"""The master: starts its components and shuts them down in order.
+
+    async with Master(fs_wal_dir="m1", rpc_bind_addresses="127.0.0.1:7051") as master:
+        await master.ready()
+
+It listens before it has a catalog, since new masters must contact each other to create one. Runs on the event loop.
+"""
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Any
+
+from consensus.transport.addresses import join_address
+from kudu_servers.base.directories import is_formatted
+from kudu_servers.base.flags import Flags
+from kudu_servers.base.lifecycle import Server
+from kudu_servers.base.server import VERSION, ServerBase
+from kudu_servers.master.catalog_manager import CatalogManager
+from kudu_servers.master.leader.term import Leader
+from kudu_servers.master.rules.flags import FLAGS, PORT, check_flags
+from kudu_servers.master.service import MasterService
+from kudu_servers.master.state.load_history import History
+from kudu_storage.errors import Timeout
+from kudu_storage.fs import Disk
+
+_log = logging.getLogger(__name__)
+
+
+class Master(Server):
+    """A master that runs in this process, on the current asyncio event loop.
+
+    An instance can be started only once. To restart the master, create a new one with the same directories.
+
+    Args:
+        *arguments: Flags as on the command line of `kudu-storage master run`.
+        disk: The file system layer that all writes go through. Tests use it to inject faults.
+        **values: Flags as keyword arguments. They override `arguments`.
+
+    Raises:
+        InvalidArgument: A keyword is not a flag, or a flag has an invalid value.
+        Unsupported: A flag requires a feature that this master does not support.
+    """
+
+    def __init__(self, *arguments: str, disk: Disk | None = None, **values: object) -> None:
+        super().__init__(ServerBase(Flags(FLAGS, arguments, values), PORT, disk))
+        check_flags(self.flags)
+        self.flags.checks.append(check_flags)
+        self.base, self.catalog_manager = self._base, CatalogManager(self._base)
+        self.tservers = self.catalog_manager.tservers
+        self._history = History(self.tservers)
+
+    @property
+    def seat(self) -> CatalogManager:
+        """The name that `catalog_manager` had in 0.2.0."""
+        return self.catalog_manager
+
+    @property
+    def leader(self) -> Leader | None:
+        """The in-memory catalog and tasks of the current term, or None if this master is not the leader."""
+        return self.catalog_manager.leader
+
+    async def ready(self, timeout: float | None = 60.0) -> None:
+        """Wait until this master is the leader or knows the leader. If the master has failed, raise its `failure`.
+
+        Args:
+            timeout: Seconds to wait. None waits indefinitely.
+
+        Raises:
+            Timeout: No leader was elected in time.
+        """
+        manager = self.catalog_manager
+        if not await manager.changed.until(lambda: self.failure or manager.is_settled, timeout):
+            raise Timeout(f"the master is not ready after {timeout} s: no leader was elected among "
+                          f"{', '.join(manager.group.listed)}")
+        if self.failure is not None:
+            raise self.failure
+
+    async def _start(self) -> None:
+        base, parts = self.base, self._parts
+        parts.push_async_callback(base.close)
+        has_new_uuid = not await asyncio.to_thread(is_formatted, base.roots)
+        await base.open(self.catalog_manager)
+        await self.catalog_manager.open(parts)
+        self.manager = self.catalog_manager.manager
+        self.flags.watch(MasterService(self.catalog_manager).serve)
+        await base.listen()
+        _log.info("%s: master %s listens on %s, with its catalog in %s", VERSION, self.uuid,
+                  ", ".join(join_address(*bound) for bound in base.bound), base.roots.wal_root)
+        running = asyncio.create_task(self._run(has_new_uuid))
+        parts.push_async_callback(asyncio.wait, [running])
+        parts.callback(running.cancel)
+        parts.callback(asyncio.create_task(self._history.run()).cancel)
+        base.web.serve(self.pages)
+
+    def _make_pages(self) -> Any:
+        from kudu_servers.master.pages import MasterPages
+
+        return MasterPages(self.catalog_manager, self._history).app()
+
+    async def _run(self, has_new_uuid: bool) -> None:
+        try:
+            await self.catalog_manager.run(has_new_uuid=has_new_uuid)
+        except Exception as error:
+            self._give_up(error)
+            self.catalog_manager.changed.notify()

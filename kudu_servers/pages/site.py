@@ -1,0 +1,145 @@
+"""The definition of a page, and how it reads the server's state without delaying the server.
+
+P1  A page is a function that runs in a worker thread, so it may wait for files and locks.
+P2  State that the server's loop owns is copied in that loop, one time slice at a time, with ask() and ask_each().
+P3  Long work in the thread goes through paced(). The loop releases the GIL at each system call, and would wait 5 ms to
+    get it back from a thread that never pauses.
+P4  A page returns values, not markup: named sections, each a dict or a list of dicts. HTML and JSON show the same.
+P5  Garbage collection is deferred while a page is built. A page's objects would otherwise reach the oldest generation,
+    and every dozen pages would trigger a full collection, which stops the loop while it visits all tablets.
+"""
+from __future__ import annotations
+
+import asyncio
+import gc
+import threading
+import time
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from concurrent.futures import CancelledError
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Final, TypeAlias, TypeVar
+
+from kudu_servers.base.flags import REDACTED
+from kudu_servers.base.server import ServerBase
+from kudu_storage.errors import InvalidArgument, Timeout
+
+Row: TypeAlias = dict[str, Any]
+Query: TypeAlias = Mapping[str, str]
+Sections: TypeAlias = dict[str, Row | list[Row]]
+LOOP_TIMEOUT_S: Final = 10.0      # how long a page waits for the loop
+_SLICE_S: Final = 0.0005
+_DEFERRED_THRESHOLD: Final = 100_000
+_Item = TypeVar("_Item")
+_Result = TypeVar("_Result")
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """A page. `make` may raise NotFound or InvalidArgument, and `notes` annotates its sections. `is_listed` puts it
+    into the menu, and `is_of_tablet` makes it a tab of a tablet. `raw` returns the plain text for `?raw`, if the page
+    has one."""
+
+    path: str
+    title: str
+    make: Callable[[Query], Sections]
+    notes: Mapping[str, str] = field(default_factory=dict)
+    is_listed: bool = True
+    is_of_tablet: bool = False
+    template: str = "page.html"
+    raw: Callable[[], str] | None = None
+
+
+class Site:
+    """One server, for its pages. kind: "Master" or "Tablet server"."""
+
+    def __init__(self, kind: str, base: ServerBase) -> None:
+        self.kind, self.base = kind, base
+
+    def ask(self, question: Callable[[], _Result]) -> _Result:
+        """Call `question` in the server's loop, and return its result. Raises Timeout if the server hangs or has
+        stopped."""
+        async def answer() -> _Result:
+            return question()
+
+        return self.wait_for(answer)
+
+    def wait_for(self, question: Callable[[], Coroutine[Any, Any, _Result]]) -> _Result:
+        """Like ask(), for a coroutine function."""
+        if self.base.is_closed or self.base.loop.is_closed():
+            raise Timeout("the server has stopped")
+        future = asyncio.run_coroutine_threadsafe(question(), self.base.loop)
+        try:
+            return future.result(LOOP_TIMEOUT_S)
+        except CancelledError:
+            raise Timeout("the server has stopped") from None
+        except TimeoutError:
+            raise Timeout(f"the server's event loop has not responded for {LOOP_TIMEOUT_S:g} s",
+                          advice="the /stacks page, which shows what the event loop is running") from None
+
+    def ask_each(self, items: Callable[[], Iterable[_Item]], question: Callable[[_Item], _Result]) -> list[_Result]:
+        """Call `question` for each item, in the loop and in time slices. An item may be gone by the time it is visited.
+        """
+        left, results = iter(self.ask(lambda: list(items()))), []
+        while some := self.ask(partial(_for_a_slice, left, question)):
+            results += some
+        return results
+
+    def row_data(self, text: Callable[[], str]) -> str:
+        """Return the text of a cell or key, unless --redact hides row data."""
+        return REDACTED if self.hides_rows else text()
+
+    @property
+    def hides_rows(self) -> bool:
+        return bool(self.base.flags["redact"] == "all")
+
+
+def _for_a_slice(items: Iterator[_Item], question: Callable[[_Item], _Result]) -> list[_Result]:
+    results, until = [], time.monotonic() + _SLICE_S
+    for item in items:
+        results.append(question(item))
+        if time.monotonic() >= until:
+            break
+    return results
+
+
+def paced(items: Iterable[_Item]) -> Iterator[_Item]:
+    """Yield the items, pausing after each time slice to release the GIL (P3). The caller's time counts too."""
+    until = time.monotonic() + _SLICE_S
+    for item in items:
+        yield item
+        if time.monotonic() >= until:
+            time.sleep(_SLICE_S)
+            until = time.monotonic() + _SLICE_S
+
+
+class _DeferredCollection:
+    """Raises the garbage collector's threshold while any page is being built (P5)."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._count = self._before = 0
+
+    def __enter__(self) -> None:
+        with self._lock:
+            self._count += 1
+            if self._count == 1:
+                self._before = gc.get_threshold()[0]
+                if 0 < self._before < _DEFERRED_THRESHOLD:
+                    gc.set_threshold(_DEFERRED_THRESHOLD)
+
+    def __exit__(self, *_: object) -> None:
+        with self._lock:
+            self._count -= 1
+            if not self._count and gc.get_threshold()[0] == _DEFERRED_THRESHOLD:
+                gc.set_threshold(self._before)
+
+
+deferred_collection: Final = _DeferredCollection()
+
+
+def id_in(query: Query) -> str:
+    """Return the query parameter `id`, or raise InvalidArgument."""
+    if not query.get("id"):
+        raise InvalidArgument("this page requires the query parameter ?id=")
+    return query["id"]

@@ -1,0 +1,176 @@
+"""A server's credentials: its certificate, Kerberos keytab, trusted CAs and token verification keys.
+
+    without keys --make_keys()--> self-signed --certify()--> signed          add_signing_keys(): tokens are accepted
+
+K1  A server whose flags demand security has its keys before it listens, or does not start.
+K2  Other servers may wait until a peer needs keys. Until then `cryptography` is not even imported.
+Used from the loop's thread, except for the methods that block.
+"""
+from __future__ import annotations
+
+import importlib.util
+import logging
+import socket
+import threading
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from kudu_servers.security.options import SecurityOptions
+from kudu_servers.security.secrets import read_file
+from kudu_storage.errors import BadFormat, Unsupported
+from kudu_storage.protos import pb
+from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, Keytab, ServerTerms
+from kudu_storage.rpc.options import ConnectionOptions, this_user
+
+if TYPE_CHECKING:
+    from kudu_servers.security.own_certificate import OwnCertificate
+    from kudu_servers.security.tokens import TokenVerifier
+
+NO_KEYS_WANTED: Final = (1 << 63) - 1       # as a heartbeat's latest_tsk_seq_num
+INSTALL: Final = "pip install 'kudu-storage[security]'"
+_log = logging.getLogger(__name__)
+
+
+class Keyring:
+    """The credentials of one server. Raises Unsupported if its flags need a package that is missing (K1).
+
+    Attributes:
+        terms: The negotiation settings for the server's RPC options.
+        identity: The service user, from open() on.
+        tokens: The token verifier, or None without keys.
+        certificate: The server's certificate, or None without keys or if encryption is disabled.
+    """
+
+    def __init__(self, options: SecurityOptions) -> None:
+        self.options = options
+        self.can_make_keys = importlib.util.find_spec("cryptography") is not None
+        if options.demands and not self.can_make_keys:
+            raise Unsupported(f"--{options.demands[0]} needs the package cryptography", advice=INSTALL)
+        if options.enable_jwt_token_auth and importlib.util.find_spec("jwt") is None:
+            raise Unsupported("--enable_jwt_token_auth needs the package PyJWT", advice=INSTALL)
+        self._speaks_tls = options.rpc_encryption != "disabled"
+        self.terms = ServerTerms(
+            require_authentication=options.rpc_authentication == "required",
+            require_encryption=options.rpc_encryption == "required",
+            encrypt_loopback=options.rpc_encrypt_loopback_connections,
+            make_tls=self.make_keys if self.can_make_keys and self._speaks_tls else None)
+        self.identity = Identity(this_user(), "plain")
+        self.tokens: TokenVerifier | None = None
+        self.certificate: OwnCertificate | None = None
+        self._credentials = Credentials()
+        self._making = threading.Lock()
+        self._trouble = ""
+
+    def open(self, *, may_wait: bool = False) -> None:
+        """Log in, and generate keys unless `may_wait` lets that be deferred (K2). Blocks.
+
+        Raises InvalidArgument, BadFormat or KerberosUnavailable.
+        """
+        options = self.options
+        if options.keytab_file:
+            self._log_in()
+        if options.enable_jwt_token_auth:
+            from kudu_servers.security.web_tokens import JwtVerifier
+            self.terms.check_jwt = JwtVerifier(options).user_of
+        if not options.demands and (may_wait or not self._speaks_tls):
+            return
+        if self.can_make_keys:
+            self.make_keys()
+        else:
+            _log.warning("connections to this server are not encrypted, because the Python package cryptography is not "
+                         "installed; try: %s", INSTALL)
+
+    def _log_in(self) -> None:
+        options = self.options
+        read_file("keytab_file", options.keytab_file, private=not options.allow_world_readable_credentials)
+        principal = options.principal
+        if "_HOST" in principal:
+            principal = principal.replace("_HOST", socket.getfqdn().lower())
+        keytab = Keytab(options.keytab_file, principal, auth_to_local=options.use_system_auth_to_local)
+        self.terms.keytab, self.identity = keytab, Identity(keytab.user, "kerberos", keytab.principal)
+        self._credentials.set_server(keytab, None)
+        _log.info("logged in from the Kerberos keytab as %s (user %s)", keytab.principal, keytab.user)
+
+    def make_keys(self) -> None:
+        """Generate the keys, unless they exist. Blocks, and may be called from any thread."""
+        with self._making:
+            if self.tokens is not None:
+                return
+            from kudu_servers.security.certificates import identity_in
+            from kudu_servers.security.own_certificate import OwnCertificate
+            from kudu_servers.security.tokens import TokenVerifier
+            if self._speaks_tls:
+                certificate = OwnCertificate(self.options, self.identity)
+                self.terms.tls, self.terms.check_certificate = certificate.tls, identity_in
+                self.certificate = certificate
+            self.tokens = TokenVerifier()
+
+    def calling(self, options: ConnectionOptions) -> ConnectionOptions:
+        """Adapt `options` for this server's outgoing RPCs, which demand the same security as its incoming ones."""
+        terms, policy = self.terms, EncryptionPolicy.OPTIONAL
+        if terms.encrypt_loopback:
+            policy = EncryptionPolicy.REQUIRED
+        elif terms.require_encryption or terms.require_authentication:      # keys must not arrive unencrypted
+            policy = EncryptionPolicy.REQUIRED_REMOTE
+        return replace(options, credentials=self._credentials, encryption_policy=policy, offer_tls=self._speaks_tls,
+                       require_authentication=terms.require_authentication,
+                       sasl_protocol_name=terms.keytab.service if terms.keytab else options.sasl_protocol_name)
+
+    # -- credentials from the masters ----------------------------------------------------------------------------------
+    @property
+    def request(self) -> bytes:
+        """The CSR that a master should sign, or empty if there is none."""
+        return self.certificate.request if self.certificate is not None else b""
+
+    def certify(self, signed: bytes, cas: Sequence[bytes]) -> None:
+        """Adopt the certificate signed for `request`, or ignore it if none was requested. Raises BadFormat."""
+        if self.certificate is not None and self.request:
+            self.certificate.adopt(signed, cas)
+            self._present(self.certificate)
+
+    def drop_expired_certificate(self) -> None:
+        """If the signed certificate has expired, authenticate as at the start until a master signs a new one."""
+        if self.certificate is not None and self.certificate.drop_if_expired():
+            _log.warning("this server's certificate has expired; it will not be used for authentication until a "
+                         "master signs a new one")
+            self._present(self.certificate)
+
+    def _present(self, certificate: OwnCertificate) -> None:
+        self.terms.tls = certificate.tls
+        self._credentials.set_server(self.terms.keytab, certificate.calling)
+
+    def add_signing_keys(self, published: Iterable[pb.TokenSigningPublicKeyPB]) -> None:
+        """Add TokenSigningPublicKeyPBs. Raises BadFormat."""
+        if self.tokens is not None:
+            self.tokens.add(published)
+            if self.tokens.latest >= 0:
+                self.terms.check_token = self.tokens.user_of
+
+    def fill_heartbeat(self, request: pb.TSHeartbeatRequestPB) -> None:
+        """Ask for what is missing, in a TSHeartbeatRequestPB."""
+        request.latest_tsk_seq_num = NO_KEYS_WANTED if self.tokens is None else self.tokens.latest
+        if csr := self.request:
+            request.csr_der = csr
+
+    def take_heartbeat(self, response: pb.TSHeartbeatResponsePB) -> None:
+        """Adopt the keys and the certificate in a TSHeartbeatResponsePB."""
+        if response.tsks or response.signed_cert_der:
+            with self.warning_once():
+                self.add_signing_keys(response.tsks)
+                if response.signed_cert_der:
+                    self.certify(response.signed_cert_der, response.ca_cert_der)
+
+    @contextmanager
+    def warning_once(self) -> Iterator[None]:
+        """Log an error once and go on, so that the server asks again.
+
+        A certificate is not valid if this clock is wrong, and loading one needs file descriptors.
+        """
+        try:
+            yield
+        except (BadFormat, OSError) as error:
+            if str(error) != self._trouble:
+                _log.warning("cannot use a certificate or key from the master: %s", error)
+            self._trouble = str(error)

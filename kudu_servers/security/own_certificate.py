@@ -1,0 +1,141 @@
+"""A server's key and certificate as TLS contexts: from the operator's files, or generated and signed by a master.
+
+O1  A key that the server has generated never reaches a disk.
+O2  Only certificates of the masters' CA identify a user. An operator's CA may sign anything, for any purpose.
+O3  A new signed certificate is requested when half of the current one's lifetime has passed.
+O4  An expired certificate is not presented: peers would reject it, even the master that could sign a new one.
+"""
+from __future__ import annotations
+
+import math
+import socket
+import ssl
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from cryptography import x509
+from cryptography.hazmat.primitives import serialization
+
+from kudu_servers.security import certificates, keys
+from kudu_servers.security.options import SecurityOptions
+from kudu_servers.security.secrets import password_from, read_file
+from kudu_storage.errors import BadFormat, BadFrame, InvalidArgument
+from kudu_storage.fs.files.memory_file import create_memory_file
+from kudu_storage.rpc.negotiation import Identity, ServerTls, TlsSession
+from kudu_storage.rpc.negotiation.certificates import end_point_binding
+from kudu_storage.rpc.negotiation.tls import client_context
+
+
+class OwnCertificate:
+    """A server's certificate. The constructor blocks, and raises InvalidArgument or BadFormat.
+
+    Attributes:
+        tls: The TLS settings for incoming connections.
+        calling: The context for outgoing connections, or None until a master has signed the certificate.
+        external_cas: The certificates of --rpc_ca_certificate_file, in DER.
+    """
+
+    def __init__(self, options: SecurityOptions, identity: Identity) -> None:
+        self._options = options
+        self.calling: ssl.SSLContext | None = None
+        self.external_cas: tuple[bytes, ...] = ()
+        self._request, self._renew_at, self._expires_at = b"", math.inf, math.inf
+        try:
+            self.tls = self._of_files() if options.rpc_certificate_file else self._made(identity)
+            _try_out(self.tls, self.external_cas or None)
+        except (ssl.SSLError, BadFrame) as error:
+            raise InvalidArgument(f"no client could complete a TLS handshake with this server: {error}",
+                                  advice="a valid certificate with its key and its CA, and --rpc_tls_ciphers that fit "
+                                         "the key") from None
+
+    def _made(self, identity: Identity) -> ServerTls:
+        key, host = certificates.server_key(self._options.ipki_server_key_size), socket.gethostname()
+        self._key_pem = key.private_bytes(keys.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+        self._password = b""
+        self._request, self._renew_at = certificates.signing_request(key, identity, host), 0.0
+        certificate = certificates.self_signed(key, identity, host)
+        self._self_signed = ServerTls(certificate.public_bytes(keys.DER), self._context([certificate]))
+        return self._self_signed
+
+    def _of_files(self) -> ServerTls:
+        options = self._options
+        self._key_pem = read_file("rpc_private_key_file", options.rpc_private_key_file,
+                                  private=not options.allow_world_readable_credentials)
+        self._password = password_from("rpc_private_key_password_cmd", options.rpc_private_key_password_cmd)
+        chain = _certificates_in("rpc_certificate_file", options.rpc_certificate_file)
+        self.external_cas = tuple(each.public_bytes(keys.DER) for each in
+                                  _certificates_in("rpc_ca_certificate_file", options.rpc_ca_certificate_file))
+        if options.keytab_file:
+            # Kerberos channel bindings do not support every algorithm.
+            end_point_binding(chain[0].public_bytes(keys.DER))
+        return ServerTls(chain[0].public_bytes(keys.DER), self._context(chain), is_signed=True)
+
+    @property
+    def request(self) -> bytes:
+        """The CSR for a master; empty while none is due."""
+        return self._request if time.time() >= self._renew_at else b""
+
+    def adopt(self, signed: bytes, cas: Sequence[bytes]) -> None:
+        """Adopt the certificate that a master signed for `request`. Raises BadFormat, and then changes nothing."""
+        with keys.reading("the certificate that the master has signed"):
+            chain = [x509.load_der_x509_certificate(signed)]
+            try:
+                tls = ServerTls(signed, self._context(chain), True, self._context(chain, cas))
+                calling = self._context(chain, cas, is_server=False)
+                _try_out(tls, tuple(cas))
+            except ssl.SSLError as error:
+                raise BadFormat(str(error)) from None
+        self.tls, self.calling = tls, calling
+        # A certificate is valid no longer than its CA.
+        ca_expires_at = max(x509.load_der_x509_certificate(ca).not_valid_after_utc for ca in cas)
+        self._expires_at = min(chain[0].not_valid_after_utc, ca_expires_at).timestamp()
+        self._renew_at = (time.time() + self._expires_at) / 2
+
+    def drop_if_expired(self) -> bool:
+        """Return to the self-signed certificate if the signed one has expired (O4). Returns whether it had."""
+        if time.time() < self._expires_at:
+            return False
+        self.tls, self.calling, self._renew_at, self._expires_at = self._self_signed, None, 0.0, math.inf
+        return True
+
+    def _context(self, chain: Sequence[x509.Certificate], trusted: Sequence[bytes] | None = None, *,
+                 is_server: bool = True) -> ssl.SSLContext:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE if trusted is None else ssl.CERT_REQUIRED
+        context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
+        if is_server:
+            context.num_tickets = 0
+        versions = self._options.tls_versions
+        context.minimum_version, context.maximum_version = ssl.TLSVersion[versions[0]], ssl.TLSVersion[versions[-1]]
+        context.set_ciphers(self._options.rpc_tls_ciphers)
+        for certificate in trusted or ():
+            context.load_verify_locations(cadata=certificate)
+        with _in_memory(b"".join(each.public_bytes(keys.PEM) for each in chain)) as chain_path, \
+                _in_memory(self._key_pem) as key_path:
+            context.load_cert_chain(chain_path, key_path, self._password)
+        return context
+
+
+@contextmanager
+def _in_memory(data: bytes) -> Iterator[str]:
+    """Yield the path of an in-memory file with these bytes, because `ssl` loads keys only from paths (O1)."""
+    with open(create_memory_file("tls"), "wb") as file:
+        file.write(data)
+        file.flush()
+        yield f"/proc/self/fd/{file.fileno()}"
+
+
+def _certificates_in(flag: str, path: str) -> list[x509.Certificate]:
+    data = read_file(flag, path)
+    with keys.reading(f"--{flag}={path}"):
+        return x509.load_pem_x509_certificates(data)
+
+
+def _try_out(tls: ServerTls, trusted: tuple[bytes, ...] | None) -> None:
+    """Check the chain, dates, key and ciphers as a client would, with an in-memory handshake. Raises ssl.SSLError."""
+    client, server = TlsSession(client_context(trusted)), TlsSession(tls.context, server_side=True)
+    said = client.shake_hands()
+    while said:
+        said = client.shake_hands(server.shake_hands(said))

@@ -1,0 +1,40 @@
+"""Tablet copy between servers, ours or Apache Kudu's: both sides of Kudu's TabletCopyService (docs/tablet_copy.md).
+
+    ports     the protocols through which a copy uses the disk             pure
+    wire      converts and validates files, chunks and errors              pure
+    service   the source: sessions, and chunks of files
+    remote    RPCs to a source, with retries
+    client    downloads from a remote source into a server's directories
+    local     copies from one stopped server's directories into another's
+    copier    runs the copies that others request (StartTabletCopy)
+    command   `kudu-storage local_replica copy_from_remote` and `copy_from_local`
+
+kudu_storage.rpc owns the sockets, and kudu_storage.copies the files. Public names are imported on first use, because
+the command's help needs none of them.
+"""
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from kudu_servers.tablet_copy.client import CopyOptions, CopyProgress, CopyReport, copy_tablet
+    from kudu_servers.tablet_copy.copier import FolderCopier
+    from kudu_servers.tablet_copy.service import SourceOptions, TabletCopyService
+
+__all__ = ["CopyOptions", "CopyProgress", "CopyReport", "FolderCopier", "SourceOptions", "TabletCopyService",
+           "copy_tablet"]
+
+_MODULES = {"FolderCopier": "copier", "SourceOptions": "service", "TabletCopyService": "service"}     # others: client
+
+
+def __getattr__(name: str) -> Any:
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    import importlib
+
+    return getattr(importlib.import_module(f"{__name__}.{_MODULES.get(name, 'client')}"), name)
+
+
+def __dir__() -> list[str]:
+    """List the public names, whether or not they are imported yet."""
+    return list(__all__)

@@ -1,0 +1,263 @@
+"""One replica of a tablet server: its state, and the steps between states. The manager decides when to take a step.
+
+    INITIALIZED --open--> BOOTSTRAPPING --> RUNNING --stop--> STOPPING --remove--> STOPPED (tombstoned; it votes)
+                               └─────fail─────┴──> FAILED --stop, remove──────────────┘
+                                                     └─open, after a transient failure─> BOOTSTRAPPING
+
+L1  The consensus metadata has one writer at a time: the tablet, the tombstoned voter, or a step after stop().
+L2  An error during bootstrap fails this replica and no other.
+Runs on one loop's thread; an executor does the file I/O.
+"""
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Executor
+from dataclasses import dataclass
+from enum import IntEnum
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from consensus.raft.inputs import LimitAppends, Quiesce
+from consensus.raft.status import Status
+from consensus.replica.tombstone import Tombstone
+from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from consensus.transport.ports import TabletCopier
+from kudu_servers.base.generic import printable
+from kudu_servers.tablet_manager.backoff import Backoff
+from kudu_servers.tablet_manager.files import ReplicaFiles, Stored
+from kudu_servers.tablet_replica.bootstrap import open_tablet
+from kudu_servers.tablet_replica.replicated import ReplicatedTablet
+from kudu_servers.tablet_replica.shared import Shared
+from kudu_storage.common.limits import MIB
+from kudu_storage.common.opid import OpId
+from kudu_storage.errors import KuduStorageError, NoSpace
+from kudu_storage.fs.superblock import READY
+
+# Bytes that a follower may still append on a nearly full disk: enough for writes in flight and schema changes.
+_ALLOWANCE_BYTES: Final = MIB
+_log = logging.getLogger(__name__)
+_T = TypeVar("_T")
+
+
+class State(IntEnum):
+    """TabletStatePB."""
+
+    BOOTSTRAPPING = 0
+    RUNNING = 1
+    FAILED = 2
+    STOPPING = 3
+    INITIALIZED = 5
+    STOPPED = 7
+
+
+@dataclass(slots=True)
+class Host:
+    """The parts of a server that its replicas use.
+
+    `on_change` reports a tablet to the masters. `release` detaches a tablet's scanners, and ends the tablet copies that
+    it is the source of.
+    """
+
+    shared: Shared
+    files: ReplicaFiles
+    executor: Executor
+    copier: TabletCopier
+    on_change: Callable[[str], None]
+    release: Callable[[str], Awaitable[None]]
+    quiescing: bool = False
+    awaits_master: bool = False     # tserver/relocation.M1
+
+    def require_space(self) -> None:
+        """Raises NoSpace while a disk is down to its reserve."""
+        if self.shared.space_shortage is not None:
+            raise NoSpace(self.shared.space_shortage, advice="free some space, drop data, or lower the reserve")
+
+    def holds_back(self, tablet: ReplicatedTablet) -> bool:
+        """Whether the replica must start no election yet. One without peers can disturb no other."""
+        return self.awaits_master and len(tablet.member.raft.state.configs.active.peers) > 1
+
+    def limit_appends(self, tablet: ReplicatedTablet) -> None:
+        """Tell a running replica whether a disk is down to its reserve."""
+        tablet.member.driver.feed(LimitAppends(None if self.shared.space_shortage is None else _ALLOWANCE_BYTES))
+
+    async def in_executor(self, function: Callable[..., _T], *arguments: Any) -> _T:
+        """Run a function in a dedicated executor, so that votes in the loop's own do not wait behind a bootstrap."""
+        return await asyncio.get_running_loop().run_in_executor(self.executor, function, *arguments)
+
+
+class Replica:
+    """One replica. `tablet` is set while it runs, `stored` is its metadata as last read from disk, and `transition`
+    names the transition in progress."""
+
+    def __init__(self, host: Host, tablet_id: str, stored: Stored,
+                 on_failure: Callable[[Replica, BaseException], None]) -> None:
+        self.tablet_id, self.stored = tablet_id, stored
+        self.state, self.text = State.INITIALIZED, "Waiting to be opened"
+        self.tablet: ReplicatedTablet | None = None
+        self.failure: BaseException | None = None
+        self.transition: str | None = None
+        self.sizes = (0, 0)         # bytes on disk and live rows, as last measured
+        self.backoff, self.copy_backoff = Backoff(), Backoff()
+        self._host, self._on_failure = host, on_failure
+        self._closed_at: OpId | None = None
+        self._closing: asyncio.Task[None] | None = None
+        self._voter: Tombstone | None = None
+
+    def __str__(self) -> str:
+        superblock = self.superblock
+        return f"tablet {self.tablet_id}" + ("" if superblock is None else f" of {printable(superblock.table_name)!r}")
+
+    # -- status --------------------------------------------------------------------------------------------------------
+    @property
+    def superblock(self) -> Any:
+        """The TabletSuperBlockPB, or None if there is no readable one."""
+        return self.stored.superblock if self.tablet is None else self.tablet.superblock
+
+    def status(self) -> Status | None:
+        return None if self.tablet is None else self.tablet.status()
+
+    @property
+    def last(self) -> OpId | None:
+        """The last logged OpId, or None if it is unknown."""
+        status = self.status()
+        return status.last if status is not None else self.stored.last or self._closed_at
+
+    @property
+    def config_index(self) -> int:
+        """The opid_index of the committed config."""
+        status, consensus = self.status(), self.stored.consensus
+        if status is not None:
+            return status.committed_config.opid_index
+        return -1 if consensus is None else int(consensus.committed_config.opid_index)
+
+    def refusal(self) -> TabletRefusal:
+        """Return the error for a replica that is not running. TABLET_NOT_FOUND makes a leader start a tablet copy, and
+        TABLET_FAILED has the replica evicted."""
+        text = f"Tablet not RUNNING: {self.state.name}"
+        if self.state is State.FAILED:
+            return TabletRefusal(TabletError.TABLET_FAILED, AppStatus.ILLEGAL_STATE, f"{text}: {self.text}")
+        code = TabletError.TABLET_NOT_FOUND if self.state is State.STOPPED else TabletError.TABLET_NOT_RUNNING
+        return TabletRefusal(code, AppStatus.ILLEGAL_STATE, text)
+
+    def enter(self, state: State, text: str) -> None:
+        self.state, self.text = state, printable(text)
+        if state is not State.FAILED:
+            self.failure = None
+        self._host.on_change(self.tablet_id)
+
+    # -- running -------------------------------------------------------------------------------------------------------
+    async def open(self) -> None:
+        """Bootstrap and start the replica. An error is not raised, but fails the replica (L2)."""
+        if self.state is not State.FAILED:      # a failed attempt to reopen it must not forget where its log ends
+            self._closed_at = None
+        if self.stored.log_bytes is not None:
+            _log.info("%s: starting bootstrap, with %.1f MiB of WAL to replay", self, self.stored.log_bytes / MIB)
+        self.enter(State.BOOTSTRAPPING, "Bootstrapping: replaying the WAL")
+        try:
+            if self.stored.error is not None:
+                raise self.stored.error
+            tablet = await self._started()
+        except Exception as error:
+            self.fail(error)
+            return
+        self.tablet = tablet
+        self.enter(State.RUNNING, "Running")
+        self._changed(tablet)
+
+    async def _started(self) -> ReplicatedTablet:
+        host = self._host
+        opened = await host.in_executor(open_tablet, host.shared, self.tablet_id)
+        try:
+            tablet = ReplicatedTablet(host.shared, opened, copier=host.copier, on_change=self._changed)
+        except BaseException:
+            await host.in_executor(opened.close)
+            raise
+        try:
+            self.sizes = await host.in_executor(tablet.sizes)
+            self._closed_at = None
+            await tablet.start()
+        except BaseException:
+            await tablet.close()
+            raise
+        if (host.quiescing or host.holds_back(tablet)) and tablet.failure is None:
+            tablet.member.driver.feed(Quiesce(True))
+        if host.shared.space_shortage is not None and tablet.failure is None:
+            host.limit_appends(tablet)
+        return tablet
+
+    def _changed(self, tablet: ReplicatedTablet) -> None:
+        if tablet is self.tablet and tablet.failure is not None:
+            self.fail(tablet.failure)
+        elif tablet is self.tablet:
+            self._host.on_change(self.tablet_id)
+
+    def fail(self, error: BaseException) -> None:
+        """Mark the replica as failed. Its files stay until it is reopened or a master deletes it."""
+        if self.tablet is None:     # one that runs has logged its failure itself
+            is_bug = not isinstance(error, (KuduStorageError, OSError))
+            _log.error("%s has failed: %s", self, error, exc_info=error if is_bug else None)
+        self._begin_closing()
+        self.failure = error
+        self.enter(State.FAILED, f"{type(error).__name__}: {error}")
+        self._on_failure(self, error)
+
+    # -- stopping ------------------------------------------------------------------------------------------------------
+    async def stop(self) -> None:
+        """Stop the replica, and wait until nothing uses its files (L1)."""
+        if self.tablet is not None:
+            self._begin_closing()
+            self.enter(State.STOPPING, "Stopping")
+        if self._closing is not None:
+            await asyncio.shield(self._closing)
+        voter, self._voter = self._voter, None
+        if voter is not None:
+            await voter.close()
+
+    def _begin_closing(self) -> None:
+        tablet, self.tablet = self.tablet, None
+        if tablet is not None:
+            self.stored.superblock = tablet.superblock
+            self._closing = asyncio.create_task(self._close(tablet))
+
+    async def _close(self, tablet: ReplicatedTablet) -> None:
+        try:
+            try:
+                await self._host.release(self.tablet_id)
+            finally:
+                self._closed_at = await tablet.close()
+        except (KuduStorageError, OSError) as error:
+            _log.warning("%s did not shut down cleanly: %s", self, error)
+        finally:
+            self._closing = None
+
+    async def reload(self) -> None:
+        """Read its metadata again."""
+        self.stored = await self._host.in_executor(self._host.files.read, self.tablet_id)
+
+    async def remove(self, state: str, *, frees_space: bool = False) -> None:
+        """Delete the replica's data, after stop(). ReplicaFiles.remove explains `frees_space`. Raises DiskError."""
+        _log.info("%s: Deleting tablet data with delete state %s", self, state)
+        try:
+            await self._host.in_executor(partial(self._host.files.remove, self.tablet_id, state, self.last,
+                                           frees_space=frees_space))
+            self.sizes = (0, 0)
+            _log.info("%s: its data was successfully deleted", self)
+        finally:
+            await self.reload()
+
+    async def become_tombstone(self, text: str) -> None:
+        """Enter the state of a replica without data, which votes and waits for a tablet copy."""
+        self.enter(State.STOPPED, text)
+        await self.vote()
+
+    async def vote(self) -> None:
+        """Start responding to vote requests, if the replica has consensus metadata but no data."""
+        stored, host = self.stored, self._host
+        if self._voter is not None or stored.consensus is None or stored.data_state in (None, READY):
+            return
+        self._voter = Tombstone(host.shared.endpoint, self.tablet_id, host.files.consensus_path(self.tablet_id),
+                                stored.last, host.shared.clock, host.shared.disk, host.copier,
+                                copying=self.state is not State.STOPPED)
+        await self._voter.start()

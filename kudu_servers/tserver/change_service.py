@@ -1,0 +1,109 @@
+"""ChangeService, which wakes a waiting change stream and tells it which tablets it need not scan.
+
+The RPC is described in kudu_storage/protos/kudu_storage/changes.proto.
+
+ H1  A tablet is reported as unchanged up to `until` only after the wait that a scan at `until` would make. Where a scan
+     would fail, it is reported as unknown, so that the client scans and gets that error.
+ H2  A waiting RPC holds no thread and no rows, and ends after WAIT_S_MAX.
+May not touch: files. Runs on the event loop.
+"""
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import ExitStack, suppress
+from functools import partial
+from typing import Final
+
+from consensus.transport.codes import TabletRefusal
+from kudu_servers.tablet_replica.replicated import ReplicatedTablet
+from kudu_servers.tserver.authorization import TableAccess
+from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage.common.hybrid_time import TIMESTAMP_MAX
+from kudu_storage.common.limits import KIB
+from kudu_storage.protos import pb
+from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.rpc.services import CallRefused, Request, Service, parse_message
+
+SERVICE: Final = "kudu_storage.ChangeService"
+WAIT_S_MAX: Final = 10.0
+TABLETS_MAX: Final = 10_000         # of one request
+WATCHED_MAX: Final = 200_000        # tablets of all requests in progress
+_UNKNOWN: Final = TIMESTAMP_MAX
+
+
+class ChangeService:
+    """`running` returns the running tablet with an ID, or raises TabletRefusal."""
+
+    def __init__(self, running: Callable[[str], ReplicatedTablet], clock: HybridClock) -> None:
+        self._running, self._clock = running, clock
+        self._watched_count = 0
+
+    def service(self, access: TableAccess | None) -> Service:
+        """Return the service. `access` checks its clients' authorization tokens."""
+        return Service(SERVICE, {"WatchTablets": partial(self._on_watch, access)})
+
+    def _on_watch(self, access: TableAccess | None, request: Request) -> Awaitable[bytes]:
+        asked = parse_message(pb.WatchTabletsRequestPB, request)
+        if not 0 < len(asked.tablet_ids) <= TABLETS_MAX:
+            raise CallRefused(f"Invalid argument: a request must name 1 to {TABLETS_MAX} tablets, not "
+                              f"{len(asked.tablet_ids)}", code=RpcCode.ERROR_INVALID_REQUEST)
+        tablets = [self._find(tablet_id) for tablet_id in asked.tablet_ids]
+        if access is not None:
+            access.check_watch(request, asked, [tablet for tablet in tablets if tablet is not None])
+        return self._watch(asked, tablets)
+
+    def _find(self, tablet_id: bytes) -> ReplicatedTablet | None:
+        try:
+            return self._running(tablet_id[:KIB].decode(errors="replace"))
+        except TabletRefusal:
+            return None
+
+    async def _watch(self, asked: pb.WatchTabletsRequestPB, tablets: Sequence[ReplicatedTablet | None]) -> bytes:
+        if self._watched_count + len(tablets) > WATCHED_MAX:
+            raise CallRefused(f"Service unavailable: change streams are already watching {self._watched_count} tablets",
+                              code=RpcCode.ERROR_SERVER_TOO_BUSY)
+        wait_s = min(asked.wait_ms / 1000, WAIT_S_MAX)
+        self._watched_count += len(tablets)
+        try:
+            if asked.HasField("until"):
+                last_changes = await self._last_changes_until(tablets, asked.since, asked.until, wait_s)
+            else:
+                await _any_change(tablets, asked.since, wait_s)
+                last_changes = [_last_change(tablet) for tablet in tablets]
+        finally:
+            self._watched_count -= len(tablets)
+        return pb.WatchTabletsResponsePB(last_changes=last_changes, timestamp=self._clock.timestamp()
+                                         ).SerializeToString()
+
+    async def _last_changes_until(self, tablets: Sequence[ReplicatedTablet | None], since: int, until: int,
+                                  wait_s: float) -> list[int]:
+        if not any(tablets) or not self._clock.believes(until):     # without a tablet, no token was checked
+            return [_UNKNOWN] * len(tablets)
+        self._clock.observe(until)
+        self._clock.timestamp()         # the safe time that a leader now declares is then after `until`
+        await asyncio.gather(*(_until_clean(tablet, until, wait_s) for tablet in dict.fromkeys(tablets)
+                               if tablet is not None and _last_change(tablet) < since and tablet.clean_time < until))
+        return [_last_change(tablet) if tablet is not None and tablet.clean_time >= until
+                and since >= tablet.rows.ancient_history_mark else _UNKNOWN for tablet in tablets]      # H1
+
+
+def _last_change(tablet: ReplicatedTablet | None) -> int:
+    return _UNKNOWN if tablet is None or tablet.has_ended else tablet.rows.applied_timestamp
+
+
+async def _until_clean(tablet: ReplicatedTablet, timestamp: int, wait_s: float) -> None:
+    with suppress(TabletRefusal):
+        await tablet.until_clean(timestamp, wait_s)
+
+
+async def _any_change(tablets: Sequence[ReplicatedTablet | None], since: int, wait_s: float) -> None:
+    """Wait until one of the tablets has applied an operation at or after `since`, or has stopped."""
+    if any(_last_change(tablet) >= since for tablet in tablets):
+        return
+    changed: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+    with ExitStack() as watches:
+        for tablet in dict.fromkeys(tablets):
+            assert tablet is not None
+            watches.enter_context(tablet.watching(since, changed))
+        await asyncio.wait((changed,), timeout=wait_s)

@@ -1,0 +1,97 @@
+"""Keeps a tablet server whose clock is ahead from assigning timestamps in the future.
+
+Such timestamps cannot be taken back. The peers of a replicated tablet reject them, but a tablet with one replica has no
+peers: its log would keep them after the clock is corrected, and clients would propagate them to servers that reject
+them. So the server compares its clock with the masters' before it opens a replica, and repeatedly while its hybrid
+clock is held back (hybrid_clock.H7). If no master responds in time, it trusts its own clock until it first registers.
+
+May not touch: files. Runs on the event loop.
+"""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Sequence
+from typing import Final
+
+from consensus.transport.identity import GENERIC
+from kudu_servers.base.generic import CLOCK_SERVICE
+from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage.common.hybrid_time import to_micros
+from kudu_storage.errors import RemoteError, RpcError
+from kudu_storage.protos import pb
+from kudu_storage.rpc.channel import Channel
+from kudu_storage.rpc.core.framing import Method
+from kudu_storage.rpc.options import ConnectionOptions
+
+_TIMEOUT_S: Final = 2.0
+_INTERVAL_S: Final = 1.0
+_MASTERS_START_S: Final = 5.0       # when a whole cluster starts, a master may listen this much later
+_RETRY_S: Final = 0.1
+_log = logging.getLogger(__name__)
+
+
+class ClockCheck:
+    def __init__(self, clock: HybridClock, masters: Sequence[tuple[str, int]], options: ConnectionOptions) -> None:
+        self._clock, self._masters, self._options = clock, masters, options
+        self._has_compared = False
+
+    async def compare_at_start(self, *, has_sole_voter: bool) -> None:
+        """Wait for a master if there is a tablet with one replica, and time seems to have passed since the last run."""
+        loop = asyncio.get_running_loop()
+        must_wait = self._masters and has_sole_voter and self._clock.is_ahead_of(to_micros(self._clock.latest))
+        deadline = loop.time() + (_MASTERS_START_S if must_wait else 0)
+        while not await self._compare() and loop.time() < deadline:
+            await asyncio.sleep(_RETRY_S)
+        if must_wait and not self._has_compared:
+            _log.warning("no master has responded, so this server trusts its own clock; if it is ahead, writes to "
+                         "single-replica tablets will be stored with future timestamps")
+
+    async def compare_before_registering(self) -> None:
+        """Make up for a comparison that failed at the start, before a master places tablets on this server."""
+        if not self._has_compared:
+            await self._compare()
+
+    async def _compare(self) -> bool:
+        """Hold the clock back if it is ahead of that of every master that responds. Returns whether any did."""
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        asking = [asyncio.create_task(self._time_us(master)) for master in self._masters]
+        latest_us = 0
+        try:
+            for response in asyncio.as_completed(asking):
+                latest_us = max(latest_us, await response)
+                if latest_us and not self._clock.is_ahead_of(latest_us):
+                    break       # one master that agrees is enough
+        finally:
+            for task in asking:
+                task.cancel()
+            await asyncio.gather(*asking, return_exceptions=True)
+        if latest_us:
+            self._has_compared = True
+            # The time that the responses took counts in favor of this server's clock.
+            self._clock.hold_back(latest_us + int((loop.time() - began) * 1e6))
+        return bool(latest_us)
+
+    async def run(self) -> None:
+        """Compare the clocks again while this one is held back, until cancelled."""
+        while True:
+            await asyncio.sleep(_INTERVAL_S)
+            if self._clock.is_held_back():
+                await self._compare()
+
+    async def _time_us(self, master: tuple[str, int]) -> int:
+        """Return the master's time in microseconds since 1970, or 0 if the request fails."""
+        channel = Channel(*master, self._options)
+        try:
+            async with asyncio.timeout(_TIMEOUT_S):
+                for service in (CLOCK_SERVICE, GENERIC):        # Kudu's masters have only the second
+                    with contextlib.suppress(RemoteError):
+                        reply = await channel.call(Method(service, "ServerClock"), b"", timeout_s=_TIMEOUT_S)
+                        return to_micros(pb.ServerClockResponsePB.FromString(reply.message).timestamp)
+        except (RpcError, TimeoutError):
+            pass
+        finally:
+            await channel.close()
+        return 0

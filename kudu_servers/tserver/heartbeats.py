@@ -1,0 +1,151 @@
+"""Heartbeats to one master, which show that this server is alive and report changes of its replicas.
+
+ H1  A change is sent at once. Changes that happen meanwhile are sent together in the next heartbeat.
+ H2  A full report is sent after any failure, when the master asks for one, when that master has become the leader, and
+     every half hour. So no change is lost, and the master gets the tombstones of dropped tables deleted.
+ H3  Each master has its own task, so one that hangs delays no other.
+May not touch: files. Runs on the event loop.
+"""
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Any, Final
+
+from consensus.transport.addresses import join_address
+from consensus.transport.codes import AppStatus
+from consensus.transport.extras import mark_lacking_space, put_cursor
+from consensus.transport.vitals import put_vitals
+from kudu_servers.base.server import ServerBase
+from kudu_servers.tserver.clock_check import ClockCheck
+from kudu_servers.tserver.relocation import Relocation
+from kudu_servers.tserver.reports import Reports
+from kudu_servers.tserver.vitals import VitalsMonitor
+from kudu_storage.errors import KuduStorageError
+from kudu_storage.protos import pb
+from kudu_storage.rpc.channel import Channel
+from kudu_storage.rpc.proxy import CallOptions, Proxy
+
+_SERVICE: Final = "kudu.master.MasterService"
+_REPLICA_MANAGEMENT: Final = 4      # of MasterFeatures
+_FULL_EVERY_S: Final = 1800.0
+_PAUSE_S: Final = 0.02              # minimum between heartbeats; doubles with each failure, up to the interval
+_log = logging.getLogger(__name__)
+
+
+class Heartbeater:
+    """Sends heartbeats to one master. It sets `joined` once that master is the leader and has accepted a full report.
+    """
+
+    def __init__(self, master: tuple[str, int], base: ServerBase, reports: Reports, joined: asyncio.Event,
+                 clock_check: ClockCheck, vitals: VitalsMonitor, relocation: Relocation) -> None:
+        self._address, self._base, self._reports, self._joined = join_address(*master), base, reports, joined
+        self._clock_check, self._vitals, self._relocation = clock_check, vitals, relocation
+        self._channel = Channel(*master, base.endpoint.peers.options)
+        self._loop = asyncio.get_running_loop()
+        self._changed: set[str] = set()
+        self._due = asyncio.Event()
+        self._sequence = 0
+        self._trouble: str | None = None
+        self._is_registered = self._leads = False
+        self._full_at = 0.0         # when the next full report is due
+        self._task = asyncio.create_task(self._run())
+
+    def changed(self, tablet_id: str) -> None:
+        self._changed.add(tablet_id)
+        self._due.set()
+
+    def standing(self) -> dict[str, Any]:
+        """Return this master's row for the overview page."""
+        return {"address": self._address, "registered": self._is_registered,
+                "leads": self._is_registered and self._leads, "error": self._trouble}
+
+    async def close(self) -> None:
+        self._task.cancel()
+        await asyncio.wait([self._task])
+        await self._channel.close()
+
+    async def _run(self) -> None:
+        pause_s, said = _PAUSE_S, None
+        while not self._relocation.is_duplicate:
+            self._due.clear()
+            try:
+                trouble = await self._beat()
+            except Exception as error:      # even a bug: without heartbeats the server would be presumed dead
+                trouble = str(error)
+                if not isinstance(error, KuduStorageError) and trouble != said:
+                    _log.exception("failed to build a heartbeat to the master")
+            interval_s = self._base.flags["heartbeat_interval_ms"] / 1000
+            pause_s = _PAUSE_S if trouble is None else min(2 * pause_s, interval_s)
+            if trouble is not None:
+                self._is_registered, self._full_at = False, 0.0
+                if trouble != said:
+                    _log.warning("failed to heartbeat to master %s: %s%s", self._address, trouble, _hint(trouble))
+            said = self._trouble = trouble
+            earliest_s = self._loop.time() + pause_s
+            if self._is_registered and self._full_at:
+                timer = self._loop.call_later(interval_s, self._due.set)
+                try:
+                    await self._due.wait()
+                finally:
+                    timer.cancel()
+            if (left_s := earliest_s - self._loop.time()) > 0:
+                await asyncio.sleep(left_s)
+
+    async def _beat(self) -> str | None:
+        """Send one heartbeat. Returns the master's error message if it rejects the heartbeat, otherwise None."""
+        self._base.keyring.drop_expired_certificate()
+        proxy = Proxy(self._channel, _SERVICE)
+        if not self._is_registered:
+            await proxy.call("Ping")        # no full report is made for a master that is down
+            await self._clock_check.compare_before_registering()
+        is_full = self._full_at <= self._loop.time()
+        options = CallOptions(timeout_s=self._base.flags["heartbeat_rpc_timeout_ms"] / 1000,
+                              required_flags=() if self._is_registered else (_REPLICA_MANAGEMENT,))
+        cursor = self._relocation.cursor
+        reply = await proxy.call("TSHeartbeat", self._request(is_full), options)
+        response: pb.TSHeartbeatResponsePB = reply.message
+        if response.HasField("error"):
+            if response.error.status.code == AppStatus.ALREADY_PRESENT:
+                await self._relocation.rejected_as_duplicate(str(response.error.status.message))
+            return str(response.error.status.message)
+        self._base.keyring.take_heartbeat(response)
+        if response.leader_master and not response.needs_reregister:
+            await self._relocation.accepted(cursor, response)
+        if not self._is_registered and not response.needs_reregister:
+            _log.info("registered with master %s", self._address)
+        self._is_registered = not response.needs_reregister
+        if response.needs_full_tablet_report or (response.leader_master and not self._leads and not is_full):
+            self._full_at = 0.0
+        elif is_full:
+            self._full_at = self._loop.time() + _FULL_EVERY_S
+            if response.leader_master:
+                self._joined.set()
+        self._leads = response.leader_master
+        return None
+
+    def _request(self, is_full: bool) -> pb.TSHeartbeatRequestPB:
+        request = pb.TSHeartbeatRequestPB()
+        self._base.keyring.fill_heartbeat(request)
+        request.common.ts_instance.CopyFrom(self._base.status().node_instance)
+        if not self._is_registered:
+            request.registration.CopyFrom(self._base.registration())
+            management = request.replica_management_info
+            management.replacement_scheme = management.PREPARE_REPLACEMENT_BEFORE_EVICTION
+        put_cursor(request, self._relocation.cursor)
+        if self._base.space.shortage is not None:
+            mark_lacking_space(request)
+        put_vitals(request, self._vitals.latest)
+        changed, self._changed = self._changed, set()
+        self._reports.fill_heartbeat(request, None if is_full else changed)
+        self._sequence = request.tablet_report.sequence_number = (self._sequence + 1) % (1 << 31)
+        return request
+
+
+def _hint(trouble: str) -> str:
+    """Return advice for the operator, or "". It matches the text, because these two errors have no code."""
+    if "unauthorized access" in trouble:
+        return "; try: run this server as the user that the master runs as"
+    if "different host/port" in trouble:
+        return "; try: the address that this server had before, since that master cannot follow it to another"
+    return ""

@@ -1,0 +1,150 @@
+"""Validates a NewScanRequestPB, picks its timestamp and opens the scan. Reads no file and never waits.
+
+The checks are in Kudu's order (tserver/tablet_service.cc), so a request with two mistakes gets the same code.
+"""
+from __future__ import annotations
+
+from typing import Final
+
+from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from kudu_servers.tserver.scans.ports import Readable
+from kudu_servers.tserver.scans.projections import asked_columns
+from kudu_servers.tserver.scans.refusals import bad_spec, invalid
+from kudu_servers.tserver.scans.selections import VALUE_BYTES, selection_of
+from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
+from kudu_storage.common.limits import KIB
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.protos import pb
+from kudu_storage.tablet.scans.served_scan import Batch, Form, ReadPoint, Selection, ServedScan, only_batch
+from kudu_storage.tablet.scans.tablet_scan import max_height
+
+READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = 1, 2, 3       # kudu.ReadMode
+UNORDERED, ORDERED = 1, 2                                       # kudu.OrderMode
+PADDED, COLUMNAR = 1, 2                                         # kudu.tserver.RowFormatFlags
+_ANCIENT: Final = "is earlier than the ancient history mark"    # backup tools look for these words
+# What a scan holds of each column of a rowset: a block of its file, and its cells in a batch.
+_COLUMN_BYTES: Final = 192 * KIB
+_STRINGS_BYTES: Final = 1024 * KIB      # of all columns in a batch
+
+
+class NewScan:
+    """A validated scan. All methods raise TabletRefusal. `key` is key_of() for the tablet's current schema."""
+
+    def __init__(self, message: pb.NewScanRequestPB, tablet: Readable, is_checksum: bool,
+                 key: bytes | None = None) -> None:
+        self._message = message
+        self.tablet = tablet
+        self._columns = asked_columns(message.projected_columns)
+        self._ordered = message.order_mode == ORDERED
+        if message.order_mode != UNORDERED and not (self._ordered and message.read_mode == READ_AT_SNAPSHOT):
+            raise bad_spec("a scan must be UNORDERED, or ORDERED with the read mode READ_AT_SNAPSHOT")
+        view = tablet.rows.view
+        self._layout = view.layout
+        self._selection = (selection_of(message, view, ordered=self._ordered) if key is None
+                           else Selection((), key, key + b"\0", None, [key]))
+        self._form: Form = "checksum" if is_checksum else _form_of(message.row_format_flags)
+        self._since: int | None = message.snap_start_timestamp if message.HasField("snap_start_timestamp") else None
+
+    @property
+    def values_bytes(self) -> int:
+        """The memory that the scan's predicate values and keys use, beyond their size in the request."""
+        predicates, keys = self._selection.predicates, self._selection.keys or ()
+        return VALUE_BYTES * (sum([len(predicate.cells) for predicate in predicates]) + len(keys)) + sum(map(len, keys))
+
+    def expected_bytes(self, batch_bytes: int) -> int:
+        """Estimate the memory that the scan will hold. A scan of a list of keys holds none between its batches."""
+        selection, view = self._selection, self.tablet.rows.view
+        if selection.keys is not None:
+            return 0
+        rowset_count = min(len(view.flushed), 1)
+        if self._ordered:       # the merge reads all rowsets that overlap at a key
+            rowset_count = max_height(view.rowsets, selection.lower, selection.upper)
+        columns_bytes = (len(self._columns.messages) + len(selection.predicates)) * _COLUMN_BYTES
+        strings_bytes = _STRINGS_BYTES if self._columns.has_strings else 0
+        return 2 * batch_bytes + strings_bytes + rowset_count * (columns_bytes + strings_bytes)
+
+    def pick_timestamp(self, clock: HybridClock) -> int | None:
+        """Return the timestamp to read at, which the tablet may have to wait for, or None for the latest rows."""
+        message, mode, clean_time = self._message, self._message.read_mode, self.tablet.clean_time
+        if not clean_time:
+            raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.UNINITIALIZED,
+                                "this replica has not yet learned the commit index from a leader")
+        if mode not in (READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES):
+            raise TabletRefusal(TabletError.INVALID_SCAN_SPEC, AppStatus.NOT_SUPPORTED, "unknown read mode")
+        if self._since is not None and not self._ordered:
+            raise bad_spec("a diff scan (one with a start timestamp) must be ORDERED and READ_AT_SNAPSHOT")
+        if mode == READ_LATEST:
+            return None
+        propagated = _validated(clock, message.propagated_timestamp, "the propagated timestamp")
+        clock.observe(propagated)
+        at = clock.timestamp()
+        if mode == READ_YOUR_WRITES:
+            return max(propagated + 1, clean_time, self.tablet.oldest_read_time, self.tablet.rows.history_mark)
+        if message.HasField("snap_timestamp"):
+            at = _validated(clock, message.snap_timestamp, "the snapshot time")
+            self._check_age(at, "end")
+            if clock.is_far_ahead(self.tablet.rows.applied_timestamp) and not clock.is_far_ahead(at):
+                raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.ILLEGAL_STATE,
+                                    f"a snapshot at {at} would lack acknowledged writes: this replica has writes with "
+                                    "timestamps in the future, because a server's clock is or was wrong")
+        if self._since is not None:
+            self._check_age(self._since, "start")
+            if self._since > at:
+                raise invalid(TabletError.INVALID_SNAPSHOT,
+                              f"start timestamp {self._since} must be less than or equal to end timestamp {at}")
+        return at
+
+    def _check_age(self, timestamp: int, which: str) -> None:
+        """Reject a timestamp below the ancient history mark.
+
+        Older versions may still exist, but the response must not depend on when a replica last compacted.
+        """
+        mark = self.tablet.rows.ancient_history_mark
+        if timestamp < mark:
+            raise invalid(TabletError.INVALID_SNAPSHOT, f"snapshot scan {which} timestamp {_ANCIENT}: {timestamp} is "
+                                                        f"below {mark}; see --tablet_history_max_age_sec")
+
+    def open(self, at: int | None) -> ServedScan:
+        """Open the scan once the tablet's clean time has reached `at`. It has the current schema, whatever the
+        snapshot.
+        """
+        point, selection = self._read_point(at), self._selection
+        if point.view.layout is not self._layout:       # it was altered while the scan waited
+            selection = selection_of(self._message, point.view, ordered=self._ordered)
+        projection = self._columns.projection(point.view.layout, ordered=self._ordered, is_diff=self._since is not None)
+        return ServedScan(point, projection, selection, self._form, cache_blocks=self._message.cache_blocks)
+
+    def at_once(self, at: int | None, size_bytes: int) -> Batch | None:
+        """Return the complete result of a short scan, or None if it needs a worker. Also raises READ_ERRORS."""
+        point = self._read_point(at)
+        if self._since is not None or point.view.layout is not self._layout:
+            return None
+        projection = self._columns.projection(point.view.layout, ordered=self._ordered, is_diff=False)
+        return only_batch(point, projection, self._selection, self._form, size_bytes,
+                          reads_resident=self._message.cache_blocks)
+
+    def _read_point(self, at: int | None) -> ReadPoint:
+        try:
+            return ReadPoint.of(self.tablet.rows, at, self._since)
+        except InvalidArgument as error:
+            raise invalid(TabletError.INVALID_SNAPSHOT, f"the snapshot {_ANCIENT}: {error.detail}") from None
+
+
+def must_catch_up(message: pb.NewScanRequestPB, tablet: Readable) -> bool:
+    """Return whether the scan leaves its timestamp to a replica that has not caught up yet."""
+    return message.read_mode in (READ_LATEST, READ_YOUR_WRITES) and not tablet.has_caught_up
+
+
+def _form_of(flags: int) -> Form:
+    if not flags & COLUMNAR:
+        return "padded" if flags & PADDED else "rowwise"
+    if flags != COLUMNAR:
+        raise bad_spec("the columnar layout cannot be combined with other row format flags")
+    return "columnar"
+
+
+def _validated(clock: HybridClock, timestamp: int, what: str) -> int:
+    if not clock.believes(timestamp):
+        raise invalid(TabletError.INVALID_SNAPSHOT, f"{what} {timestamp} is in the future: more than "
+                                                    f"{AHEAD_US_MAX // 1_000_000} s after {clock.reading()}")
+    return timestamp

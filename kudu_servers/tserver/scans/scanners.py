@@ -1,0 +1,267 @@
+"""The scanner manager: ownership, expiry and limits of a server's open scanners. Used only on the event loop.
+
+ S1  A scanner is registered before its first wait, and starts no work after it has ended. So once a tablet's scanners
+     have ended or opened their files (S4), and the workers are done with it, nothing needs that tablet any more.
+ S2  Limits reject only new scanners. Open ones can always finish, which frees capacity.
+ S3  A worker releases an abandoned scan, since the last reader of a store frees its memory and its blocks.
+ S4  A scan that has started outlives its replica: it opens its files before the replica is closed, and the block store
+     keeps a deleted block readable for as long as it is open.
+ S5  A scanner whose client has disconnected expires early if a new scan finds no memory. So a client that was killed
+     does not keep others out for --scanner_ttl_ms.
+"""
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Final, NamedTuple, TypeVar
+
+from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from kudu_servers.tablet_replica.memory_gate import MemoryGate, ScanGrant
+from kudu_servers.tserver.scans.options import ScanOptions
+from kudu_servers.tserver.scans.ports import Readable
+from kudu_servers.tserver.scans.refusals import READ_ERRORS, busy
+from kudu_servers.tserver.scans.workers import Workers
+from kudu_storage.common.durations import Durations
+from kudu_storage.common.limits import MIB
+from kudu_storage.common.shortages import is_shortage
+from kudu_storage.errors import CorruptionError, KuduStorageError
+from kudu_storage.rpc import CallRefused, RpcCode
+from kudu_storage.rpc.services import Peer
+from kudu_storage.tablet.scans.served_scan import Batch, ServedScan
+
+FINISHED_SCANS_MAX: Final = 100
+RECONNECT_S: Final = 2.0        # that a client has to come back (S5)
+_Result = TypeVar("_Result")
+
+
+class Outcome(Enum):
+    """How a scan ended. CLOSED: its client did not want the remaining rows."""
+
+    COMPLETE = auto()
+    CLOSED = auto()
+    EXPIRED = auto()
+    FAILED = auto()
+
+
+class FinishedScan(NamedTuple):
+    """What is remembered of a scanner. The times are by the loop's clock."""
+
+    tablet_id: str
+    user: str
+    is_checksum: bool
+    outcome: Outcome
+    row_count: int
+    began_at: float
+    ended_at: float
+
+
+@dataclass(slots=True, eq=False)
+class Scanner:
+    """One scan of one tablet for one user."""
+
+    id: bytes
+    user: str
+    tablet: Readable
+    request_bytes: int
+    began_at: float                                 # by the loop's clock
+    is_checksum: bool = False
+    column_count: int = 0                           # of its projection
+    row_count: int = 0                              # returned or checksummed so far
+    scan: ServedScan | None = None
+    ahead: asyncio.Future[Batch] | None = None      # the next batch, begun before the client asked for it
+    call_seq_id: int = 0                            # of the next call
+    idle_since: float | None = None                 # by the loop's clock; None: a call is being served
+    charged_bytes: int = 0
+    grant: ScanGrant | None = None                  # of the server's memory
+    peer: Peer | None = None                        # the connection of its latest call
+    has_waited: bool = False                        # for its snapshot
+    ended: bool = False
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    def require_alive(self) -> None:
+        """Raise TabletRefusal if the scanner's replica stopped while an RPC was waiting."""
+        if self.ended:
+            raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.ILLEGAL_STATE,
+                                f"the replica of tablet {self.tablet.tablet_id} has stopped")
+
+    async def result_of(self, work: asyncio.Future[_Result]) -> _Result:
+        """Await a worker. A read error fails the tablet and raises TabletRefusal; a shortage raises CallRefused."""
+        try:
+            return await work
+        except READ_ERRORS as error:
+            self.require_alive()
+            if is_shortage(error):
+                raise busy(f"the server is short of memory or file descriptors: {error}") from None
+            self.tablet.fail(error)
+            status = AppStatus.CORRUPTION if isinstance(error, CorruptionError) else AppStatus.IO_ERROR
+            raise TabletRefusal(TabletError.TABLET_FAILED, status, str(error)) from None
+
+
+def expired(scanner_id: bytes) -> TabletRefusal:
+    return TabletRefusal(TabletError.SCANNER_EXPIRED, AppStatus.NOT_FOUND,
+                         f"Scanner {scanner_id[:64].decode(errors='replace')} not found (it may have expired)")
+
+
+class Scanners:
+    """The open scanners of one server. `finished` has the scans that ended last, the latest first."""
+
+    def __init__(self, options: ScanOptions, memory: MemoryGate | None = None) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._memory = memory
+        self._options = options
+        self._workers = Workers(options.scanner_max_threads)
+        self._open: dict[bytes, Scanner] = {}
+        # Ids are unique across servers and restarts. They need not be secret: only a scanner's owner can use it.
+        self._last_id = secrets.randbits(127)
+        self._sweep: asyncio.TimerHandle | None = None
+        self._closed = False
+        self.charged_bytes = self.expired_count = 0
+        self.durations = Durations()
+        self.finished: deque[FinishedScan] = deque(maxlen=FINISHED_SCANS_MAX)
+
+    def __len__(self) -> int:
+        return len(self._open)
+
+    def all(self) -> list[Scanner]:
+        return list(self._open.values())
+
+    def set_options(self, options: ScanOptions) -> None:
+        """Change the options, also for open scanners. The number of threads does not change."""
+        before, self._options = self._options, options
+        if self._sweep is not None and options.scanner_gc_check_interval_us != before.scanner_gc_check_interval_us:
+            self._sweep.cancel()
+            self._sweep_later()
+
+    @property
+    def has_memory(self) -> bool:
+        return self.charged_bytes < self._options.scanner_memory_limit_mb * MIB
+
+    def add(self, tablet: Readable, peer: Peer, request_bytes: int) -> Scanner:
+        """Register a new scanner. Raises CallRefused if a limit is reached (S2)."""
+        if self._closed:
+            raise busy("the server is stopping")
+        if len(self._open) >= self._options.scanner_max_count:
+            raise busy(f"too many open scanners: {len(self._open)} is the most that --scanner_max_count allows")
+        if not self.has_memory:
+            raise busy(f"scanner memory limit reached: open scanners hold {self.charged_bytes // MIB} MiB, "
+                       f"--scanner_memory_limit_mb is {self._options.scanner_memory_limit_mb}")
+        self._last_id += 1
+        scanner = Scanner(b"%032x" % self._last_id, peer.user, tablet, request_bytes, self._loop.time(), peer=peer)
+        self._open[scanner.id] = scanner
+        return scanner
+
+    def find(self, scanner_id: bytes, peer: Peer) -> Scanner | None:
+        """Return the scanner, or None. Raises CallRefused if it belongs to another user."""
+        scanner = self._open.get(scanner_id)
+        if scanner is None:
+            return None
+        if scanner.user != peer.user:
+            raise CallRefused(f"Not authorized: scanner {scanner_id.decode()} does not belong to user {peer.user}",
+                              code=RpcCode.FATAL_UNAUTHORIZED)
+        scanner.peer = peer
+        return scanner
+
+    async def admit(self, scanner: Scanner, expected_bytes: Callable[[], int], timeout_s: float) -> None:
+        """Wait until the server has memory for a new scan. Raises CallRefused if it has none in time (S2).
+
+        A checksum scan is never refused, because Kudu's ksck does not retry.
+        """
+        if self._memory is None or self._memory.process is None or not (size_bytes := expected_bytes()):
+            return
+        if (grant := await self._memory.admit_scan(size_bytes, timeout_s, at_last=scanner.is_checksum)) is None:
+            self._end_abandoned()
+            raise busy(f"rejecting scan request: it needs about {size_bytes / MIB:.1f} MiB of memory, which "
+                       "--memory_limit_hard_bytes does not leave now")
+        if scanner.ended:
+            self._memory.scan_ended(grant)
+        else:
+            scanner.grant = grant
+
+    def batch_bytes(self, wanted_bytes: int) -> int:
+        """Return the size of a batch, which is smaller than wanted if many scanners share the server's memory."""
+        return wanted_bytes if self._memory is None else self._memory.batch_bytes(wanted_bytes, len(self._open))
+
+    def charge(self, scanner: Scanner, held_bytes: int) -> None:
+        """Record how much memory the scanner holds now, in addition to its request."""
+        if self._memory is not None and scanner.grant is not None:
+            self._memory.scan_started(scanner.grant)
+        if not scanner.ended:
+            self.charged_bytes += scanner.request_bytes + held_bytes - scanner.charged_bytes
+            scanner.charged_bytes = scanner.request_bytes + held_bytes
+
+    def start(self, scanner: Scanner, work: Callable[[], _Result]) -> asyncio.Future[_Result]:
+        """Run work for the scanner in a worker thread. Raises TabletRefusal if it has ended (S1)."""
+        scanner.require_alive()
+        return self._workers.run(scanner.tablet.tablet_id, work)
+
+    def touch(self, scanner: Scanner) -> None:
+        """Restart the scanner's time to live."""
+        scanner.idle_since = self._loop.time()
+        if self._sweep is None:
+            self._sweep_later()
+
+    def end(self, scanner: Scanner, outcome: Outcome | None = Outcome.FAILED) -> None:
+        """Unregister the scanner and release its scan. Idempotent. Without an outcome it is not remembered."""
+        if scanner.ended:
+            return
+        scanner.ended = True
+        del self._open[scanner.id]
+        if outcome is not None:
+            self.expired_count += outcome is Outcome.EXPIRED
+            self.durations.add(self._loop.time() - scanner.began_at)
+            self.finished.appendleft(FinishedScan(scanner.tablet.tablet_id, scanner.user, scanner.is_checksum, outcome,
+                                                  scanner.row_count, scanner.began_at, self._loop.time()))
+        self.charged_bytes -= scanner.charged_bytes
+        if self._memory is not None and scanner.grant is not None:
+            self._memory.scan_ended(scanner.grant)
+        if scanner.ahead is not None:
+            scanner.ahead.cancel()
+        if scanner.scan is not None:        # S3
+            last_reference, scanner.scan = [scanner.scan], None
+            self._workers.run(scanner.tablet.tablet_id, last_reference.clear)
+
+    def _sweep_later(self) -> None:
+        self._sweep = self._loop.call_later(self._options.scanner_gc_check_interval_us / 1e6, self._end_expired)
+
+    def _end_expired(self) -> None:
+        before = self._loop.time() - self._options.scanner_ttl_ms / 1000
+        self._end_those(lambda scanner: scanner.idle_since is not None and scanner.idle_since <= before,
+                        Outcome.EXPIRED)
+        self._sweep = None
+        if self._open:
+            self._sweep_later()
+
+    def _end_abandoned(self) -> None:
+        before = self._loop.time() - RECONNECT_S
+        self._end_those(lambda scanner: scanner.idle_since is not None and scanner.idle_since <= before
+                        and scanner.peer is not None and scanner.peer.is_closed, Outcome.EXPIRED)
+
+    def _end_those(self, is_meant: Callable[[Scanner], bool], outcome: Outcome = Outcome.FAILED) -> None:
+        for scanner in list(filter(is_meant, self._open.values())):
+            self.end(scanner, outcome)
+
+    async def drop_tablet(self, tablet_id: str) -> None:
+        """Detach scans from a replica that is closing (S4). A scanner without a scan ends, and its client fails over.
+        """
+        self._end_those(lambda scanner: scanner.tablet.tablet_id == tablet_id and scanner.scan is None)
+        await asyncio.gather(*(self._detach(scanner) for scanner in self.all()
+                               if scanner.tablet.tablet_id == tablet_id))
+        await self._workers.until_done_with(tablet_id)
+
+    async def _detach(self, scanner: Scanner) -> None:
+        try:
+            if scanner.scan is not None:
+                await self.start(scanner, scanner.scan.open_files)
+        except (KuduStorageError, MemoryError):
+            self.end(scanner)
+
+    async def close(self) -> None:
+        self._closed = True
+        self._end_those(lambda _: True)
+        if self._sweep is not None:
+            self._sweep.cancel()
+        await self._workers.close()

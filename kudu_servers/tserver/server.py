@@ -1,0 +1,220 @@
+"""The tablet server: starts its components and shuts them down in order.
+
+    async with TabletServer(fs_wal_dir="t1", tserver_master_addrs="127.0.0.1:7051") as server:
+        await server.ready()
+
+ T1  It listens only after it has found all its replicas: a leader that got TABLET_NOT_FOUND would start a tablet copy.
+ T2  It serves RPCs from then on, while replicas are still bootstrapping.
+Runs on the event loop.
+"""
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from typing import Any, Final
+
+from consensus.transport.addresses import join_address
+from consensus.transport.codes import CopyDenial
+from consensus.transport.ports import CopyRequest
+from kudu_servers.base.access import Callers
+from kudu_servers.base.common_flags import addresses_of
+from kudu_servers.base.flags import Flags
+from kudu_servers.base.lifecycle import Server
+from kudu_servers.base.replica_flags import tablet_options
+from kudu_servers.base.server import VERSION, ServerBase
+from kudu_servers.security.keyring import INSTALL
+from kudu_servers.tablet_copy.client import CopyOptions
+from kudu_servers.tablet_copy.service import SourceOptions, TabletCopyService
+from kudu_servers.tablet_manager.files import MASTERS_TABLET, ReplicaFiles
+from kudu_servers.tablet_manager.manager import CREATIONS_MAX, TabletManager
+from kudu_servers.tablet_manager.replica import Host
+from kudu_servers.tserver.authorization import TableAccess
+from kudu_servers.tserver.change_service import ChangeService
+from kudu_servers.tserver.clock_check import ClockCheck
+from kudu_servers.tserver.flags import FLAGS, MASTER_PORT, PORT, scan_options
+from kudu_servers.tserver.heartbeats import Heartbeater
+from kudu_servers.tserver.relocation import Relocation, check_not_duplicate
+from kudu_servers.tserver.reports import Reports
+from kudu_servers.tserver.scans import ScanService
+from kudu_servers.tserver.services import TabletServices
+from kudu_servers.tserver.vitals import VitalsMonitor
+from kudu_storage.common.hybrid_time import to_micros
+from kudu_storage.errors import InvalidArgument, Timeout, Unsupported
+from kudu_storage.fs import Disk
+
+# Ten for each of 1,000 servers. Kudu has no limit, and its servers abandon a tablet copy that is refused for long.
+_SESSIONS_MAX: Final = 10_000
+_ACCESS_FLAGS: Final = ("tserver_enforce_access_control", "tserver_inject_invalid_authz_token_ratio")
+_log = logging.getLogger(__name__)
+
+
+class TabletServer(Server):
+    """A tablet server that runs in this process, on the current asyncio event loop.
+
+    An instance can be started only once. To restart the server, create a new one with the same directories.
+
+    Args:
+        *arguments: Flags as on the command line of `kudu-storage tserver run`.
+        disk: The file system layer that all writes go through. Tests use it to inject faults.
+        **values: Flags as keyword arguments. They override `arguments`.
+
+    Raises:
+        InvalidArgument: A keyword is not a flag, or a flag has an invalid value.
+        Unsupported: A flag requires a feature that this server does not support.
+    """
+
+    def __init__(self, *arguments: str, disk: Disk | None = None, **values: object) -> None:
+        super().__init__(ServerBase(Flags(FLAGS, arguments, values), PORT, disk))
+        self.keyring = self._base.keyring
+        self._masters = addresses_of(self.flags, "tserver_master_addrs", MASTER_PORT)
+        self._heartbeaters: list[Heartbeater] = []
+        self._joined = asyncio.Event()
+
+    def _make_pages(self) -> Any:
+        from kudu_servers.tserver.pages import TabletServerPages
+
+        return TabletServerPages(self._base, self.manager, self._scans, self._heartbeaters).app()
+
+    async def ready(self, timeout: float | None = 60.0) -> None:
+        """Wait until each replica has bootstrapped or failed, and the server has registered with the leader master.
+
+        Args:
+            timeout: Seconds to wait. None waits indefinitely.
+
+        Raises:
+            Timeout: The server was not ready in time.
+            InvalidArgument: Another running server has this server's UUID.
+        """
+        waiting_for = "replicas are still being opened or copied"
+        try:
+            async with asyncio.timeout(timeout):
+                await self.manager.settled()
+                waiting_for = f"no leader master at {self.flags['tserver_master_addrs']} has accepted a heartbeat"
+                if self._masters:
+                    await self._joined.wait()
+        except TimeoutError:
+            raise Timeout(f"the tablet server is not ready after {timeout} s: {waiting_for}") from None
+        if self.failure is not None:
+            raise self.failure
+
+    def _give_up(self, error: Exception) -> None:
+        super()._give_up(error)
+        self._joined.set()      # ends the wait in ready()
+
+    # -- putting it together -------------------------------------------------------------------------------------------
+    async def _start(self) -> None:
+        base, parts = self._base, self._parts
+        parts.push_async_callback(base.close)
+        await base.open(self)
+        await asyncio.to_thread(check_not_duplicate, base.roots.wal_root)
+        self.manager = await self._find_replicas()
+        clock_check = await self._check_clock()
+        self._reports = Reports(self.manager, {directory.uuid.encode(): os.fsencode(directory.path)
+                                               for directory in base.tenant.directories})
+        base.space.watch(lambda: self.manager.set_space_shortage(base.space.shortage))
+        self._add_services()
+        parts.push_async_callback(self.manager.close)
+        relocation = Relocation(base, self.manager, self._give_up)
+        parts.callback(relocation.close)
+        await base.listen()
+        _log.info("%s: tablet server %s listens on %s, with %d replicas in %s", VERSION, self.uuid,
+                  ", ".join(join_address(*bound) for bound in base.bound), len(self.manager.replicas),
+                  base.roots.wal_root)
+        relocation.start(has_masters=bool(self._masters))
+        self.manager.start()
+        vitals = VitalsMonitor(base, self.manager, self._scans)
+        parts.callback(asyncio.create_task(self._keep_measuring(vitals)).cancel)
+        self._heartbeaters = [Heartbeater(master, base, self._reports, self._joined, clock_check, vitals, relocation)
+                              for master in self._masters]
+        for heartbeater in self._heartbeaters:
+            parts.push_async_callback(heartbeater.close)
+        base.web.serve(self.pages)
+
+    async def _check_clock(self) -> ClockCheck:
+        """Compare the clock with the masters' and keep monitoring it. Call this before any timestamp is assigned."""
+        base = self._base
+        clock_check = ClockCheck(base.clock, self._masters, base.endpoint.peers.options)
+        await clock_check.compare_at_start(has_sole_voter=any(
+            sum(peer.member_type == peer.VOTER for peer in replica.stored.consensus.committed_config.peers) == 1
+            for replica in self.manager.replicas.values() if replica.stored.consensus is not None))
+        if base.clock.is_held_back():       # Kudu's masters would reject the next start's lower instance_seqno
+            base.endpoint.instance_seqno = base.endpoint.service.instance_seqno = to_micros(base.clock.reading())
+        self._parts.callback(asyncio.create_task(clock_check.run()).cancel)
+        return clock_check
+
+    async def _find_replicas(self) -> TabletManager:
+        base, flags = self._base, self.flags
+        files = ReplicaFiles(base.roots, base.tenant.blocks, disk=base.disk,
+                             dirs_per_tablet=flags["fs_target_data_dirs_per_tablet"])
+        found = await asyncio.to_thread(files.find_all)
+        if MASTERS_TABLET in found:
+            raise InvalidArgument("this directory belongs to a master", path=str(base.roots.wal_root),
+                                  advice="a tablet server's directory, or a new one")
+        shared = base.share(tablet_options(flags))
+        flags.watch(lambda: shared.set_options(tablet_options(flags)))
+        self._parts.callback(shared.close)
+        opens_max = flags["num_tablets_to_open_simultaneously"] or min(8, max(2, len(os.sched_getaffinity(0))))
+        executor = ThreadPoolExecutor(opens_max + CREATIONS_MAX, "replicas")
+        self._parts.callback(executor.shutdown, wait=False)
+        return TabletManager(
+            Host(shared, files, executor, self, self._changed, self._release), found, opens_max=opens_max,
+            copies_max=flags["num_tablets_to_copy_simultaneously"],
+            copy_options=CopyOptions(files_at_once=flags["tablet_copy_download_threads_nums_per_session"]))
+
+    def _add_services(self) -> None:
+        base, manager = self._base, self.manager
+        base.endpoint.service.why_absent = manager.why_absent
+        self._scans = ScanService(manager.running, base.clock, scan_options(self.flags), base.memory.gate,
+                                  base.scheduler.note_scan)
+        self.flags.watch(lambda: self._scans.set_options(scan_options(self.flags)))
+        self._parts.push_async_callback(self._scans.close)
+        options = SourceOptions(idle_s=self.flags["tablet_copy_idle_timeout_sec"], sessions_max=_SESSIONS_MAX)
+        self._source = TabletCopyService(manager.find, base.uuid, options, on_damage=manager.report_corruption)
+        self._parts.push_async_callback(self._source.close)
+        self.flags.watch(self._tune_files_and_copies)
+        services = TabletServices(manager, self._reports, self._scans)
+        changes = ChangeService(manager.running, base.clock)
+        self.flags.watch(lambda: self._serve_data(services, changes), _ACCESS_FLAGS)
+        base.serve(services.admin(), Callers.SERVERS)
+        base.serve(self._source.service(), Callers.SERVERS)
+
+    def _tune_files_and_copies(self) -> None:
+        self.manager.host.files.dirs_per_tablet = self.flags["fs_target_data_dirs_per_tablet"]
+        self._source.options = replace(self._source.options, idle_s=self.flags["tablet_copy_idle_timeout_sec"])
+
+    def _serve_data(self, services: TabletServices, changes: ChangeService) -> None:
+        """Add or replace the services for clients. Raises Unsupported if this server cannot verify tokens."""
+        base, keyring, access = self._base, self.keyring, None
+        if self.flags["tserver_enforce_access_control"]:
+            if not keyring.can_make_keys:
+                raise Unsupported("--tserver_enforce_access_control needs the package cryptography", advice=INSTALL)
+            if keyring.tokens is None:
+                base.loop.run_in_executor(None, keyring.make_keys)      # the next heartbeat asks for the signing keys
+            access = TableAccess(keyring, base.access, self.manager.running,
+                                 self.flags["tserver_inject_invalid_authz_token_ratio"])
+        base.serve(services.data(access), Callers.USERS, Ping=Callers.USERS | Callers.SERVERS,
+                   ListTablets=Callers.SUPERUSERS if access else Callers.USERS)
+        base.serve(changes.service(access), Callers.USERS)
+
+    # -- between its parts ---------------------------------------------------------------------------------------------
+    async def start_tablet_copy(self, request: CopyRequest) -> CopyDenial | None:
+        """Implements TabletCopier for the endpoint, which is made before the manager."""
+        return await self.manager.start_tablet_copy(request)
+
+    def _changed(self, tablet_id: str) -> None:
+        self._reports.changed(tablet_id)
+        for heartbeater in self._heartbeaters:
+            heartbeater.changed(tablet_id)
+
+    async def _release(self, tablet_id: str) -> None:
+        await self._scans.drop_tablet(tablet_id)
+        await self._source.drop_tablet(tablet_id)
+
+    async def _keep_measuring(self, vitals: VitalsMonitor) -> None:
+        while True:
+            await asyncio.sleep(self.flags["update_tablet_stats_interval_ms"] / 1000)
+            await self._reports.measure()
+            await vitals.measure()
