@@ -1,1 +1,1 @@
-"""One replica of a Raft group: drives the Raft core through ports to the network, clock, log and state machine."""
+"""RaftReplica: a member of a Raft group that replicates a user's state machine, with snapshots and membership."""

@@ -2,7 +2,7 @@ from asyncio import Future
 from collections.abc import Iterable
 from typing import Any, Final
 
-from consensus.replica.ports import Outcome
+from consensus.member.ports import Outcome
 
 TIMEOUT_S: Final[float]
 

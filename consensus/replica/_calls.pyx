@@ -7,9 +7,9 @@ the public attributes. Runs on one loop's thread and opens nothing.
 from libc.math cimport INFINITY
 from libc.stdint cimport int64_t
 
-from consensus.replica._member cimport MemberBase
+from consensus.member._member cimport MemberBase
 from consensus.replica._state_machine cimport ApplierBase
-from consensus.replica.rounds cimport Call, new_call
+from consensus.member.rounds cimport Call, new_call
 
 import asyncio
 

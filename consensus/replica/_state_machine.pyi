@@ -2,9 +2,9 @@ from asyncio import AbstractEventLoop, Future
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from consensus.member._log_port import Applicable
+from consensus.member.rounds import Failure
 from consensus.raft.messages import Payload, Run
-from consensus.replica._log_port import Applicable
-from consensus.replica.rounds import Failure
 from consensus.replica.state_machine import ApplyLog, StateMachine
 
 THIS_CALLBACK: Final[object]

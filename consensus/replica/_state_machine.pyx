@@ -4,7 +4,7 @@
 Hooks that the subclass provides: _fetch() for operations that the log cache lacks, and _await() for an asynchronous
 state machine. Runs on one loop's thread and opens nothing.
 """
-from consensus.replica.rounds cimport Failure
+from consensus.member.rounds cimport Failure
 from kudu_storage._native.base.follow_ups cimport begin_callback, follow_up, run_follow_ups
 from kudu_storage._native.base.loop_time cimport loop_time, own_time
 

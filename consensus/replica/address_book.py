@@ -19,8 +19,8 @@ import os
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from consensus.member.metadata import make_directory
 from consensus.raft.configuration import Config, Peer
-from consensus.replica.metadata import make_directory
 from consensus.transport.addresses import is_wildcard
 from kudu_storage.errors import DiskError
 from kudu_storage.fs import Disk

@@ -10,6 +10,10 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
+from consensus.member.failures import PeerFailures
+from consensus.member.member import Member
+from consensus.member.ports import Network
+from consensus.member.waiters import Watchers, check_loop
 from consensus.raft.configuration import Change
 from consensus.raft.inputs import ChangeConfig, FirstStart, Input, StepDown, Transfer, UnsafeChangeConfig
 from consensus.raft.reconfiguration import config_after
@@ -20,15 +24,11 @@ from consensus.raft.timing import Timing
 from consensus.replica._calls import TIMEOUT_S, ReplicaBase
 from consensus.replica.arguments import seconds_of
 from consensus.replica.changes import ConfigPlan, known_name, names_of, wanted_changes
-from consensus.replica.failures import PeerFailures
 from consensus.replica.first_start import absent_members
-from consensus.replica.member import Member
 from consensus.replica.membership import Membership
-from consensus.replica.ports import Network
 from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.state_machine import MachineApplier
 from consensus.replica.status import Life, ReplicaStatus, Transferred, lag
-from consensus.replica.waiters import Watchers, check_loop
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import (

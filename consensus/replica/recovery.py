@@ -11,9 +11,9 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
+from consensus.member.metadata import MetadataFile, make_directory
 from consensus.raft.configuration import Config, Peer
 from consensus.raft.state import Recovered
-from consensus.replica.metadata import MetadataFile, make_directory
 from consensus.replica.snapshots import StateSnapshot, read_snapshot, snapshot_path
 from consensus.transport.addresses import is_wildcard
 from consensus.transport.configs import config_before, record_config

@@ -20,23 +20,24 @@ from collections.abc import Coroutine, Mapping
 from types import TracebackType
 from typing import Any, Final
 
+from consensus.member.admin import Admin
+from consensus.member.clock import LoopClock, SystemRandom
+from consensus.member.failures import RESPONSE_TYPES, PeerFailures
+from consensus.member.log_port import ReplicaLog
+from consensus.member.member import Member
+from consensus.member.metadata import RETRY_S, MetadataFile
+from consensus.member.ports import Clock, Network, Random
+from consensus.member.waiters import Watchers, check_loop
 from consensus.raft import effects as fx
 from consensus.raft.configuration import Config
 from consensus.raft.inputs import CopyDone
 from consensus.raft.progress import Sending
 from consensus.raft.timing import MS, Timing
-from consensus.replica.admin import Admin
 from consensus.replica.arguments import check_group, check_machine, check_timing, payload_of
 from consensus.replica.calls import ReplicaCalls
 from consensus.replica.changes import checked_members
-from consensus.replica.clock import LoopClock, SystemRandom
 from consensus.replica.copies import CopySender
-from consensus.replica.failures import RESPONSE_TYPES, PeerFailures
-from consensus.replica.log_port import ReplicaLog
-from consensus.replica.member import Member
 from consensus.replica.membership import Membership
-from consensus.replica.metadata import RETRY_S, MetadataFile
-from consensus.replica.ports import Clock, Network, Random
 from consensus.replica.recovery import Found, first_config, open_replica, tablet_id_of
 from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.snapshots import StateSnapshot, snapshot_path
@@ -46,7 +47,6 @@ from consensus.replica.state_machine import MachineApplier, StateMachine
 from consensus.replica.status import Life
 from consensus.replica.threadsafe import ThreadsafeCalls
 from consensus.replica.trail import TrailFile, trail_path
-from consensus.replica.waiters import Watchers, check_loop
 from consensus.transport import Endpoint, KrpcTransport
 from consensus.transport.configs import config_from, config_to
 from consensus.transport.extras import GROUP_ID_FIELD, encode_field

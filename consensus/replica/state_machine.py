@@ -16,9 +16,9 @@ from asyncio import AbstractEventLoop
 from collections.abc import AsyncIterator, Callable
 from typing import Any, Protocol
 
-from consensus.replica._log_port import Applicable
+from consensus.member._log_port import Applicable
+from consensus.member.log_port import NativeRun
 from consensus.replica._state_machine import ApplierBase, failure_of
-from consensus.replica.log_port import NativeRun
 from kudu_storage._native.wal.operations import Operation
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, ReplicaClosed, Unsupported

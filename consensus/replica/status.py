@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from enum import Enum
 
+from consensus.member.failures import PeerFailure
+from consensus.member.log_marks import LogMarks
 from consensus.raft.configuration import Config
 from consensus.raft.effects import Role
 from consensus.raft.progress import Sending
 from consensus.raft.status import PeerStatus
-from consensus.replica.failures import PeerFailure
-from consensus.replica.log_marks import LogMarks
 from kudu_storage.common.opid import OpId
 
 

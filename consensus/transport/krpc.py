@@ -186,7 +186,7 @@ class Endpoint:
 
 
 class KrpcTransport:
-    """Connects one replica with its peers. Implements consensus.replica.ports.Network, except for snapshots, which
+    """Connects one replica with its peers. Implements consensus.member.ports.Network, except for snapshots, which
     CopyingTransport adds."""
 
     allows_fast_path = True      # subclasses do not inherit this: see Driver.start

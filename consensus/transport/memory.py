@@ -80,7 +80,7 @@ class MemoryNetwork:
 
 
 class MemoryTransport:
-    """One replica's end of a MemoryNetwork. Implements consensus.replica.ports.Network."""
+    """One replica's end of a MemoryNetwork. Implements consensus.member.ports.Network."""
 
     def __init__(self, network: MemoryNetwork, me: str) -> None:
         self.me = me

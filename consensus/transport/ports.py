@@ -31,7 +31,7 @@ class TabletCopier(Protocol):
 
 
 class ReplicaAdmin(TabletCopier, Protocol):
-    """The administrative methods of a replica. consensus.replica.admin implements them.
+    """The administrative methods of a replica. consensus.member.admin implements them.
 
     The coroutines return None on success, and otherwise the reason for the rejection. They may raise any
     KuduStorageError, which is passed on to the caller.

@@ -145,7 +145,7 @@ def encode_piece(piece: Piece) -> bytes:
 
 
 class CopyingTransport(KrpcTransport):
-    """KrpcTransport that also carries snapshots: consensus.replica.ports.Network."""
+    """KrpcTransport that also carries snapshots: consensus.member.ports.Network."""
 
     allows_fast_path = True
     on_copy: OnCopy | None = None

@@ -14,7 +14,7 @@ import logging
 from pathlib import Path
 from typing import Final
 
-from consensus.replica.clock import elapsed_us
+from consensus.member.clock import elapsed_us
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import KuduStorageError

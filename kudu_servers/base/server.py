@@ -14,7 +14,7 @@ from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import Any, Final
 
-from consensus.replica.clock import elapsed_us
+from consensus.member.clock import elapsed_us
 from consensus.transport.addresses import check_callable, is_wildcard, join_address
 from consensus.transport.krpc import Endpoint, TransportOptions
 from consensus.transport.peers import SERVER_QUEUE_BYTES_MAX, default_options

@@ -19,9 +19,9 @@ from enum import IntEnum
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from consensus.member.tombstone import Tombstone
 from consensus.raft.inputs import LimitAppends, Quiesce
 from consensus.raft.status import Status
-from consensus.replica.tombstone import Tombstone
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from consensus.transport.ports import TabletCopier
 from kudu_servers.base.generic import printable

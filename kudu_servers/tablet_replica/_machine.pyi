@@ -1,8 +1,8 @@
 from asyncio import Future
 from collections.abc import Sequence
 
+from consensus.member.member import Member
 from consensus.raft.messages import Payload, Run
-from consensus.replica.member import Member
 from kudu_servers.tablet_replica._proposer import ProposerBase, Stages
 from kudu_servers.tablet_replica.clean_time import CleanTime
 from kudu_servers.tablet_replica.machine import Host

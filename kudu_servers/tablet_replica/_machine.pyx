@@ -7,7 +7,7 @@ Runs on one loop's thread, except for the method that says otherwise.
 """
 from libc.stdint cimport int64_t
 
-from consensus.replica._member cimport MemberBase
+from consensus.member._member cimport MemberBase
 from kudu_servers.tablet_replica._clean_time cimport CleanTimeBase
 from kudu_storage._native.base.follow_ups cimport follow_up
 from kudu_storage._native.base.loop_time cimport loop_time, own_time

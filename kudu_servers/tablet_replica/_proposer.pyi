@@ -2,10 +2,10 @@ from asyncio import AbstractEventLoop
 from collections.abc import Callable
 from typing import final
 
+from consensus.member.member import Member
+from consensus.member.ports import Outcome
+from consensus.member.rounds import Call
 from consensus.raft.messages import Payload
-from consensus.replica.member import Member
-from consensus.replica.ports import Outcome
-from consensus.replica.rounds import Call
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.common.durations import Durations

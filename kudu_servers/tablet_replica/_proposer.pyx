@@ -15,8 +15,8 @@ Runs on one loop's thread.
 cimport cython
 from libc.stdint cimport int64_t
 
-from consensus.replica._member cimport MemberBase
-from consensus.replica.rounds cimport Call, new_call
+from consensus.member._member cimport MemberBase
+from consensus.member.rounds cimport Call, new_call
 from kudu_storage._native.base.loop_time cimport loop_time, own_time
 from kudu_storage.common.durations cimport Durations
 from kudu_storage.rpc.core.inbound_call cimport Request

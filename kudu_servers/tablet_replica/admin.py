@@ -3,12 +3,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from consensus.member.admin import Admin
+from consensus.member.member import Member
 from consensus.raft.configuration import Change
 from consensus.raft.inputs import ChangeConfig, Input
 from consensus.raft.refusals import Refusal
 from consensus.raft.status import Status
-from consensus.replica.admin import Admin
-from consensus.replica.member import Member
 from consensus.transport.addresses import split_address
 from consensus.transport.codes import CopyDenial
 from consensus.transport.configs import PEERS_MAX

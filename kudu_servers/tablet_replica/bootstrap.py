@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from consensus.member.metadata import MetadataFile
 from consensus.raft.state import Recovered
-from consensus.replica.metadata import MetadataFile
 from consensus.replica.recovery import recovered_from
 from consensus.replica.snapshots import StateSnapshot
 from kudu_servers.tablet_replica.shared import Shared

@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from consensus.replica.member import Member
+from consensus.member.member import Member
 from kudu_servers.tablet_replica._machine import MachineBase
 from kudu_servers.tablet_replica._proposer import Stages
 from kudu_servers.tablet_replica.clean_time import CleanTime

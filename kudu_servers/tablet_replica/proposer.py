@@ -13,8 +13,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
+from consensus.member.member import Member
 from consensus.raft.effects import Role
-from consensus.replica.member import Member
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tablet_replica import responses
 from kudu_servers.tablet_replica._proposer import ProposerBase

@@ -16,8 +16,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from consensus.member.clock import elapsed_us
 from consensus.raft.state import State
-from consensus.replica.clock import elapsed_us
 from kudu_servers.tablet_replica.machine import TabletMachine
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.common.hybrid_time import from_micros

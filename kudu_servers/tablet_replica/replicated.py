@@ -19,13 +19,13 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, cast
 
+from consensus.member.failures import RESPONSE_TYPES, PeerFailures
+from consensus.member.member import Member
+from consensus.member.ports import Network
 from consensus.raft import effects as fx
 from consensus.raft.configuration import Config
 from consensus.raft.inputs import AdvanceSafeTime
 from consensus.raft.status import Status
-from consensus.replica.failures import RESPONSE_TYPES, PeerFailures
-from consensus.replica.member import Member
-from consensus.replica.ports import Network
 from consensus.transport.ports import TabletCopier
 from kudu_servers.tablet_replica import responses
 from kudu_servers.tablet_replica._proposer import stamp

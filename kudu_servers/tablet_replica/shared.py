@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from consensus.member.clock import LoopClock, SystemRandom
 from consensus.raft.timing import TABLET_TIMING, Timing
-from consensus.replica.clock import LoopClock, SystemRandom
 from consensus.transport import Endpoint
 from kudu_servers.tablet_replica.apply_pool import ApplyPool
 from kudu_servers.tablet_replica.log_caches import LogCaches

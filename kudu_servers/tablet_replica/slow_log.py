@@ -8,7 +8,7 @@ import asyncio
 import random
 from typing import NamedTuple
 
-from consensus.replica.log_port import ReplicaLog
+from consensus.member.log_port import ReplicaLog
 
 
 class SyncLatency(NamedTuple):

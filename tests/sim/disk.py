@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple
 
+from consensus.member.ports import Slice
 from consensus.raft.configuration import Config
 from consensus.raft.messages import Kind, Run
 from consensus.raft.origin import OLD_FILES, Origin
 from consensus.raft.state import Recovered
-from consensus.replica.ports import Slice
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 
 

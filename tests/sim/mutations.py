@@ -251,7 +251,7 @@ LOG = [
     Mutation("W6", "flush() does not report earlier failed appends", "kudu_storage/wal/log.py",
              "        self._writer.flush(timeout)\n        self._writer.tell_loss()\n", "        self._writer.flush(timeout)\n", "",
              "tests/crash/test_log_faults.py", ""),
-    Mutation("W6", "a waiter is not notified of a full disk", "consensus/replica/log_port.py", "        self.events.cut(first - 1)\n", "", "",
+    Mutation("W6", "a waiter is not notified of a full disk", "consensus/member/log_port.py", "        self.events.cut(first - 1)\n", "", "",
              "tests/unit/replica/test_replica_log_port.py", "stack"),
     Mutation("W7", "a segment header's length is not checked", "kudu_storage/wal/reader.py", "    if size > SEGMENT_HEADER_BYTES_MAX:\n        raise LimitExceeded(f\"segment header",
              "    if False:\n        raise LimitExceeded(f\"segment header", "", "tests/fuzz/test_segment_fuzz.py tests/unit/wal/test_segment_reader.py", ""),
@@ -278,8 +278,8 @@ LOG = [
              "tests/crash/test_log_crash.py", ""),
 ]
 
-_DRIVER = "consensus/replica/driver.py"
-_TAIL = "consensus/replica/_log_port.pyx"
+_DRIVER = "consensus/member/driver.py"
+_TAIL = "consensus/member/_log_port.pyx"
 
 DRIVER = [
     Mutation("replica/driver.D1", "responses are sent before the other effects", _DRIVER, "                self._perform_effects(effects, 0)\n",
@@ -290,7 +290,7 @@ DRIVER = [
              "                self._wait_for(future, effects, i if self._again else i + 1)\n                return\n",
              "                if type(effect) is not fx.PersistVote:\n                    self._wait_for(future, effects, i if self._again else i + 1)\n                    return\n",
              "", "tests/unit/replica/test_replica_driver.py", "stack"),
-    Mutation("replica/driver.D2", "metadata is reported durable before it is written", "consensus/replica/metadata.py",
+    Mutation("replica/driver.D2", "metadata is reported durable before it is written", "consensus/member/metadata.py",
              "        self._try(copy, durable)\n        return durable\n", "        self._try(copy, self._loop.create_future())\n        durable.set_result(None)\n        return durable\n",
              "", "", "stack"),
     Mutation("replica/driver.D2", "metadata is replaced without a sync", "kudu_storage/fs/files/pb_container.py",
@@ -304,7 +304,7 @@ DRIVER = [
              "tests/unit/replica/test_replica_group.py", "stack"),
     Mutation("replica/driver.D3", "a failed log append is ignored", _TAIL, "        tail.events.failed(failure)\n", "", "",
              "tests/unit/replica/test_replica_log_port.py", "stack"),
-    Mutation("replica/driver.D4", "a proposal is logged with another timestamp than the core saw", "consensus/replica/_driver.pyx", "<tuple?> self._stamp(batch.payloads, timestamp)", "self._stamp(batch.payloads, 1)[0], timestamp", "", "", "stack"),
+    Mutation("replica/driver.D4", "a proposal is logged with another timestamp than the core saw", "consensus/member/_driver.pyx", "<tuple?> self._stamp(batch.payloads, timestamp)", "self._stamp(batch.payloads, 1)[0], timestamp", "", "", "stack"),
     Mutation("replica/driver.D5", "every peer's timestamp is accepted", _DRIVER, "        if self._clock.believes(timestamp):\n", "        if True:\n", "", "tests/unit/replica/test_replica_clock.py", ""),
     Mutation("replica/driver.D5", "a peer's timestamp is compared only with the local wall clock", "kudu_storage/common/hybrid_clock.pyx",
              "max(latest >> LOGICAL_BITS, self._wall_us())", "self._wall_us()", "", "tests/unit/common/test_hybrid_clock.py", ""),
@@ -313,7 +313,7 @@ DRIVER = [
     Mutation("log_port.L1", "an append is reported durable when it is queued", _TAIL,
              "        self._pending.append(pending)\n", "        self._pending.append(pending)\n        self._loop.call_soon(self.events.durable, pending.batch)\n", "",
              "tests/unit/replica/test_replica_log_port.py", "stack"),
-    Mutation("log_port.L2", "operations that are about to be replaced are read from disk", "consensus/replica/log_port.py", "min(last, unwritten - 1), max_bytes)", "last, max_bytes)", "",
+    Mutation("log_port.L2", "operations that are about to be replaced are read from disk", "consensus/member/log_port.py", "min(last, unwritten - 1), max_bytes)", "last, max_bytes)", "",
              "tests/unit/replica/test_replica_log_port.py", "stack"),
     Mutation("log_port.L2", "the event loop writes entries that need a sync", "kudu_storage/_native/wal/writer.pyx", "short = core.durability == DURABILITY_OS and not (", "short = not (", "",
              "tests/unit/wal/test_log_lazy.py", ""),
@@ -321,15 +321,15 @@ DRIVER = [
              "tests/unit/replica/test_replica_log_port.py", ""),
     Mutation("log_port.L2", "entries that the event loop does not write are never reported durable", _TAIL, "_arm(tail, pending[0][2])", "pass", "",
              "tests/unit/replica/test_replica_log_port.py", ""),
-    Mutation("rounds.P1", "a proposal completes as soon as it is appended", "consensus/replica/rounds.pyx",
+    Mutation("rounds.P1", "a proposal completes as soon as it is appended", "consensus/member/rounds.pyx",
              "        self._waiting.append(batch)\n", "        self._waiting.append(batch)\n        for call in calls:\n            call.settle(None)\n", "",
              "tests/unit/replica/test_replica_rounds.py", "stack"),
-    Mutation("rounds.P1", "an error in delivering one result keeps the other callers waiting", "consensus/replica/rounds.pyx",
+    Mutation("rounds.P1", "an error in delivering one result keeps the other callers waiting", "consensus/member/rounds.pyx",
              "        except Exception as error:\n", "        except ArithmeticError as error:\n", "", "tests/unit/replica/test_replica_rounds.py", ""),
     Mutation("rounds.P2", "a proposal is reported aborted as soon as it is replaced locally", _DRIVER, "        self._machine.abort(effect.first, effect.last)\n",
              "        for _ in list(self._callers._rounds._waiting):\n            from kudu_storage.errors import Aborted\n            self._callers._rounds._fail_head(Aborted('replaced'))\n", "",
              "tests/unit/replica/test_replica_group.py", "stack"),
-    Mutation("rounds.P2", "a committed operation of a higher term aborts no proposal", "consensus/replica/rounds.pyx",
+    Mutation("rounds.P2", "a committed operation of a higher term aborts no proposal", "consensus/member/rounds.pyx",
              "                self._replace_head(term, first, last)\n                continue\n", "                return\n", "",
              "tests/unit/replica/test_replica_rounds.py", ""),
     Mutation("state_machine.A1", "a committed operation is applied twice", "consensus/replica/_state_machine.pyx", "        self.applied = last\n",
@@ -338,9 +338,9 @@ DRIVER = [
              "tests/unit/replica/test_replica_group.py", "stack"),
     Mutation("state_machine.A3", "COMMITs are written again at each start", "consensus/replica/_state_machine.pyx", "        if last > self.commits_until:\n            self._log.append_commits([run for run in runs if <int64_t> run[2] > self.commits_until])\n",
              "        self._log.append_commits(runs)\n", "", "tests/unit/replica/test_replica_group.py", ""),
-    Mutation("reads", "a read does not wait for a majority", "consensus/replica/reads.py", "        self._asked.append(group)\n        self._feed(ReadBarrier(group))\n",
+    Mutation("reads", "a read does not wait for a majority", "consensus/member/reads.py", "        self._asked.append(group)\n        self._feed(ReadBarrier(group))\n",
              "        _complete(group, 0)\n", "", "tests/unit/replica/test_replica_group.py", "stack"),
-    Mutation("reads", "a read does not wait for the state machine", "consensus/replica/reads.py", "        if index <= applied:\n", "        if True:\n", "",
+    Mutation("reads", "a read does not wait for the state machine", "consensus/member/reads.py", "        if index <= applied:\n", "        if True:\n", "",
              "tests/unit/replica/test_replica_reads.py", "stack"),
     Mutation("recovery", "a log that ends before the snapshot is kept", "consensus/replica/recovery.py", "        if not _continues_from(scan, begin):\n", "        if False:\n", "",
              "tests/unit/replica/test_replica_group.py", "stack"),
@@ -352,7 +352,7 @@ DRIVER = [
              "            while self._busy and not self._closed:\n", "            while False:\n", "", "tests/unit/replica/test_replica_group.py", "stack"),
 ]
 
-_NATIVE_DRIVER = "consensus/replica/_driver.pyx"
+_NATIVE_DRIVER = "consensus/member/_driver.pyx"
 _FAST_PATH_WIRE = "consensus/transport/fast_path_wire.pyx"
 _BYTES = "tests/sim/test_fast_path_bytes.py"
 

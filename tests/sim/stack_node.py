@@ -18,14 +18,14 @@ from crash_disk import CrashedFolder, Fate
 from virtual_time import VirtualLoop
 
 from consensus import RaftReplica, StateMachine
+from consensus.member.clock import LoopClock
+from consensus.member.member import Member
 from consensus.raft import effects as fx
 from consensus.raft.configuration import Config
 from consensus.raft.effects import Role
 from consensus.raft.messages import Kind, Run, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.origin import Origin
 from consensus.raft.timing import MS, Timing
-from consensus.replica.clock import LoopClock
-from consensus.replica.member import Member
 from consensus.replica.status import Life
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk

@@ -20,11 +20,11 @@ from consensus_wire import TABLET
 from effort import tries
 from fake_ports import FakeMachine, FakeOwner
 
+from consensus.member.driver import Driver
+from consensus.member.log_marks import LogMarks
+from consensus.member.log_port import Events, ReplicaLog
 from consensus.raft import Raft, Recovered, voters
 from consensus.raft.inputs import LogCut, Quiesce, ReadBarrier, Transfer
-from consensus.replica.driver import Driver
-from consensus.replica.log_marks import LogMarks
-from consensus.replica.log_port import Events, ReplicaLog
 from consensus.transport import Endpoint
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk

@@ -67,11 +67,11 @@ def test_a_driver_that_does_not_wait_for_the_vote_is_noticed(monkeypatch: pytest
         self._perform_effects(effects, at)
 
     # It does not wait for its admission to the group, either: which of the two is noticed first is the seeds' business.
-    assert fails(monkeypatch, "consensus.replica.driver.Driver._wait_for", impatient)[:2] in ("R3", "O1")
+    assert fails(monkeypatch, "consensus.member.driver.Driver._wait_for", impatient)[:2] in ("R3", "O1")
 
 
 def test_a_log_port_that_reports_too_early_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    from consensus.replica.log_port import ReplicaLog
+    from consensus.member.log_port import ReplicaLog
 
     wait_for = ReplicaLog._wait_for
 
@@ -79,7 +79,7 @@ def test_a_log_port_that_reports_too_early_is_noticed(monkeypatch: pytest.Monkey
         wait_for(self, pending)
         self._loop.call_soon(self.events.durable, pending.batch)
 
-    assert "R1" in fails(monkeypatch, "consensus.replica.log_port.ReplicaLog._wait_for", hasty)
+    assert "R1" in fails(monkeypatch, "consensus.member.log_port.ReplicaLog._wait_for", hasty)
 
 
 def test_reading_what_was_replaced_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -93,7 +93,7 @@ def test_reading_what_was_replaced_is_noticed(monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_rounds_that_abort_what_is_merely_replaced_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    from consensus.replica.driver import Driver
+    from consensus.member.driver import Driver
 
     init = Driver.__init__
 
@@ -109,4 +109,4 @@ def test_rounds_that_abort_what_is_merely_replaced_are_noticed(monkeypatch: pyte
 
         kwargs["machine"].abort = abort
 
-    assert "had begun" in fails(monkeypatch, "consensus.replica.driver.Driver.__init__", hasty)
+    assert "had begun" in fails(monkeypatch, "consensus.member.driver.Driver.__init__", hasty)

@@ -5,12 +5,12 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any
 
+from consensus.member.clock import LoopClock
+from consensus.member.driver import Driver
+from consensus.member.ports import Slice
 from consensus.raft import Config, Raft, Recovered, Run, Timing, voters
 from consensus.raft.messages import Payload, UpdateRequest
 from consensus.raft.refusals import Refusal
-from consensus.replica.clock import LoopClock
-from consensus.replica.driver import Driver
-from consensus.replica.ports import Slice
 from consensus.transport import LogBatches
 from kudu_storage.common.opid import OpId
 

@@ -13,9 +13,9 @@ from waiting import in_loop, until, until_answer
 from web_pages import MARKUP, Document, crawl, json_at, text_at
 
 import kudu_storage.client as kudu
+from consensus.member.log_marks import LogMarks
 from consensus.raft.progress import Progress
 from consensus.raft.status import PeerStatus
-from consensus.replica.log_marks import LogMarks
 from consensus.replica.status import lag
 from consensus.transport.vitals import LAGS_MAX, Lag, Vitals, put_vitals, vitals_of
 from kudu_servers.master import Master

@@ -7,10 +7,10 @@ import pytest
 from fake_ports import FakeLog
 from virtual_time import run
 
+from consensus.member.catch_up import BUSY_S, BYTES_PER_S, REQUEST_BYTES_MIN, CatchUp
+from consensus.member.ports import Slice
 from consensus.raft import Run, UpdateRequest
 from consensus.raft.effects import Replicate
-from consensus.replica.catch_up import BUSY_S, BYTES_PER_S, REQUEST_BYTES_MIN, CatchUp
-from consensus.replica.ports import Slice
 from consensus.transport import LogBatches
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.common.opid import OpId

@@ -128,7 +128,7 @@ async def test_a_candidate_whose_clock_is_ahead_alone_gets_no_vote() -> None:
 async def test_each_peer_is_complained_of_once_until_it_is_right_again() -> None:
     bench = Bench()
     said: list[object] = []
-    from consensus.replica import driver
+    from consensus.member import driver
 
     class Ears:
         def warning(self, *parts: object) -> None:

@@ -8,9 +8,9 @@ from typing import Any
 from fake_ports import Bench
 from virtual_time import run
 
+from consensus.member.rounds import Call
 from consensus.raft import Kind, Run, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.inputs import LogDurable, ReadBarrier, SendFailed
-from consensus.replica.rounds import Call
 from consensus.transport import LogBatches
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import Collected, DiskError, InternalError

@@ -12,7 +12,7 @@ from replica_group import Group, Register
 from waiting import until
 
 from consensus import StateMachine
-from consensus.replica._log_port import Applicable
+from consensus.member._log_port import Applicable
 from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.snapshots import StateSnapshot, read_snapshot
 from consensus.replica.state_machine import MachineApplier

@@ -12,10 +12,10 @@ from replica_group import Group, Register
 from waiting import until
 
 from consensus import RaftReplica, Timeout
+from consensus.member.failures import PeerFailures
 from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import UpdateResponse
 from consensus.raft.refusals import UpdateError
-from consensus.replica.failures import PeerFailures
 
 WHEN = datetime(2026, 1, 2, tzinfo=UTC)
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.replica.metadata import make_directory
+from consensus.member.metadata import make_directory
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import DiskError
 

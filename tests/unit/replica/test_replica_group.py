@@ -21,8 +21,8 @@ from consensus import (
     RequestDenied,
     Timeout,
 )
+from consensus.member.member import PAYLOAD_BYTES_MAX
 from consensus.raft import Change, ChangeType, MemberType, Role
-from consensus.replica.member import PAYLOAD_BYTES_MAX
 from consensus.replica.snapshots import StateSnapshot, encode
 from consensus.transport import snapshot_transfer
 from kudu_storage import Log

@@ -11,11 +11,11 @@ from typing import Any, cast
 
 import pytest
 
+from consensus.member._log_port import SLOW_DISK_S, SLOW_WRITE_S, Proposed
+from consensus.member.log_marks import LogMarks
+from consensus.member.log_port import Events, ReplicaLog
+from consensus.member.ports import Slice
 from consensus.raft import Config, Kind, Run, voters
-from consensus.replica._log_port import SLOW_DISK_S, SLOW_WRITE_S, Proposed
-from consensus.replica.log_marks import LogMarks
-from consensus.replica.log_port import Events, ReplicaLog
-from consensus.replica.ports import Slice
 from consensus.transport import LogBatches
 from consensus.transport.configs import config_record, record_config
 from consensus.transport.names import Names

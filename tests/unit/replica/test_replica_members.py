@@ -12,10 +12,10 @@ from replica_process import free_addresses
 from waiting import until
 
 from consensus import RequestDenied
+from consensus.member.failures import PeerFailures
 from consensus.raft import Change, ChangeType, Config, MemberType, Peer
 from consensus.replica.address_book import AddressBook, Given, book_path, open_book
 from consensus.replica.changes import checked_changes, known_name, plan_of, wanted_changes
-from consensus.replica.failures import PeerFailures
 from consensus.replica.membership import Membership
 from consensus.replica.trail import TrailFile
 from consensus.transport.names import uuid_of_name

@@ -3,8 +3,8 @@ from __future__ import annotations
 
 import asyncio
 
+from consensus.member.reads import Reads
 from consensus.raft.inputs import ReadBarrier
-from consensus.replica.reads import Reads
 
 
 def test_a_read_waits_until_what_was_committed_when_it_began_is_applied() -> None:

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.replica.log_marks import MARKS_MAX, LogMarks
-from consensus.replica.rounds import Call, Failure, Rounds
+from consensus.member.log_marks import MARKS_MAX, LogMarks
+from consensus.member.rounds import Call, Failure, Rounds
 from kudu_storage.errors import Aborted, Timeout
 
 

@@ -5,7 +5,7 @@ import asyncio
 
 from virtual_time import run
 
-from consensus.replica.rounds import TICKS_PER_S, Call, Timeouts
+from consensus.member.rounds import TICKS_PER_S, Call, Timeouts
 from kudu_storage.errors import Timeout
 
 

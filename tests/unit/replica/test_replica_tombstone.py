@@ -11,10 +11,10 @@ import pytest
 from consensus_wire import TABLET
 from transport_nodes import DEADLINE_S, FakeAdmin, Node, group
 
+from consensus.member.metadata import MetadataFile
+from consensus.member.tombstone import Tombstone
 from consensus.raft import UpdateRequest, VoteDenial, VoteRequest, voters
 from consensus.raft.inputs import SendFailed, SendFailure
-from consensus.replica.metadata import MetadataFile
-from consensus.replica.tombstone import Tombstone
 from consensus.transport import Endpoint, TransportOptions
 from consensus.transport.codes import AppStatus, CopyDenial, TabletError, TabletRefusal
 from consensus.transport.ports import CopyRequest

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from consensus.replica._log_port import Applicable
+from consensus.member._log_port import Applicable
 from consensus.replica.state_machine import MachineApplier
 from kudu_storage._native.base.follow_ups import with_follow_ups
 

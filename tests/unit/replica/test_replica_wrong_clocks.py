@@ -11,7 +11,7 @@ from replica_group import Group
 from waiting import until
 
 from consensus import RaftReplica
-from consensus.replica.clock import LoopClock
+from consensus.member.clock import LoopClock
 from kudu_storage.common.hybrid_clock import HybridClock
 
 HOUR_S = 3600

@@ -14,7 +14,7 @@ from master_stage import Stage
 from waiting import in_loop, until
 
 import kudu_storage.client as kudu
-from consensus.replica.clock import elapsed_us
+from consensus.member.clock import elapsed_us
 from consensus.transport import krpc
 from kudu_servers.base import generic
 from kudu_servers.base import server as base

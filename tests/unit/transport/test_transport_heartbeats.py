@@ -13,13 +13,13 @@ from fake_ports import FakeMachine, FakeOwner
 from transport_nodes import group
 from waiting import until
 
+from consensus.member.clock import LoopClock, SystemRandom
+from consensus.member.member import Member
+from consensus.member.metadata import MetadataFile
 from consensus.raft import Recovered, voters
 from consensus.raft.inputs import AdvanceSafeTime, StepDown
 from consensus.raft.progress import Health
 from consensus.raft.timing import MS, TABLET_TIMING
-from consensus.replica.clock import LoopClock, SystemRandom
-from consensus.replica.member import Member
-from consensus.replica.metadata import MetadataFile
 from consensus.transport import Endpoint
 from consensus.transport.addresses import split_address
 from consensus.transport.heartbeats import REQUEST_BYTES_MAX, SERVICE

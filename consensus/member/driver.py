@@ -26,6 +26,22 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final
 
+from consensus.member._driver import DriverBase, Proposals
+from consensus.member._log_port import REQUEST_BYTES_MAX, ReplicaLogBase, opaque
+from consensus.member.catch_up import CatchUp
+from consensus.member.ports import (
+    Callers,
+    Clock,
+    Log,
+    Metadata,
+    Owner,
+    Random,
+    Slice,
+    Stamp,
+    StateMachine,
+    Transport,
+)
+from consensus.member.rounds import Call
 from consensus.raft import effects as fx
 from consensus.raft.core import Raft
 from consensus.raft.effects import Effect
@@ -44,22 +60,6 @@ from consensus.raft.inputs import (
 from consensus.raft.messages import SafeTimeRequest, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import Refusal, UpdateError, VoteDenial
 from consensus.raft.timing import Timing, bounded
-from consensus.replica._driver import DriverBase, Proposals
-from consensus.replica._log_port import REQUEST_BYTES_MAX, ReplicaLogBase, opaque
-from consensus.replica.catch_up import CatchUp
-from consensus.replica.ports import (
-    Callers,
-    Clock,
-    Log,
-    Metadata,
-    Owner,
-    Random,
-    Slice,
-    Stamp,
-    StateMachine,
-    Transport,
-)
-from consensus.replica.rounds import Call
 from consensus.transport.ports import CoalescingTransport
 from kudu_storage.errors import Collected, CorruptionError, KuduStorageError
 

@@ -18,11 +18,11 @@ from asyncio import AbstractEventLoop, Future
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
+from consensus.member._log_port import REQUEST_BYTES_MAX, Applicable, Pending, ReplicaLogBase, applicable_in
+from consensus.member.log_marks import LogMarks
+from consensus.member.ports import Slice
 from consensus.raft.configuration import Config
 from consensus.raft.messages import Kind, Run
-from consensus.replica._log_port import REQUEST_BYTES_MAX, Applicable, Pending, ReplicaLogBase, applicable_in
-from consensus.replica.log_marks import LogMarks
-from consensus.replica.ports import Slice
 from consensus.transport.payloads import LogBatches, PreparedOperations
 from kudu_storage import Log
 from kudu_storage._native.messages.consensus_ops import prepare_ops

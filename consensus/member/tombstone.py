@@ -13,13 +13,13 @@ import asyncio
 import logging
 import os
 
+from consensus.member.metadata import MetadataFile
 from consensus.raft.core import Raft
 from consensus.raft.effects import PersistVote, Reply
 from consensus.raft.inputs import Start
 from consensus.raft.messages import VoteRequest, VoteResponse
 from consensus.raft.state import Recovered
 from consensus.raft.status import Status
-from consensus.replica.metadata import MetadataFile
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from consensus.transport.fast_path_wire import IncomingCall
 from consensus.transport.krpc import Endpoint

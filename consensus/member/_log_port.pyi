@@ -2,9 +2,9 @@ from asyncio import AbstractEventLoop, Future, TimerHandle
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar, final
 
+from consensus.member.log_marks import LogMarks
+from consensus.member.log_port import Events, NativeRun
 from consensus.raft.messages import LogEnd, Payload, Run
-from consensus.replica.log_marks import LogMarks
-from consensus.replica.log_port import Events, NativeRun
 from kudu_storage import Log
 from kudu_storage._native.wal.operations import Operation
 from kudu_storage._native.wal.writer import Append, LogWriter

@@ -1,12 +1,12 @@
 from asyncio import AbstractEventLoop
 from typing import Any
 
+from consensus.member.driver import Driver
+from consensus.member.log_marks import LogMarks
+from consensus.member.member import BatchWatcher
+from consensus.member.reads import Reads
+from consensus.member.rounds import Call, Rounds, Timeouts
 from consensus.raft.state import State
-from consensus.replica.driver import Driver
-from consensus.replica.log_marks import LogMarks
-from consensus.replica.member import BatchWatcher
-from consensus.replica.reads import Reads
-from consensus.replica.rounds import Call, Rounds, Timeouts
 
 class MemberBase:
     """The per-batch part of a Member. A subclass sets `driver` and `_reads`, and provides not_leader()."""

@@ -2,7 +2,7 @@ from asyncio import AbstractEventLoop
 from collections.abc import Iterable
 from typing import Any, Final, final
 
-from consensus.replica.ports import Outcome
+from consensus.member.ports import Outcome
 from kudu_storage._native.base.timer_wheel import TimerWheel
 from kudu_storage.errors import KuduStorageError
 

@@ -14,8 +14,8 @@ from asyncio import AbstractEventLoop, Future
 from dataclasses import dataclass
 from typing import Final
 
+from consensus.member.ports import Log, Slice
 from consensus.raft.effects import Replicate
-from consensus.replica.ports import Log, Slice
 from kudu_storage.common.limits import KIB, MIB
 
 BYTES_PER_S: Final = 48 * MIB

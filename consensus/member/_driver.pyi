@@ -2,11 +2,11 @@ from asyncio import AbstractEventLoop, Future, TimerHandle
 from collections import deque
 from typing import Any, final
 
+from consensus.member.ports import Callers, Clock, Log, Random, Stamp, StateMachine
+from consensus.member.rounds import Call
 from consensus.raft.core import Raft
 from consensus.raft.inputs import Input
 from consensus.raft.messages import Payload
-from consensus.replica.ports import Callers, Clock, Log, Random, Stamp, StateMachine
-from consensus.replica.rounds import Call
 from consensus.transport.fast_path_wire import FastPathEntry, FastPathWire
 
 @final

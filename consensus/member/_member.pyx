@@ -6,7 +6,7 @@
 Hooks that the subclass provides: not_leader(). It also sets `driver` and `_reads`.
 Runs on one loop's thread and opens nothing.
 """
-from consensus.replica.rounds cimport new_call
+from consensus.member.rounds cimport new_call
 
 import asyncio
 

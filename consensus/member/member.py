@@ -14,6 +14,15 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from consensus.member._log_port import opaque
+from consensus.member._member import MemberBase
+from consensus.member.driver import Driver
+from consensus.member.log_port import Events, ReplicaLog
+from consensus.member.metadata import MetadataFile
+from consensus.member.ports import Clock, Network, Owner, Random, Stamp, StateMachine
+from consensus.member.reads import ReadGroup, Reads
+from consensus.member.rounds import Call, fail_calls
+from consensus.member.waiters import Ask, completed
 from consensus.raft.configuration import Config
 from consensus.raft.core import Raft
 from consensus.raft.inputs import Input, LogCut
@@ -21,15 +30,6 @@ from consensus.raft.refusals import Refusal
 from consensus.raft.state import Recovered
 from consensus.raft.status import Status
 from consensus.raft.timing import Timing
-from consensus.replica._log_port import opaque
-from consensus.replica._member import MemberBase
-from consensus.replica.driver import Driver
-from consensus.replica.log_port import Events, ReplicaLog
-from consensus.replica.metadata import MetadataFile
-from consensus.replica.ports import Clock, Network, Owner, Random, Stamp, StateMachine
-from consensus.replica.reads import ReadGroup, Reads
-from consensus.replica.rounds import Call, fail_calls
-from consensus.replica.waiters import Ask, completed
 from consensus.transport.configs import config_record, record_config
 from kudu_storage import Log
 from kudu_storage.common.opid import OpId
