@@ -21,9 +21,9 @@ from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common import types
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.fs.files.memory_file import create_memory_file
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 BATCH = 65_536
 

@@ -28,12 +28,12 @@ from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common import types
-from kudu_storage.common.row_codec import RowOp, encode_row_operations
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.blocks.directories import create_directories
 from kudu_storage.protos import message_class
+from kudu_storage.schema import types
+from kudu_storage.schema.row_codec import RowOp, encode_row_operations
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.tablet.maintenance.compaction import (
     MergeInput,
     RowSetCompaction,

@@ -15,9 +15,9 @@ from collections.abc import Callable
 
 from kudu_storage import Log
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.common import types
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.schema import types
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 SCHEMA = Schema((ColumnSchema("key", types.BY_NAME["INT64"], is_key=True),
                  ColumnSchema("number", types.BY_NAME["INT32"]), ColumnSchema("text", types.BY_NAME["STRING"])))

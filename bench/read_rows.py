@@ -27,8 +27,8 @@ import pyarrow.csv
 from rounds import spread
 
 import kudu_storage.client as kudu
-from kudu_storage.common.schema import Schema
 from kudu_storage.row_files import open_rows
+from kudu_storage.schema.schema import Schema
 
 ARROW = {"id": pyarrow.int64(), "host": pyarrow.string(), "at": pyarrow.timestamp("us", "UTC"),
          "value": pyarrow.float64(),

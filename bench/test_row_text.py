@@ -13,8 +13,8 @@ from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.row_checksum import checksum
 from kudu_storage._native.columns.text import csv, jsonl
-from kudu_storage.common import types
-from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 ROWS = 65_536
 SCHEMA = Schema((

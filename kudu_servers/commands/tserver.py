@@ -4,7 +4,7 @@ from __future__ import annotations
 import click
 
 from kudu_servers.commands.server import ServerCommand
-from kudu_storage.common import own_process
+from kudu_storage.process import own_process
 
 
 @click.command("run", cls=ServerCommand, flags_module="kudu_servers.tserver.flags", options_metavar="")

@@ -19,8 +19,8 @@ from kudu_servers.base.flags import text_of
 from kudu_servers.local.engines import GivenFlags, arguments_of, find_engine
 from kudu_servers.local.layout import LocalServer, plan_servers, server_names
 from kudu_servers.local.supervisor.handle import Supervisor
-from kudu_storage.common import own_process
 from kudu_storage.errors import InvalidArgument, ServerFailed, Timeout, WrongType
+from kudu_storage.process import own_process
 
 if TYPE_CHECKING:
     from kudu_servers.local.probes import Probe

@@ -28,9 +28,9 @@ from kudu_servers.pages.scrape import wants_kudus
 from kudu_servers.pages.server_entity import server_entity
 from kudu_servers.pages.site import Page, Query, Row, Sections, Site, id_in, paced
 from kudu_servers.pages.tablet_entities import TabletEntities
-from kudu_storage.common.partition import PartitionSchema
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import NotFound, NotLeader
+from kudu_storage.schema.partition import PartitionSchema
+from kudu_storage.schema.schema import Schema
 
 _HEALTH: Final = "Health is based on heartbeats and tablet reports. `kudu-storage cluster ksck` queries the replicas."
 _STATE: Final = ("A server is unavailable as soon as it stops sending heartbeats. Its state becomes DEAD after "

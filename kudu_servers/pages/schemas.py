@@ -5,12 +5,12 @@ from functools import partial
 from typing import Any
 
 from kudu_servers.pages.site import Row, Site, paced
-from kudu_storage.common.cell_text import debug_text, row_text, type_name
-from kudu_storage.common.keys import decode_key
-from kudu_storage.common.partition import Partition, PartitionSchema
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import enum_name
+from kudu_storage.schema.cell_text import debug_text, row_text, type_name
+from kudu_storage.schema.keys import decode_key
+from kudu_storage.schema.partition import Partition, PartitionSchema
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 
 def column_rows(site: Site, schema: Schema) -> list[Row]:

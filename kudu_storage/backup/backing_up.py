@@ -36,9 +36,9 @@ from kudu_storage.client.cluster.change_watch import ChangeWatch
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, TabletScan
-from kudu_storage.common.extras import import_pyarrow
 from kudu_storage.common.hybrid_time import from_micros, to_micros
 from kudu_storage.errors import CheckpointExpired, ClusterError, CorruptionError, KuduInvalidArgument, KuduNotFound
+from kudu_storage.process.extras import import_pyarrow
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster

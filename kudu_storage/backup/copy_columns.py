@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from kudu_storage.backup.definition import Step
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.protos import pb
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _Request = pb.AlterTableRequestPB
 

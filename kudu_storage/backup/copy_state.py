@@ -18,8 +18,6 @@ from kudu_storage.changes.checkpoints import Checkpoint
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.partitioning import Partitions
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import (
     BadFormat,
     ClusterError,
@@ -28,6 +26,8 @@ from kudu_storage.errors import (
     KuduNotFound,
     LimitExceeded,
 )
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
 from kudu_storage.table.result import ScanResult
 
 if TYPE_CHECKING:

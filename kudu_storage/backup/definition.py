@@ -12,9 +12,9 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import ADD_DROP_RANGE_PARTITIONS, IMMUTABLE_COLUMN, RANGE_SPECIFIC_HASH_SCHEMA
 from kudu_storage.client.cluster.partitioning import KeyRange, Partitions
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.common.partition import Partition
-from kudu_storage.common.schema import Schema
 from kudu_storage.protos import pb
+from kudu_storage.schema.partition import Partition
+from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client

@@ -32,9 +32,9 @@ from kudu_storage.backup.rows import RowCount, write_all
 from kudu_storage.changes import Checkpoint, Deleted, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.client.administration.table_copy import CopySettings, hash_levels, key_range, require_same_columns
 from kudu_storage.client.cluster import statuses
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import CheckpointExpired, ClusterError, KuduNotFound
 from kudu_storage.protos import pb
+from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
     from kudu_storage.changes.checkpoints import Bounds

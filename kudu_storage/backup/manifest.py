@@ -13,8 +13,8 @@ from typing import BinaryIO, Final
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.backup.metadata import cell_of_text, text_of_cell
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadChecksum, BadFormat, NewerVersion
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _VERSION: Final = 1
 

@@ -17,12 +17,12 @@ from typing import Any, Final
 
 from kudu_storage.backup.definition import Definition
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.common.cell_text import python_value
-from kudu_storage.common.partition import BUCKET_BYTES, HashDimension, Partition, PartitionSchema, RangeHashSchema
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.schema_rules import DECIMAL_DIGITS_MAX
-from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import BadFormat, KuduStorageError, NewerVersion, Unsupported
+from kudu_storage.schema.cell_text import python_value
+from kudu_storage.schema.partition import BUCKET_BYTES, HashDimension, Partition, PartitionSchema, RangeHashSchema
+from kudu_storage.schema.rules import DECIMAL_DIGITS_MAX
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
 
 _VERSION: Final = 1
 _FORMAT: Final = "parquet"

@@ -12,11 +12,11 @@ from typing import Any, Final
 
 from kudu_storage.backup.chains import StoredBackup
 from kudu_storage.backup.parts import DELETE, UPSERT, arrow_schema, read_part
-from kudu_storage.common.cell_text import python_value
-from kudu_storage.common.extras import import_pyarrow
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, CorruptionError
+from kudu_storage.process.extras import import_pyarrow
+from kudu_storage.schema.cell_text import python_value
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 # Each part goes to one tablet, so several are read in turns to keep several servers busy.
 _PARTS_AT_ONCE: Final = 4

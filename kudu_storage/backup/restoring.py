@@ -23,9 +23,9 @@ from kudu_storage.backup.rows import Progress, RowCount, write_all
 from kudu_storage.changes.stream import positive_seconds
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.common.extras import import_pyarrow
 from kudu_storage.common.hybrid_time import hybrid_time_of, to_micros
 from kudu_storage.errors import ClusterError, CorruptionError, InvalidArgument, KuduNotFound
+from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.protos import pb
 
 if TYPE_CHECKING:

@@ -6,10 +6,10 @@ from typing import Any, Final
 
 from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
-from kudu_storage.common.cell_text import debug_text
-from kudu_storage.common.schema import ColumnSchema
 from kudu_storage.errors import BadFormat
 from kudu_storage.protos import message_class
+from kudu_storage.schema.cell_text import debug_text
+from kudu_storage.schema.schema import ColumnSchema
 
 _BATCH_ROWS = 4096
 _MAGIC_BYTES: Final = 8

@@ -19,9 +19,9 @@ from google.protobuf.message import DecodeError
 
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, to_datetime
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidCheckpoint, Unsupported, WrongType
 from kudu_storage.protos import pb
+from kudu_storage.schema.schema import Schema
 
 # A range partition, as the encoded range columns of its start and end. An empty bound is open.
 Bounds = tuple[bytes, bytes]

@@ -8,11 +8,11 @@ from typing import Any, TypeAlias
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.changes.checkpoints import Bounds, Checkpoint
-from kudu_storage.common.cell_text import python_value
-from kudu_storage.common.partition import HashDimension, PartitionSchema
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import Unsupported
+from kudu_storage.schema.cell_text import python_value
+from kudu_storage.schema.partition import HashDimension, PartitionSchema
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.result import ScanResult
 
 

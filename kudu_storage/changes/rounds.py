@@ -23,9 +23,9 @@ from kudu_storage._native.columns.filter import BlockFilter
 from kudu_storage.changes.checkpoints import Bounds, Position, checkpoint_of, position_of
 from kudu_storage.changes.events import Deleted, Event, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.common.hybrid_time import to_datetime
-from kudu_storage.common.partition import PartitionSchema
-from kudu_storage.common.schema import Schema, with_deleted_column
 from kudu_storage.errors import CheckpointExpired, InvalidCheckpoint
+from kudu_storage.schema.partition import PartitionSchema
+from kudu_storage.schema.schema import Schema, with_deleted_column
 from kudu_storage.table.result import ScanResult
 
 

@@ -6,13 +6,13 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from kudu_storage.common.cell_text import column_text
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NoSuchBlock
 from kudu_storage.fs.block_references import ADHOC_INDEX, BLOOM, COLUMN, REDO, UNDO, BlockReference, rowset_blocks
 from kudu_storage.fs.blocks.block_ids import block_name
 from kudu_storage.fs.file_system import superblock_paths
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock, read_superblock
+from kudu_storage.schema.cell_text import column_text
 
 
 # -- local_replica dump block_ids --------------------------------------------------------------------------------------

@@ -17,8 +17,8 @@ from kudu_storage.cli.progress import ProgressLine, StatusLine
 from kudu_storage.cli.roots import with_history_age
 
 if TYPE_CHECKING:
-    from kudu_storage.common.schema import ColumnSchema
     from kudu_storage.replay.comparison import ComparedReplica, Comparison
+    from kudu_storage.schema.schema import ColumnSchema
     from kudu_storage.tablet.row_differences import Cells, Difference
 
 _CELL_CHARACTERS_MAX: Final = 100
@@ -140,7 +140,7 @@ def _keys(columns: Sequence[ColumnSchema]) -> list[int]:
 
 
 def _cells_text(columns: Sequence[ColumnSchema], cells: Cells, places: Sequence[int]) -> str:
-    from kudu_storage.common.cell_text import debug_text
+    from kudu_storage.schema.cell_text import debug_text
 
     texts = [(columns[i].name, debug_text(columns[i], cells[i])) for i in places]
     return ", ".join(f"{name}={text[:_CELL_CHARACTERS_MAX]}{'...' if len(text) > _CELL_CHARACTERS_MAX else ''}"

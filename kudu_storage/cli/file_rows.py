@@ -12,11 +12,11 @@ import click
 from kudu_storage.cli.progress import ProgressLine
 
 if TYPE_CHECKING:
-    from kudu_storage.common.schema import Schema
     from kudu_storage.errors import KuduStorageError
     from kudu_storage.row_files.options import ReadOptions
     from kudu_storage.row_files.rows import Progress
     from kudu_storage.row_files.trial import Destination
+    from kudu_storage.schema.schema import Schema
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 _TAB: Final = "\t"

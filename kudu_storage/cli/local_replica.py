@@ -66,8 +66,8 @@ def _try_meta(files: TabletFiles) -> bool:
 
 def _print_meta(files: TabletFiles, indent: str) -> None:
     from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.common.cell_text import schema_text
     from kudu_storage.protos.text import debug_string
+    from kudu_storage.schema.cell_text import schema_text
 
     found = _superblock_of(files)
     ByteExactOutput().write(

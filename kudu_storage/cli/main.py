@@ -12,7 +12,7 @@ import click
 
 from kudu_storage import __version__
 from kudu_storage.cli.flags import FlagGroup, to_gnu_spelling
-from kudu_storage.common import own_process
+from kudu_storage.process import own_process
 
 # name -> (module, attribute, one-line help shown without importing the module)
 COMMANDS: dict[str, tuple[str, str, str]] = {

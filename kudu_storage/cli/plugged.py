@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from kudu_storage.cli.flags import FlagGroup
-from kudu_storage.common.shadowing import importing_consensus
+from kudu_storage.process.shadowing import importing_consensus
 
 if TYPE_CHECKING:
     from importlib.metadata import EntryPoints

@@ -16,7 +16,7 @@ import click
 
 if TYPE_CHECKING:
     from kudu_storage._native.columns.block import ColumnBlock
-    from kudu_storage.common.schema import Schema
+    from kudu_storage.schema.schema import Schema
     from kudu_storage.tablet.output import Format
 
 FORMATS: Final = ("jsonl", "csv", "arrow", "parquet")

@@ -38,9 +38,8 @@ from kudu_storage.client.schema import (
     unixtime_micros,
     varchar,
 )
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.schema_alterer import ColumnChange, SchemaAlterer
-from kudu_storage.common.schema_builder import (
+from kudu_storage.schema.alterer import ColumnChange, SchemaAlterer
+from kudu_storage.schema.builder import (
     COMPRESSION_DEFAULT,
     COMPRESSION_LZ4,
     COMPRESSION_NONE,
@@ -53,6 +52,7 @@ from kudu_storage.common.schema_builder import (
     ENCODING_PREFIX,
     ENCODING_RLE,
 )
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 if TYPE_CHECKING:
     from kudu_storage.client import client, compat, errors, schema, util, version

@@ -32,11 +32,11 @@ from kudu_storage.client.partitioning import Partitioning
 from kudu_storage.client.row_writer import RowWriter
 from kudu_storage.client.scanner import BaseScanner
 from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read_token
-from kudu_storage.common.partial_row import Record
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import TabletClosed, WrongLoop
+from kudu_storage.process.weak_members import WeakMembers
+from kudu_storage.schema.partial_row import Record
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.result import DtypeBackend, Row, ScanResult, pandas_frame, polars_frame

@@ -12,12 +12,12 @@ from kudu_storage.client.cluster.masters import (
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.partitioning import RangePartition
 from kudu_storage.client.schema import ColumnSpec, KuduType
-from kudu_storage.common.partial_row import PartialRow, Record
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.schema import AUTO_INCREMENTING_NAME
-from kudu_storage.common.schema_rules import COMPRESSIONS, ENCODINGS
 from kudu_storage.errors import KuduInvalidArgument, KuduNotSupported
 from kudu_storage.protos import pb
+from kudu_storage.schema.partial_row import PartialRow, Record
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.rules import COMPRESSIONS, ENCODINGS
+from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME
 
 if TYPE_CHECKING:
     from kudu_storage.client.table import Table

@@ -23,9 +23,9 @@ from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.write_order import WriteOrder
 from kudu_storage.client.cluster.writer import Written
 from kudu_storage.client.refused_rows import refused_rows
-from kudu_storage.common.frames import source_of
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduStorageError, RowError
+from kudu_storage.schema.frames import source_of
 from kudu_storage.table.operations import KINDS
 from kudu_storage.table.outcomes import WriteReport
 

@@ -18,7 +18,7 @@ from kudu_storage.client.partitioning import Partitioning
 from kudu_storage.client.schema import for_a_cluster
 from kudu_storage.client.settings import ClientSettings
 from kudu_storage.client.util import from_hybridtime
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client

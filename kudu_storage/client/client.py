@@ -42,14 +42,14 @@ from kudu_storage.client.table import Column, Table
 from kudu_storage.client.time_delta import TimeDelta
 from kudu_storage.client.tokens import ScanToken, ScanTokenBuilder, scanner_of
 from kudu_storage.common.hybrid_time import hybrid_time_of
-from kudu_storage.common.partial_row import PartialRow
-from kudu_storage.common.process_end import Finalizer
-from kudu_storage.common.process_lock import process_lock
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import ClusterError
+from kudu_storage.process.process_end import Finalizer
+from kudu_storage.process.process_lock import process_lock
+from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.protos import pb
 from kudu_storage.rpc.options import ConnectionOptions
+from kudu_storage.schema.partial_row import PartialRow
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
 
 if TYPE_CHECKING:

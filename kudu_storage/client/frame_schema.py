@@ -10,11 +10,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from kudu_storage._native.columns.arrow_fields import arrow_fields
-from kudu_storage.common.arrow_types import BINARIES, TEXTS, ArrowField, decimal_of, is_time
-from kudu_storage.common.frames import is_nameless_index, with_named_index
-from kudu_storage.common.schema_builder import SchemaBuilder, schema_builder
-from kudu_storage.common.user_types import KuduType
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.arrow_types import BINARIES, TEXTS, ArrowField, decimal_of, is_time
+from kudu_storage.schema.builder import SchemaBuilder, schema_builder
+from kudu_storage.schema.frames import is_nameless_index, with_named_index
+from kudu_storage.schema.user_types import KuduType
 
 # Unsigned integers get the smallest type that holds all of them.
 _KINDS: Final = {"b": "bool", "c": "int8", "C": "int16", "s": "int16", "S": "int32", "i": "int32", "I": "int64",

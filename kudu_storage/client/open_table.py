@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any
 
 from kudu_storage.client.cluster.lookups import TableKeys, look_up
 from kudu_storage.common.arguments import bounded, items, seconds
-from kudu_storage.common.cell_text import type_name
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
-from kudu_storage.common.plain_values import plain_value
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.row_values import cell_value
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.cell_text import type_name
+from kudu_storage.schema.plain_values import plain_value
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.row_values import cell_value
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table import predicates
 from kudu_storage.table.predicates import Predicate, PredicateKind
 

@@ -3,8 +3,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from kudu_storage.common.partial_row import PartialRow, Record
-from kudu_storage.common.row_codec import RowOp
+from kudu_storage.schema.partial_row import PartialRow, Record
+from kudu_storage.schema.row_codec import RowOp
 
 if TYPE_CHECKING:
     from kudu_storage.client.table import Table

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from typing import Any, Final, Self
 
 from kudu_storage.client.cluster.partitioning import HashLevel, KeyRange, Partitions, Row
-from kudu_storage.common.partial_row import PartialRow, Record
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import KuduInvalidArgument
+from kudu_storage.schema.partial_row import PartialRow, Record
+from kudu_storage.schema.schema import Schema
 
 EXCLUSIVE_BOUND, INCLUSIVE_BOUND = 0, 1
 _BOUNDS: Final = {"exclusive": EXCLUSIVE_BOUND, "inclusive": INCLUSIVE_BOUND}

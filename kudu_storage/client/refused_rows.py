@@ -9,9 +9,9 @@ from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import Router
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.writer import Refused
-from kudu_storage.common.keys import encode_key
-from kudu_storage.common.row_codec import decode_row_operations
 from kudu_storage.errors import RowError
+from kudu_storage.schema.keys import encode_key
+from kudu_storage.schema.row_codec import decode_row_operations
 from kudu_storage.table.outcomes import row_errors
 
 

@@ -17,10 +17,10 @@ from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.writer import Written
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.partial_row import PartialRow, Record
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.row_values import UNSET
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.partial_row import PartialRow, Record
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.row_values import UNSET
 from kudu_storage.table.outcomes import row_errors
 
 if TYPE_CHECKING:

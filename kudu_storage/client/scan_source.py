@@ -14,10 +14,10 @@ from kudu_storage.client.cluster.table_scan import TableScan, tablets_with_match
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
 from kudu_storage.client.scan_pass import ScanPass
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import ClusterError
 from kudu_storage.query.conditions import is_real
 from kudu_storage.query.source import ReadPoint, Source
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
 
 if TYPE_CHECKING:

@@ -37,11 +37,11 @@ from kudu_storage.client.locations import TabletServerInfo
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.scan_pass import ScanPass, scanner_closed
 from kudu_storage.common.hybrid_time import from_micros
-from kudu_storage.common.keys import encoded_key_of
-from kudu_storage.common.partial_row import PartialRow, Record
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
+from kudu_storage.process.weak_members import WeakMembers
+from kudu_storage.schema.keys import encoded_key_of
+from kudu_storage.schema.partial_row import PartialRow, Record
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicates, predicates_in
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
 

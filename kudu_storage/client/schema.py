@@ -13,12 +13,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from kudu_storage.common import schema_builder as built
-from kudu_storage.common.column_view import ColumnTypeAttributes, ColumnView
-from kudu_storage.common.schema import AUTO_INCREMENTING_NAME, ColumnSchema, Schema
-from kudu_storage.common.schema_rules import COMPRESSIONS, ENCODINGS
-from kudu_storage.common.types import BY_NAME
-from kudu_storage.common.user_types import (
+from kudu_storage.errors import ClusterError, InvalidArgument, KuduInvalidArgument, KuduNotSupported, KuduStorageError
+from kudu_storage.schema import builder as built
+from kudu_storage.schema.column_view import ColumnTypeAttributes, ColumnView
+from kudu_storage.schema.rules import COMPRESSIONS, ENCODINGS
+from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
+from kudu_storage.schema.user_types import (
     TYPE_NUMBERS,
     TYPES,
     KuduType,
@@ -37,7 +38,6 @@ from kudu_storage.common.user_types import (
     user_type,
     varchar,
 )
-from kudu_storage.errors import ClusterError, InvalidArgument, KuduInvalidArgument, KuduNotSupported, KuduStorageError
 
 string_, double_ = string, double
 is_strict = False           # set by install_as_kudu()

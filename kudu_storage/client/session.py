@@ -37,11 +37,11 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.writer import Written
 from kudu_storage.client.operations import WriteOperation
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.process_end import at_process_end
-from kudu_storage.common.process_lock import process_lock
-from kudu_storage.common.row_values import UNSET
-from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduInvalidArgument, KuduStorageError
+from kudu_storage.process.process_end import at_process_end
+from kudu_storage.process.process_lock import process_lock
+from kudu_storage.process.weak_members import WeakMembers
+from kudu_storage.schema.row_values import UNSET
 from kudu_storage.table.operations import FlushMode
 
 if TYPE_CHECKING:

@@ -19,8 +19,8 @@ from kudu_storage.client.operations import (
 )
 from kudu_storage.client.scanner import Scanner
 from kudu_storage.client.tokens import ScanTokenBuilder
-from kudu_storage.common.partial_row import Record
 from kudu_storage.query.scannable import Scannable
+from kudu_storage.schema.partial_row import Record
 from kudu_storage.table.outcomes import WriteReport
 
 if TYPE_CHECKING:

@@ -17,10 +17,10 @@ from kudu_storage.client.cluster.tablets import Tablet, TabletMap, TabletServer
 from kudu_storage.client.cluster.wire_predicates import put_predicate
 from kudu_storage.client.locations import TokenTablet
 from kudu_storage.client.scanner import Scanner, ScanSettings
-from kudu_storage.common.partial_row import PartialRow, Record
-from kudu_storage.common.partition import Partition
 from kudu_storage.errors import KuduNotSupported
 from kudu_storage.protos import pb
+from kudu_storage.schema.partial_row import PartialRow, Record
+from kudu_storage.schema.partition import Partition
 from kudu_storage.table.partition_pruner import Pruner
 
 if TYPE_CHECKING:

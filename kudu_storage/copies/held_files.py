@@ -21,7 +21,6 @@ from typing import Final, Protocol
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
-from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import (
     BlankSegment,
     Collected,
@@ -40,6 +39,7 @@ from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.fs.files.pb_container import container_bytes, serialize
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import TYPE, read_superblock
+from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.protos import pb
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.wal.anchors import Anchor

@@ -4,9 +4,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage.common.schema import Schema
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.query.source import ReadPoint, Source
+from kudu_storage.schema.schema import Schema
 
 
 class DirectoryTable(Scannable):

@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from itertools import pairwise, product
 from typing import Any
 
-from kudu_storage.common.partition import BUCKET_BYTES, Partition, PartitionSchema
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.superblock import Superblock
+from kudu_storage.schema.partition import BUCKET_BYTES, Partition, PartitionSchema
+from kudu_storage.schema.schema import Schema
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,9 +16,6 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.arguments import text
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.schema_builder import with_column_ids
-from kudu_storage.common.schema_rules import check_new_table
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, NotFound, Unsupported, WrongType
 from kudu_storage.fs.consensus_metadata import OPID_INDEX_NONE, write_consensus_metadata
@@ -28,6 +25,9 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import NOTHING_DURABLE, READY, read_superblock, write_superblock
 from kudu_storage.fs.tenancy import open_tenant
 from kudu_storage.protos import enum_number, pb
+from kudu_storage.schema.builder import with_column_ids
+from kudu_storage.schema.rules import check_new_table
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, checked_history_seconds
 from kudu_storage.tablet.writes.log_messages import no_op, no_op_commit
 from kudu_storage.wal.log import Log

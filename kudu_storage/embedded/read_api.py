@@ -16,10 +16,10 @@ from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.point_reader import PointReader
 from kudu_storage.common.arguments import items
 from kudu_storage.common.hybrid_time import hybrid_time_of
-from kudu_storage.common.schema import Schema
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
 from kudu_storage.query.scannable import Scannable
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Column
 from kudu_storage.table.result import Row, row_type
 from kudu_storage.tablet.scans.scanner import Scanner, scan_view

@@ -25,8 +25,6 @@ from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage.common.arguments import bounded, seconds, text
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.refusals import refuse
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.schema_alterer import SchemaAlterer
 from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.copies.held_files import FileHolder, HeldFiles
 from kudu_storage.embedded.layout import DATA_DIRS_PER_TABLET, new_tablet
@@ -45,6 +43,8 @@ from kudu_storage.fs.tenancy import Tenant, open_tenant
 from kudu_storage.lifecycle.maintained import MaintainedTablet, SchedulerBudget
 from kudu_storage.lifecycle.open_checks import check_group
 from kudu_storage.replay.recovered_rows import recover_rows
+from kudu_storage.schema.alterer import SchemaAlterer
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy

@@ -4,12 +4,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from kudu_storage.common.cell_text import column_text, debug_text
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BlankSegment, InvalidArgument, NotFound, WrongType
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.schema.cell_text import column_text, debug_text
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.wal.reader import list_segments, open_segment
 
 # A log that was begun, and no more: the NO_OP of its first term, and its COMMIT.

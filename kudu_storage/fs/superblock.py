@@ -6,12 +6,12 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from kudu_storage._native.base.disk import Disk
-from kudu_storage.common.partition import Partition, PartitionSchema, custom_range_bounds
-from kudu_storage.common.row_codec import encode_row_operations
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, CorruptionError, Unsupported
 from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
 from kudu_storage.protos import enum_name, pb
+from kudu_storage.schema.partition import Partition, PartitionSchema, custom_range_bounds
+from kudu_storage.schema.row_codec import encode_row_operations
+from kudu_storage.schema.schema import Schema
 
 TYPE: Final = "kudu.tablet.TabletSuperBlockPB"
 STATES: Final = "kudu.tablet.TabletDataState"

@@ -17,9 +17,9 @@ from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Final, Literal, NamedTuple, TypeAlias
 
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate
 
 TestKind = Literal["eq", "ne", "lt", "le", "gt", "ge", "in", "null", "not_null", "prefix"]

@@ -18,14 +18,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Self
 from weakref import WeakSet
 
-from kudu_storage.common.extras import import_duckdb, import_pyarrow
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument, KuduStorageError, ReadOnly
+from kudu_storage.process.extras import import_duckdb, import_pyarrow
 from kudu_storage.query.duckdb_protocol import joined_class, scan_base
 from kudu_storage.query.duckdb_scan import DuckDbScan, Snapshots
 from kudu_storage.query.source import Catalog, Source
 from kudu_storage.query.sql_text import Write, fold, quote, tokens_of, writes_in
 from kudu_storage.query.table_names import TableNames
+from kudu_storage.schema.schema import Schema
 
 _OWN_SCHEMAS: Final = frozenset({"temp", "main", "memory"})
 _UNKNOWN_TABLE: Final = re.compile(r'Catalog Error: Table with name "?(.+?)"? does not exist.*\n(Did you mean .*\n)?')

@@ -14,11 +14,11 @@ from typing import Any, Final, cast
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock, restored
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.query.conditions import And, Condition, Micros, Not, Or, PushedDown, Test, TestKind, push_down
 from kudu_storage.query.source import ReadPoint, Source
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
 
 _COMPARISONS: Final[dict[str, TestKind]] = {"=": "eq", "!=": "ne", "<": "lt", "<=": "le", ">": "gt", ">=": "ge"}
 _NULL_TESTS: Final[dict[str, TestKind]] = {"IS NULL": "null", "IS NOT NULL": "not_null"}

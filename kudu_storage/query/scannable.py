@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from kudu_storage.common.extras import import_pyarrow
+from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.duckdb_protocol import PROTOCOL_FIELDS, PROTOCOL_METHODS, joined_class, scan_base
 
 if TYPE_CHECKING:

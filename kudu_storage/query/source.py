@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from typing import Protocol
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
 
 

@@ -18,9 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.cell_text import column_text
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import (
     InternalError,
     InvalidArgument,
@@ -34,6 +32,8 @@ from kudu_storage.replay.log_replay import replay_files
 from kudu_storage.replay.places import data_roots_in, tablets_in
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE, newest_flushed, store_problem
+from kudu_storage.schema.cell_text import column_text
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.tablet.replayed import ReplayedTablet
 from kudu_storage.tablet.row_differences import Difference, KeyedRows, first_difference
 from kudu_storage.tablet.stores.history import moment_text

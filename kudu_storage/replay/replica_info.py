@@ -15,10 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from kudu_storage._native.wal.store_anchors import InFlight, StoreAnchors, StoreUse
-from kudu_storage.common.cell_text import row_text
 from kudu_storage.common.hybrid_time import to_micros
-from kudu_storage.common.keys import decode_key
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, KuduStorageError, NotFound
 from kudu_storage.fs.block_references import COLUMN, REDO, UNDO, rowset_blocks
 from kudu_storage.fs.blocks import BlockManager
@@ -26,6 +23,9 @@ from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.files.pb_container import as_text
 from kudu_storage.fs.superblock import Superblock, read_superblock
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE, age_of_history, named_stores, store_problem
+from kudu_storage.schema.cell_text import row_text
+from kudu_storage.schema.keys import decode_key
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.compaction import RowSetFiles
 from kudu_storage.tablet.maintenance.delta_policy import DeltaFileFacts, RowSetDeltas
 from kudu_storage.tablet.maintenance.facts import (

@@ -4,14 +4,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from kudu_storage.common.extras import import_pyarrow
-from kudu_storage.common.frames import is_nameless_index
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import RowFileError
+from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.row_files.names import LEFT_OUT, ColumnNames, names_of
 from kudu_storage.row_files.options import ReadOptions, zone_named
 from kudu_storage.row_files.parquet_directory import ParquetDirectory, open_parquet
 from kudu_storage.row_files.source import FileSource
+from kudu_storage.schema.frames import is_nameless_index
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 BATCH_ROWS: Final = 32_768
 

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from kudu_storage._native.row_files.csv_rows import ROW_BYTES_MAX
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.schema import ColumnSchema
 from kudu_storage.errors import Choice, RowFileError
 from kudu_storage.row_files.spellings import Spelling, epochs_of
+from kudu_storage.schema.schema import ColumnSchema
 
 # Words, and what RowFileError takes beside them: an option with its choices, or an advice.
 _Cause = tuple[str, dict[str, Any]]

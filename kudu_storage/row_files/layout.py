@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from kudu_storage._native.row_files.csv_rows import first_rows
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import Choice, RowFileError
 from kudu_storage.row_files.names import LEFT_OUT, ColumnNames, in_order, names_of, plain_name
 from kudu_storage.row_files.options import SEPARATORS, ReadOptions
+from kudu_storage.schema.schema import Schema
 
 LINES_MAX: Final = 100          # in which the names are looked for
 _SAID: Final = re.compile(rb'"?sep=(.)"?(?:\r\n|\r|\n|$)')

@@ -13,9 +13,9 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import Choice, InvalidArgument, RowFileError
 from kudu_storage.row_files.options import ReadOptions
+from kudu_storage.schema.schema import Schema
 
 LEFT_OUT: Final = -1
 _SHOWN: Final = 3

@@ -15,12 +15,12 @@ from decimal import Decimal
 from typing import Any, Final
 
 from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage.common.extras import import_pyarrow
-from kudu_storage.common.plain_values import PYTHON_TYPES, fitting_value
-from kudu_storage.common.schema import ColumnSchema
 from kudu_storage.errors import DiskError, RowFileError
+from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.row_files.kinds import FileKind
 from kudu_storage.row_files.names import LEFT_OUT, ColumnNames
+from kudu_storage.schema.plain_values import PYTHON_TYPES, fitting_value
+from kudu_storage.schema.schema import ColumnSchema
 
 _NULL_PARTITION: Final = "__HIVE_DEFAULT_PARTITION__"
 # These formats keep the files of deleted and replaced rows beside the current ones.

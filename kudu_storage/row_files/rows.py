@@ -11,7 +11,6 @@ from typing import Final, NamedTuple, cast
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.arguments import path as checked_path
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import Choice, InvalidArgument, KuduStorageError, RowFileError, Unsupported, WrongType
 from kudu_storage.row_files.arrow_rows import ArrowRowsFile
 from kudu_storage.row_files.form import ColumnForm, FileForm
@@ -22,6 +21,7 @@ from kudu_storage.row_files.parquet_directory import ParquetDirectory
 from kudu_storage.row_files.source import FileSource
 from kudu_storage.row_files.text_rows import TextRowsFile
 from kudu_storage.row_files.text_source import TextSource
+from kudu_storage.schema.schema import Schema
 
 _ENDINGS: Final[Mapping[str, Format]] = {
     ".csv": "csv", ".tsv": "tsv", ".tab": "tsv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".json": "jsonl",

@@ -14,9 +14,9 @@ from typing import Any, Final
 
 from kudu_storage._native.row_files.moments import moment
 from kudu_storage._native.row_files.text_rows import SIGNS
-from kudu_storage.common.schema import ColumnSchema
 from kudu_storage.errors import Choice, RowFileError
 from kudu_storage.row_files.options import ReadOptions
+from kudu_storage.schema.schema import ColumnSchema
 
 ALL_SIGNS: Final = 0xFFFFFFFF
 _EPOCH: Final = datetime.datetime(1970, 1, 1)

@@ -13,7 +13,6 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.row_files.csv_rows import CsvRows
 from kudu_storage._native.row_files.json_rows import JsonRows
 from kudu_storage._native.row_files.text_rows import TextRows
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import RowFileError
 from kudu_storage.row_files.causes import row_error, value_error
 from kudu_storage.row_files.layout import Layout
@@ -23,6 +22,7 @@ from kudu_storage.row_files.source import PIECE_BYTES, Pass
 from kudu_storage.row_files.spellings import Spelling, basic_plan, decide
 from kudu_storage.row_files.text_source import TextSource
 from kudu_storage.row_files.zones import local_time
+from kudu_storage.schema.schema import Schema
 
 _ROW_FAULTS: Final = frozenset({"open quote", "behind quote", "more fields", "fewer fields", "cut", "long row",
                                 "not utf-8", "no object", "syntax", "new key", "same key"})

@@ -8,11 +8,11 @@ from typing import Final
 from kudu_storage._native.rows.arrow_rows import ArrowRows
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.row_codec import CELL_BYTES_DEFAULT_MAX, RowOp
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.schema_builder import without_column_ids
 from kudu_storage.errors import InvalidArgument, RowError
 from kudu_storage.row_files.rows import Progress, RowsFromFile
+from kudu_storage.schema.builder import without_column_ids
+from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX, RowOp
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.outcomes import WriteReport
 
 _BATCH_BYTES: Final = MIB

@@ -7,10 +7,10 @@ from typing import Any, Final, Literal
 
 from kudu_storage._native.rows.request import UNSET
 from kudu_storage.common.arguments import bounded
-from kudu_storage.common.plain_values import pandas_row
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument, WrongType
+from kudu_storage.schema.plain_values import pandas_row
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import Schema
 
 KINDS: Final = {
     "insert": RowOp.INSERT, "upsert": RowOp.UPSERT, "update": RowOp.UPDATE, "delete": RowOp.DELETE,

@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from kudu_storage._native.applying.commit_writer import FailedRow
-from kudu_storage.common.cell_text import python_value
-from kudu_storage.common.keys import decode_key
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import RowError, RowExists, RowImmutable, RowInvalid, RowNotFound
+from kudu_storage.schema.cell_text import python_value
+from kudu_storage.schema.keys import decode_key
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import Schema
 
 # The row error for each kudu.AppStatusPB.ErrorCode. Any other code becomes RowInvalid.
 _ROW_ERRORS: Final[dict[int, type[RowError]]] = {error.code: error for error in (RowNotFound, RowExists, RowImmutable)}

@@ -11,9 +11,9 @@ from functools import cached_property
 from itertools import product
 from typing import Final
 
-from kudu_storage.common.keys import encode_key_cell
-from kudu_storage.common.partition import HashDimension, Partition, PartitionSchema, murmur2_64
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.keys import encode_key_cell
+from kudu_storage.schema.partition import HashDimension, Partition, PartitionSchema, murmur2_64
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate, key_range
 
 # More combinations of values than this are not tried one by one.

@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NoReturn, TypeAlias
 
 from kudu_storage.common.arguments import items
-from kudu_storage.common.cell_text import type_name
-from kudu_storage.common.keys import decode_key, encode_key_cell
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, InvalidArgument, WrongType
+from kudu_storage.schema.cell_text import type_name
+from kudu_storage.schema.keys import decode_key, encode_key_cell
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 PredicateKind = Literal["eq", "lt", "le", "gt", "ge", "in", "null", "not_null", "bloom"]
 _NO_TRUTH = "(a >= 1) & (a < 5), a.between(1, 5), or one add_predicate() for each"

@@ -8,8 +8,8 @@ import datetime
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Literal, Protocol, Self, runtime_checkable
 
-from kudu_storage.common.partial_row import PartialRow, Record
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.partial_row import PartialRow, Record
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import FlushMode
 from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.result import DtypeBackend, ScanResult

@@ -6,8 +6,8 @@ from functools import lru_cache
 from typing import Any, Final, Literal
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument, MissingExtra
+from kudu_storage.schema.schema import Schema
 
 DtypeBackend = Literal["numpy", "numpy_nullable", "pyarrow"]
 # pandas' types by pyarrow's names.

@@ -12,10 +12,10 @@ from typing import Any, BinaryIO, Final, Literal, get_args
 from kudu_storage._native.columns import text as row_text
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.extras import import_pyarrow
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.process.extras import import_pyarrow
+from kudu_storage.schema.schema import Schema
 
 Format = Literal["jsonl", "csv", "arrow", "parquet"]
 FORMATS: Final[tuple[Format, ...]] = get_args(Format)

@@ -16,8 +16,8 @@ from kudu_storage._native.columns.row_checksum import checksum
 from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.history import History
 
 if TYPE_CHECKING:

@@ -14,8 +14,8 @@ from typing import Final
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.equal_rows import equal_rows
 from kudu_storage._native.columns.row_checksum import checksum
-from kudu_storage.common.keys import encode_key_cell
-from kudu_storage.common.schema import ColumnSchema
+from kudu_storage.schema.keys import encode_key_cell
+from kudu_storage.schema.schema import ColumnSchema
 
 Cells = list[bytes | None]
 

@@ -12,8 +12,8 @@ from kudu_storage._native.deltas.apply import DeltaApplier
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.rowset import RowSetReader
-from kudu_storage.common.cell_text import debug_text, row_text
-from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.schema.cell_text import debug_text, row_text
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.tablet.stores.delta_files import DeltaWindow
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 

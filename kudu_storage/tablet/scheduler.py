@@ -46,9 +46,9 @@ from typing import Any, Final, Protocol, get_args
 from kudu_storage._native.base.step_lock import StepCondition, StepLock
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage.common.shortages import is_shortage
-from kudu_storage.common.tracebacks import drop_tracebacks
-from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import InternalError, InvalidArgument, KuduStorageError, MemoryBackpressure, TabletClosed
+from kudu_storage.process.tracebacks import drop_tracebacks
+from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.tablet.maintenance.facts import MemoryFacts, TabletFacts
 from kudu_storage.tablet.maintenance.op_scores import Kind
 from kudu_storage.tablet.maintenance.plans import Plan

@@ -22,9 +22,7 @@ from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.process_end import Finalizer
 from kudu_storage.common.refusals import refuse
-from kudu_storage.common.schema import Schema
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.errors import (
     BadFormat,
@@ -38,6 +36,8 @@ from kudu_storage.errors import (
     OutOfMemory,
     WrongType,
 )
+from kudu_storage.process.process_end import Finalizer
+from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import Awaiting, aside
 from kudu_storage.wal.log_batches import Maker, Part, entry_bytes, prepare, read_batches

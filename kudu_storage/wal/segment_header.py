@@ -4,12 +4,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from kudu_storage.common import types
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _SEQUENCE_BYTES_MAX: Final = 11
 _SCHEMA_VERSION_MAX: Final = (1 << 32) - 1

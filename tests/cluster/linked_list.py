@@ -13,7 +13,7 @@ from random import Random
 import kudu_storage.client as kudu
 from cluster.stage import UNANSWERED, Broken, Stage, name_of
 from cluster.workload import Step, Workload
-from kudu_storage.common.row_codec import RowOp
+from kudu_storage.schema.row_codec import RowOp
 
 CHAINS = 8
 BALLAST_BYTES = 4000        # a row; it makes logs roll and memory flush. Checksums cover it, scans leave it out.

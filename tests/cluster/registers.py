@@ -21,7 +21,7 @@ from cluster.history import ABSENT, Operation
 from cluster.stage import UNANSWERED, Broken, Stage, name_of
 from cluster.workload import Step, Workload
 from kudu_storage.client.cluster import statuses
-from kudu_storage.common.row_codec import RowOp
+from kudu_storage.schema.row_codec import RowOp
 
 KEYS = range(3)
 WRITERS = 4

@@ -22,12 +22,12 @@ from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.statuses import error_of
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT
 from kudu_storage.client.cluster.writer import Refused
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.row_values import UNSET
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import enum_name, message_class
 from kudu_storage.rpc.proxy import Answer, CallOptions
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.row_values import UNSET
+from kudu_storage.schema.schema import Schema
 
 CALL_SECONDS = 10.0
 POLL_SECONDS = 0.1

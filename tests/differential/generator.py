@@ -8,7 +8,7 @@ from typing import Any
 
 from differential.side import Request, Row, Side
 from differential.values import COMPRESSIONS, ENCODINGS, Fields, draw_column, draw_value, type_of, values_of
-from kudu_storage.common.schema import AUTO_INCREMENTING_NAME, ColumnSchema
+from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema
 from kudu_storage.table.operations import KINDS
 
 TABLE_NAMES = ("a", "b", "c")

@@ -6,7 +6,7 @@ import random
 from decimal import Decimal
 from typing import Any
 
-from kudu_storage.common.schema import ColumnSchema
+from kudu_storage.schema.schema import ColumnSchema
 
 Fields = dict[str, Any]
 

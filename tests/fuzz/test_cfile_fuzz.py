@@ -23,9 +23,9 @@ from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.bloom_reader import BloomReader
 from kudu_storage._native.scans.rowset import RowSetReader
-from kudu_storage.common import types
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, KuduStorageError
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 GOLDEN = sorted(cfiles.GOLDEN.glob("*.cfile"))
 TRIES = 150

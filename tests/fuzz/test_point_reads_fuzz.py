@@ -19,8 +19,8 @@ from effort import tries
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import KuduStorageError
+from kudu_storage.schema.schema import Schema
 
 OPTIONS: dict[str, Any] = {"durability": "os", "maintenance": "manual"}
 MAGIC = b"kuducfl2"

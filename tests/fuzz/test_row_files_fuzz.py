@@ -24,7 +24,7 @@ from kudu_storage._native.columns.text import jsonl as jsonl_of
 from kudu_storage._native.row_files.csv_rows import CsvRows
 from kudu_storage._native.row_files.json_rows import JsonRows
 from kudu_storage._native.row_files.text_rows import TextRows
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 TEXTS = Schema((column("a", "STRING"), column("b", "STRING"), column("c", "STRING")))
 Outcome = tuple[list[tuple[Any, ...]], tuple[str, int] | None]

@@ -19,10 +19,10 @@ from kudu_storage._native.cfile.writer import BloomWriter, CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.cfile.block_source import open_column_file
 from kudu_storage.cfile.dump import value_texts
-from kudu_storage.common import types
-from kudu_storage.common.schema import Schema
 from kudu_storage.fs.files.pb_container import write_container
 from kudu_storage.protos import message_class
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import Schema
 
 ALIGNMENT = 4096
 

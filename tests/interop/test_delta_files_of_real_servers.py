@@ -22,10 +22,10 @@ from kudu_storage._native.deltas.apply import DeltaApplier
 from kudu_storage._native.deltas.change_list import DeltaRun, DeltaStats
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.fs.files.pb_container import read_container, read_single
 from kudu_storage.fs.superblock import TYPE, from_message
 from kudu_storage.protos import message_class
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 cfile_reader = pytest.importorskip("kudu_storage._native.cfile.reader", reason="column files cannot be read yet")
 

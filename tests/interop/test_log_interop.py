@@ -13,8 +13,8 @@ from typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.row_codec import RowOp
 from kudu_storage.replay import replay
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.wal.tools.verify import verify
 
 CODECS = ["none", "lz4", "snappy", "zlib"]

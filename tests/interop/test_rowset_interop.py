@@ -23,13 +23,13 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.columns.row_checksum import checksum
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.schema import Schema
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.blocks.directories import create_directories
 from kudu_storage.fs.consensus_metadata import TYPE as CMETA_TYPE
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
 from kudu_storage.protos import message_class
 from kudu_storage.replay import replay
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.rowset_writer import flush_mem_rowset
 from kudu_storage.tablet.stores.metadata import SuperblockChange, TabletMetadata
 

@@ -12,11 +12,11 @@ import pytest
 from random_log import random_log
 from support import wal_format as spec
 
-from kudu_storage.common import types
-from kudu_storage.common.row_codec import RowOp, encode_row_operations
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import message_class
+from kudu_storage.schema import types
+from kudu_storage.schema.row_codec import RowOp, encode_row_operations
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.wal.tools.dump import dump_segment
 
 

@@ -14,12 +14,12 @@ from waiting import Seldom, in_loop, until_answer
 from write_requests import INT64, NUMBERED, STRING, fill_config, inserts, request_id, wider, write_request
 
 from consensus.transport.addresses import split_address
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import RemoteError, ServerTooBusy
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import Channel
 from kudu_storage.rpc.proxy import CallOptions, Proxy, typed_method
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 ADMIN, CONSENSUS = "kudu.tserver.TabletServerAdminService", "kudu.consensus.ConsensusService"
 MIXED = Schema((ColumnSchema("s", STRING, is_key=True, id=0), ColumnSchema("k", INT64, is_key=True, id=1),

@@ -14,8 +14,8 @@ from typing import Any
 from hypothesis import strategies as st
 
 from kudu_storage._native.columns.block import ColumnBlock, Value
-from kudu_storage.common import types
-from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _PRECISION = {"DECIMAL32": 9, "DECIMAL64": 18, "DECIMAL128": 38}
 _SCALE = {"DECIMAL32": 2, "DECIMAL64": 4, "DECIMAL128": 10}

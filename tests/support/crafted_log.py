@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from support import wal_format as spec
 
-from kudu_storage.common import types
-from kudu_storage.common.row_codec import RowOp, encode_row_operations
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.protos import message_class
+from kudu_storage.schema import types
+from kudu_storage.schema.row_codec import RowOp, encode_row_operations
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 TABLET_ID: Final = "0123456789abcdef0123456789abcdef"
 FIRST_TIMESTAMP: Final = 1000

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 SCHEMA = Schema((
     column("key", "INT32", is_key=True, nullable=False, id=0),

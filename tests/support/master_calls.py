@@ -6,11 +6,11 @@ import uuid
 from typing import Any
 
 from consensus.transport.addresses import split_address
-from kudu_storage.common.row_codec import encode_row_operations
-from kudu_storage.common.schema import Schema
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import CallOptions, Channel, Proxy, Request, Server, Service, ServiceRegistry
 from kudu_storage.rpc.proxy import typed_method
+from kudu_storage.schema.row_codec import encode_row_operations
+from kudu_storage.schema.schema import Schema
 
 SERVICE = "kudu.master.MasterService"
 SPLIT, LOWER, UPPER, ABOVE, UP_TO = 4, 6, 7, 8, 9       # kudu.RowOperationsPB.Type

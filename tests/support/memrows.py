@@ -10,8 +10,8 @@ from kudu_storage._native.applying.applier import Applier
 from kudu_storage._native.applying.logged_writes import LoggedWrites
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import Schema
 
 _REFUSALS = {1: "not_found", 4: "invalid", 6: "already_present", 20: "immutable"}
 OPS = {"INSERT": RowOp.INSERT, "REINSERT": RowOp.INSERT, "UPDATE": RowOp.UPDATE, "DELETE": RowOp.DELETE}

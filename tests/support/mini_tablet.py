@@ -25,11 +25,11 @@ from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rewrites.memrowset_flush import MissedChanges
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.schema import Schema
 from kudu_storage.fs.blocks import BlockManager, BlockOptions, open_block_manager
 from kudu_storage.fs.blocks.directories import create_directories
 from kudu_storage.fs.superblock import TYPE
 from kudu_storage.protos import message_class
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.compaction import (
     MergeInput,
     RowSetCompaction,

@@ -14,14 +14,14 @@ import oracle
 from typed_entries import commit, replicate
 
 from kudu_storage import Log
-from kudu_storage.common import types
-from kudu_storage.common.row_codec import RowOp, encode_row_operations
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.fs.consensus_metadata import TYPE as CMETA_TYPE
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
 from kudu_storage.fs.superblock import TYPE as SUPERBLOCK_TYPE
 from kudu_storage.fs.superblock import write_superblock
 from kudu_storage.protos import message_class
+from kudu_storage.schema import types
+from kudu_storage.schema.row_codec import RowOp, encode_row_operations
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 WRITE_OP = 3
 SCHEMA = Schema((

@@ -18,12 +18,12 @@ from typing import Any, Final
 
 from support import wal_format as spec
 
-from kudu_storage.common import types
-from kudu_storage.common.keys import encode_key
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
-from kudu_storage.common.row_codec import RowOp, encode_row_operations
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.protos import message_class
+from kudu_storage.schema import types
+from kudu_storage.schema.keys import encode_key
+from kudu_storage.schema.row_codec import RowOp, encode_row_operations
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 NO_OP, WRITE_OP, ALTER_SCHEMA_OP, CHANGE_CONFIG_OP = 1, 3, 4, 5
 OP_NAMES: Final = {NO_OP: "NO_OP", WRITE_OP: "WRITE_OP", ALTER_SCHEMA_OP: "ALTER_SCHEMA_OP",

@@ -17,13 +17,13 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX
-from kudu_storage.common.keys import encode_key
 from kudu_storage.common.limits import CELL_BYTES_MAX
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
-from kudu_storage.common.row_codec import RowOp, RowOperation, decode_row_operations
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import Contradiction, MissingOperations
 from kudu_storage.protos import enum_name
+from kudu_storage.schema.keys import encode_key
+from kudu_storage.schema.row_codec import RowOp, RowOperation, decode_row_operations
+from kudu_storage.schema.schema import Schema
 
 REPLICATE, COMMIT = 1, 2
 WRITE_OP, ALTER_SCHEMA_OP = 3, 4

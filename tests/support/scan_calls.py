@@ -15,9 +15,7 @@ from kudu_servers.tserver.scans import ScanOptions, ScanService
 from kudu_storage import Tablet
 from kudu_storage._native.columns.kudu_columnar import decode_columnar
 from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
-from kudu_storage.common import types
 from kudu_storage.common.hybrid_clock import HybridClock
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import RemoteError
 from kudu_storage.rpc import (
     Answer,
@@ -31,6 +29,8 @@ from kudu_storage.rpc import (
     connect,
 )
 from kudu_storage.rpc.proxy import typed_method
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 SERVICE = "kudu.tserver.TabletServerService"
 

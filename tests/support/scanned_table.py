@@ -10,10 +10,10 @@ from typing import Any
 
 import kudu_storage.client as client
 from kudu_storage import Tablet
-from kudu_storage.common.keys import encode_key
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.schema import ColumnSchema
 from kudu_storage.protos import message_class
+from kudu_storage.schema.keys import encode_key
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.schema import ColumnSchema
 
 LATEST, AT_SNAPSHOT, YOUR_WRITES = 1, 2, 3
 ORDERED = 2

@@ -16,7 +16,7 @@ from crash_disk import scratch_root
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 OPTIONS: dict[str, Any] = {"durability": "os", "segment_size": "16KiB", "maintenance": "manual"}

@@ -13,9 +13,9 @@ from typing import Any
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.schema_builder import COMPRESSIONS
 from kudu_storage.errors import RowErrors
+from kudu_storage.schema.builder import COMPRESSIONS
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 VERBS = ("insert", "upsert", "update", "delete", "insert_ignore", "upsert_ignore", "update_ignore", "delete_ignore")
 Key = tuple[Any, ...]

@@ -4,10 +4,10 @@ from __future__ import annotations
 import struct
 from dataclasses import replace
 
-from kudu_storage.common import types
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.protos import message_class
+from kudu_storage.schema import types
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 TABLET = "ab" * 16
 INT64, STRING = types.BY_NAME["INT64"], types.BY_NAME["STRING"]

@@ -10,8 +10,8 @@ import sys
 import traceback
 from typing import Final, NoReturn
 
-from kudu_storage.common import own_process
 from kudu_storage.errors import KuduStorageError
+from kudu_storage.process import own_process
 
 SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)      # that the supervisor handles
 _OURS: Final = {"master": ("kudu_servers.master", "Master"), "tserver": ("kudu_servers.tserver.server", "TabletServer")}

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any, Final, NoReturn, TypeAlias
 
 from kudu_servers.local.supervisor import PACKET_BYTES_MAX
-from kudu_storage.common import own_process
 from kudu_storage.errors import InvalidArgument, ServerFailed
+from kudu_storage.process import own_process
 
 _Given: TypeAlias = tuple[int, str | None, bool]        # the arguments of process.main()
 _RESPONSE_TIMEOUT_S: Final = 120.0

@@ -19,8 +19,8 @@ from kudu_servers.master.rules.replication import Replica
 from kudu_servers.master.rules.reports import Known
 from kudu_servers.master.rules.tables import for_clients
 from kudu_servers.master.state.sys_catalog import Change, Entry
-from kudu_storage.common.partition import Partition
 from kudu_storage.protos import pb
+from kudu_storage.schema.partition import Partition
 
 _NO_SERVERS: frozenset[bytes] = frozenset()
 _RUNNING: Final = 1     # TabletStatePB

@@ -26,8 +26,8 @@ from kudu_servers.master.rules.refusals import not_leading
 from kudu_servers.master.rules.reports import Known
 from kudu_servers.master.state.sys_catalog import CLUSTER_ID, Change, Entry, SysCatalog, entry_class
 from kudu_servers.master.state.tservers import TServers
-from kudu_storage.common.partition import Partition
 from kudu_storage.protos import pb
+from kudu_storage.schema.partition import Partition
 
 # A write that is in flight when the term ends is usually committed by the next leader. Its caller waits this long for
 # that, since a second attempt would be refused for what the first has done.

@@ -15,10 +15,10 @@ from typing import Final
 from consensus.transport.codes import AppStatus
 from kudu_servers.master.rules.bounds import LOWER_KINDS, SPLIT_ROW, UPPER_KINDS, put_bounds, read_bounds
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, as_invalid_schema, quoted
-from kudu_storage.common.partition import BUCKET_BYTES, HashDimension, Partition, PartitionSchema
-from kudu_storage.common.partition import RangeHashSchema as Range
-from kudu_storage.common.schema import Schema
 from kudu_storage.protos import pb
+from kudu_storage.schema.partition import BUCKET_BYTES, HashDimension, Partition, PartitionSchema
+from kudu_storage.schema.partition import RangeHashSchema as Range
+from kudu_storage.schema.schema import Schema
 
 # Maximum tablets that one request may create, because they are a single write to the catalog.
 NEW_TABLETS_MAX: Final = 10_000

@@ -12,7 +12,7 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from random import Random
 from typing import NamedTuple
 
-from kudu_storage.common.partition import Partition
+from kudu_storage.schema.partition import Partition
 
 Load = Mapping[Hashable, Mapping[bytes, int]]       # replicas by share and server
 

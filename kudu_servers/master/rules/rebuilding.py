@@ -21,9 +21,9 @@ from typing import Final, NamedTuple
 
 from kudu_servers.master.rules.entries import TableEntry, TableState, TabletEntry, TabletState
 from kudu_servers.master.rules.partitions import rules_message
-from kudu_storage.common.partition import Partition, PartitionSchema, RangeHashSchema
-from kudu_storage.common.schema import Schema
 from kudu_storage.protos import pb
+from kudu_storage.schema.partition import Partition, PartitionSchema, RangeHashSchema
+from kudu_storage.schema.schema import Schema
 
 _MESSAGE: Final = b"reconstructed by master unsafe_rebuild"
 _USUAL_REPLICAS: Final = 3

@@ -1,6 +1,6 @@
 """Validates a table's names and columns, and applies the column steps of an alteration. Pure.
 
-In addition to Kudu's checks, a new or changed column must pass common/schema_rules.py. Kudu leaves those checks to its
+In addition to Kudu's checks, a new or changed column must pass schema/rules.py. Kudu leaves those checks to its
 clients, and its tablet servers fail on a column that a client let through.
 """
 from __future__ import annotations
@@ -12,11 +12,12 @@ from typing import Any, Final
 from consensus.transport.codes import AppStatus
 from kudu_servers.master.rules.entries import copy_of
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, quoted
-from kudu_storage.common import schema_rules, types
 from kudu_storage.common.limits import COLUMN_COUNT_MAX, COLUMN_ID_MAX
-from kudu_storage.common.schema import AUTO_INCREMENTING_NAME, ColumnSchema, Schema
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.protos import enum_name, pb
+from kudu_storage.schema import rules as schema_rules
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema, Schema
 
 # AlterTableRequestPB.StepType, and the field of a step that goes with each.
 COLUMN_STEPS: Final = {1: "add_column", 2: "drop_column", 3: "rename_column", 4: "alter_column"}

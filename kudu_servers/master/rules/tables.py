@@ -28,10 +28,10 @@ from kudu_servers.master.rules.entries import (
 )
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, as_invalid_schema, quoted
 from kudu_servers.master.rules.schemas import Limits
-from kudu_storage.common.partition import PartitionSchema, RangeHashSchema
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import pb
+from kudu_storage.schema.partition import PartitionSchema, RangeHashSchema
+from kudu_storage.schema.schema import Schema
 
 STEPS_MAX: Final = 2 * partitions.NEW_TABLETS_MAX
 _CONFIGS: Final = {f"kudu.table.{name}": name

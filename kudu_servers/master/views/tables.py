@@ -16,8 +16,8 @@ from kudu_servers.master.rules.replication import Health
 from kudu_servers.master.state.tservers import TServers
 from kudu_servers.master.views.servers import address_text
 from kudu_servers.pages.site import Row, Site, paced
-from kudu_storage.common.partition import PartitionSchema
 from kudu_storage.protos import enum_name, pb
+from kudu_storage.schema.partition import PartitionSchema
 
 WORST_FIRST: Final = ("UNAVAILABLE", "UNDER_REPLICATED", "RECOVERING", "CREATING", "HEALTHY")
 _FAILED: Final = (Health.FAILED, Health.FAILED_UNRECOVERABLE)

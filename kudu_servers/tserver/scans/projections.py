@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tserver.scans.refusals import invalid
-from kudu_storage.common import types
 from kudu_storage.common.limits import COLUMN_COUNT_MAX, COLUMN_ID_MAX, KIB
-from kudu_storage.common.schema import AUTO_INCREMENTING_NAME, ColumnSchema, Schema
 from kudu_storage.protos import pb
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema, Schema
 from kudu_storage.tablet.scans.served_scan import DELETED, Projection
 
 IS_DELETED: Final = 18      # kudu.DataType of the virtual column

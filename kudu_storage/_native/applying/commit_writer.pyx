@@ -17,7 +17,7 @@ from kudu_storage._native.wal.entry cimport ENTRY_COMMIT, OP_WRITE
 
 from collections import namedtuple
 
-from kudu_storage.common.cell_text import column_text, type_name
+from kudu_storage.schema.cell_text import column_text, type_name
 
 FailedRow = namedtuple("FailedRow", "number code reason key")
 

@@ -16,7 +16,7 @@ from kudu_storage._native.wal.entry cimport OP_WRITE
 from kudu_storage._native.wal.named_stores cimport NamedStores, RowResult, next_row
 from kudu_storage._native.wal.row_results cimport OUTCOME_FAILED, OUTCOME_FLUSHED, OUTCOME_MUTATED, OUTCOME_NOTHING
 
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 from kudu_storage.errors import BadFormat, InternalError, Unsupported
 
 

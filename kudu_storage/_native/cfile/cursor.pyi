@@ -2,7 +2,7 @@ from collections.abc import Iterable
 
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import ColumnSchema
+from kudu_storage.schema.schema import ColumnSchema
 
 class ColumnCursor:
     """A position in one column file, for one thread at a time."""

@@ -18,7 +18,7 @@ from kudu_storage._native.columns.block cimport (
     KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, block_init_column, block_new, block_release,
 )
 
-from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.errors import InvalidArgument
 
 cdef enum:

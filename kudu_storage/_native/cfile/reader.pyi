@@ -1,6 +1,6 @@
 
 from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage.common.types import ColumnType
+from kudu_storage.schema.types import ColumnType
 
 ENCODINGS: dict[int, str]
 COMPRESSIONS: dict[int, str]

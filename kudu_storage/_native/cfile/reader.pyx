@@ -37,7 +37,7 @@ from kudu_storage._native.encoding.cursor cimport Cursor, Field, cursor_left, cu
 
 import os
 
-from kudu_storage.common import types as _types
+from kudu_storage.schema import types as _types
 from kudu_storage.common.limits import (
     CFILE_BLOCK_BYTES_MAX, CFILE_FOOTER_BYTES_MAX, CFILE_INDEX_DEPTH_MAX, CFILE_ROWS_MAX,
 )

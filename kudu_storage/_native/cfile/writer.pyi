@@ -2,7 +2,7 @@ from collections.abc import Iterable
 
 from kudu_storage._native.cfile.block_sink import BlockSink
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.types import ColumnType
+from kudu_storage.schema.types import ColumnType
 
 class CFileWriter:
     """Writes one column file into a sink, for one thread at a time. After an error it refuses further use."""

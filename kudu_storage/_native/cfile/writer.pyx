@@ -35,8 +35,8 @@ from kudu_storage._native.encoding.lz4 cimport lz4_bound, lz4_compress
 
 from kudu_storage._native.encoding.codec import compress as _compress_bytes
 from kudu_storage.common.limits import CFILE_BLOCK_BYTES_MAX, CFILE_ROWS_MAX
-from kudu_storage.common.types import ColumnType
-from kudu_storage.common import types as _types
+from kudu_storage.schema.types import ColumnType
+from kudu_storage.schema import types as _types
 from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef enum:

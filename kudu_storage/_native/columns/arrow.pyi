@@ -1,7 +1,7 @@
 from collections.abc import Iterable
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 class ArrowStream:
     """Blocks as an Arrow C stream: any library with `from_stream`, `table` or the like takes it. Exported once.

@@ -1,4 +1,4 @@
-from kudu_storage.common.arrow_types import ArrowField
+from kudu_storage.schema.arrow_types import ArrowField
 
 def arrow_fields(data: object) -> list[ArrowField]:
     """The columns of an Arrow schema, table, frame or stream. A reader that can be read once stays unread.

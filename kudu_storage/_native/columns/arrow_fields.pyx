@@ -5,8 +5,8 @@ from libc.string cimport memcpy, memset
 
 from kudu_storage._native.columns.arrow_abi cimport ARROW_FLAG_NULLABLE, ArrowArrayStream, ArrowSchema
 
-from kudu_storage.common.arrow_types import ArrowField
-from kudu_storage.common.frames import exported
+from kudu_storage.schema.arrow_types import ArrowField
+from kudu_storage.schema.frames import exported
 from kudu_storage.errors import InvalidArgument
 
 

@@ -7,7 +7,7 @@ from libc.string cimport memcpy, memset
 from kudu_storage._native.encoding.numbers cimport shortest_digits
 from kudu_storage._native.encoding.reals cimport nearest_double, nearest_float
 
-from kudu_storage.common.arrow_types import REALS, SIGNED, UNSIGNED, decimal_of
+from kudu_storage.schema.arrow_types import REALS, SIGNED, UNSIGNED, decimal_of
 from kudu_storage.errors import InternalError
 
 cdef extern from * nogil:

@@ -46,7 +46,7 @@ cdef void block_retain(BlockBuffers* block) noexcept nogil
 cdef void block_release(BlockBuffers* block) noexcept nogil
 
 cdef class ColumnBlock:
-    """Python's handle on a block. `schema` is the kudu_storage.common.schema.Schema of its columns, in order."""
+    """Python's handle on a block. `schema` is the kudu_storage.schema.schema.Schema of its columns, in order."""
     cdef BlockBuffers* buffers
     cdef readonly object schema
 

@@ -2,7 +2,7 @@ from collections.abc import Iterable, Sequence
 from datetime import date, datetime
 from decimal import Decimal
 
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 Value = int | float | bool | str | bytes | Decimal | date | datetime | None
 

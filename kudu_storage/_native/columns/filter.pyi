@@ -2,7 +2,7 @@ from collections.abc import Sequence
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.predicates import ColumnTests
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 class BlockFilter:
     """Picks rows of blocks: those that pass every test.

@@ -1,5 +1,5 @@
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 def generated_block(schema: Schema, first_row: int, row_count: int, *, seed: int = 0, random_keys: bool = False,
                     random_values: bool = False, text_bytes: int = 32, text: bytes = b"") -> ColumnBlock:

@@ -3,7 +3,7 @@ from collections.abc import Sequence
 from typing_extensions import Buffer
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 class RowwiseEncoder:
     """Encodes column blocks as the RowwiseRowBlockPB sidecars of successive responses. Not thread-safe.

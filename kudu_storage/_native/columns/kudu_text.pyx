@@ -1,6 +1,6 @@
 """Rows as Kudu's tools print them: `(int32 id=1, string name="x")`. Pure: a block in, lines out, written without the GIL.
 
-common/cell_text.py says what a cell looks like, and is what tests compare with.
+schema/cell_text.py says what a cell looks like, and is what tests compare with.
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.math cimport isnan, signbit
@@ -15,7 +15,7 @@ from kudu_storage._native.columns.block cimport BlockBuffers, ColumnBlock, Colum
 from kudu_storage._native.columns.integer_cells cimport integer_cell
 from kudu_storage._native.encoding.numbers cimport NUMBER_TEXT_BYTES_MAX, write_decimal, write_int64
 
-from kudu_storage.common.cell_text import type_name
+from kudu_storage.schema.cell_text import type_name
 from kudu_storage.errors import InvalidArgument
 
 cdef enum Form:

@@ -1,7 +1,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 class BlockMerge(Iterator[ColumnBlock]):
     def __init__(self, sources: Sequence[Iterable[ColumnBlock]], schema: Schema, key_columns: Sequence[int],

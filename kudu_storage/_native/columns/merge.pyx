@@ -23,7 +23,7 @@ from kudu_storage._native.base.bits cimport bit_is_set
 from kudu_storage._native.base.key_prefix cimport key_prefix
 from kudu_storage._native.base.prefetch cimport CACHE_LINE_BYTES, prefetch
 
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 from kudu_storage.errors import Contradiction, InvalidArgument
 
 cdef enum:
@@ -109,7 +109,7 @@ cdef int _append_binary_key(ByteBuffer* keys, const uint8_t* value, size_t size,
 
 cdef int _encode_keys(const BlockBuffers* block, const KeyColumn* columns, int32_t key_count, ByteBuffer* keys,
                       ByteBuffer* ends) noexcept nogil:
-    """Source of the encoding: common/keys.py."""
+    """Source of the encoding: schema/keys.py."""
     cdef int64_t row
     cdef int32_t i
     cdef int status

@@ -1,6 +1,6 @@
 from collections.abc import Sequence
 
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 class ColumnTests:
     """The compiled predicates that rows must satisfy.

@@ -1,7 +1,7 @@
 from collections.abc import Iterator
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 def jsonl(block: ColumnBlock) -> bytes:
     """All rows, one JSON object a line. Raises BadFormat for a schema whose decimals have an impossible scale."""

@@ -3,7 +3,7 @@ from kudu_storage._native.deltas.change_list import DeltaRun
 from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 class DeltaApplier:
     def __init__(self, layout: RowLayout, snapshot: Snapshot, *, since: Snapshot | None = None,

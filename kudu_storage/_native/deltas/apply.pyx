@@ -23,7 +23,7 @@ from kudu_storage._native.base.bits cimport bit_is_set
 from kudu_storage._native.base.prefetch cimport prefetch
 from kudu_storage._native.rows.layout cimport ColumnLayout, column_of_id
 
-from kudu_storage.common.schema import with_deleted_column
+from kudu_storage.schema.schema import with_deleted_column
 from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef enum:

@@ -1,7 +1,7 @@
 from typing import Any
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 CELL_SCHEMA: Schema
 TYPE_NAMES: dict[int, str]

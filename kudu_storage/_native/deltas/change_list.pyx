@@ -14,8 +14,8 @@ from kudu_storage._native.columns.block cimport (
 from kudu_storage._native.encoding.cursor cimport cursor_left, cursor_of, read_slice, read_varint
 from kudu_storage._native.rows.decoded_row cimport CELL_SET, CELL_UNSET
 
-from kudu_storage.common import types
-from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, InvalidArgument
 
 cdef enum:

@@ -24,7 +24,7 @@ from kudu_storage._native.base.bits cimport bit_is_set
 from kudu_storage._native.rows.layout cimport ColumnLayout, LayoutInfo, RowLayout, column_of_id
 from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET, CELL_UNSET
 
-from kudu_storage.common.schema import with_deleted_column
+from kudu_storage.schema.schema import with_deleted_column
 from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef enum:

@@ -1,7 +1,7 @@
 from collections.abc import Sequence
 
 from kudu_storage._native.row_files.text_rows import TextRows
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 ROW_BYTES_MAX: int
 """A row with more bytes is refused; so is a quote that no other one follows within them."""

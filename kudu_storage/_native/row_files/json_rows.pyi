@@ -1,5 +1,5 @@
 from kudu_storage._native.row_files.text_rows import TextRows
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 class JsonRows(TextRows):
     """Objects, one behind the other or in one array; line ends between them and within them do not matter.

@@ -4,7 +4,7 @@ from typing import Any, Literal
 from typing_extensions import Buffer
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 _Found = Literal["more", "end", "block", "fault"]
 

@@ -22,7 +22,7 @@ from kudu_storage._native.rows.arrow_cells cimport (
 )
 from kudu_storage._native.columns.arrow_numbers cimport plan_conversion
 
-from kudu_storage.common.arrow_types import (
+from kudu_storage.schema.arrow_types import (
     BINARIES, PER_SECOND, REALS, SIGNED, TEXTS, UNSIGNED, UTC_NAMES, decimal_of, is_time,
 )
 

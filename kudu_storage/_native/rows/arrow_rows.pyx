@@ -26,9 +26,9 @@ from kudu_storage._native.columns.arrow_numbers cimport (
 from kudu_storage._native.rows.arrow_plans cimport plan_column
 from kudu_storage._native.rows.request cimport RowBatch
 
-from kudu_storage.common.arrow_types import cell_words, decimal_of
-from kudu_storage.common.frames import exported, is_nameless_index
-from kudu_storage.common.row_codec import RowOp
+from kudu_storage.schema.arrow_types import cell_words, decimal_of
+from kudu_storage.schema.frames import exported, is_nameless_index
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.errors import InvalidArgument
 
 _FAULTS = {FAULT_RANGE: "is out of range", FAULT_NULL: "is NULL, and the column is not nullable",

@@ -2,7 +2,7 @@ from collections.abc import Callable, Collection
 from typing import Any, final
 
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 @final
 class Gatherer:

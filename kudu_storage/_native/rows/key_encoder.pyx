@@ -1,4 +1,4 @@
-"""Encodes primary keys from Python values for lookups: a fast version of common/keys.py. The GIL serialises callers."""
+"""Encodes primary keys from Python values for lookups: a fast version of schema/keys.py. The GIL serialises callers."""
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.long cimport PyLong_CheckExact
 from libc.stdint cimport int32_t, uint8_t, uint32_t
@@ -9,7 +9,7 @@ from kudu_storage._native.rows.decoded_row cimport RowScratch, encode_key
 
 from collections.abc import Mapping
 
-from kudu_storage.common.plain_values import fitting_value
+from kudu_storage.schema.plain_values import fitting_value
 from kudu_storage.errors import InvalidArgument
 
 cdef extern from "Python.h":

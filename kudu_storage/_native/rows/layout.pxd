@@ -41,7 +41,7 @@ cdef struct ProjectionInfo:
 
 cdef class RowLayout:
     cdef LayoutInfo info
-    cdef readonly object schema     # kudu_storage.common.schema.Schema
+    cdef readonly object schema     # kudu_storage.schema.schema.Schema
 
 cdef class Projection:
     cdef ProjectionInfo info

@@ -1,4 +1,4 @@
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 class RowLayout:
     def __init__(self, schema: Schema) -> None: ...

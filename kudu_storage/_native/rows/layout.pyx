@@ -16,7 +16,7 @@ cdef class RowLayout:
     """Layout of the rows of `schema`, whose columns must have ids.
 
     Args:
-        schema: kudu_storage.common.schema.Schema.
+        schema: kudu_storage.schema.schema.Schema.
     Raises:
         InvalidArgument: a column without id.
     """

@@ -1,6 +1,6 @@
 """The parts of a row's partition key: key columns encoded, hashed and compared. Header only.
 
-A client's router and a server's check of writes both use it; common/partition.py says the same slowly.
+A client's router and a server's check of writes both use it; schema/partition.py says the same slowly.
 """
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t, uint64_t

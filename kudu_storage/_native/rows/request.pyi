@@ -1,7 +1,7 @@
 from collections.abc import Sequence
 
 from kudu_storage._native.wal.writer import Append, LogWriter
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 class RowBatch:
     """Operations of one write request.

@@ -13,9 +13,9 @@ from kudu_storage._native.wal.batch cimport Batch, batch_release
 from kudu_storage._native.wal.writer cimport Append, LogWriter
 
 from kudu_storage.common.limits import CLIENT_CELL_BYTES_MAX
-from kudu_storage.common.plain_values import PYTHON_TYPES, check_day, fitting_value
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.row_values import UNSET
+from kudu_storage.schema.plain_values import PYTHON_TYPES, check_day, fitting_value
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.row_values import UNSET
 from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef extern from "Python.h":

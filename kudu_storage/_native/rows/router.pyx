@@ -1,6 +1,6 @@
 """Routes rows to tablets: computes encoded key columns, hash buckets and ranges in one pass over a batch.
 
-What common/partition.py says slowly. A batch is split in two passes without the GIL: the first finds each operation's
+What schema/partition.py says slowly. A batch is split in two passes without the GIL: the first finds each operation's
 tablet and size, the second copies it there once, into memory of the right size.
 
  T1  An operation goes to exactly one tablet, or to none (NOWHERE): no range covers it, or its tablet is not known.

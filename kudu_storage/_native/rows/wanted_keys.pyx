@@ -12,7 +12,7 @@ from kudu_storage._native.base.byte_buffer cimport buffer_append
 from kudu_storage._native.columns.block cimport KIND_FIXED, ColumnBlock, ColumnBuffers, value_at
 from kudu_storage._native.rows.request cimport RowBatch
 
-from kudu_storage.common.row_codec import RowOp
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.errors import InternalError
 
 cdef extern from "Python.h":

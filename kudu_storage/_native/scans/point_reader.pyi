@@ -7,7 +7,7 @@ from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.point_rows import StoredRows
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 class KeyedStores:
     def __init__(self, memory: Iterable[MemRowSet], rowsets: Iterable[Any], layout: RowLayout) -> None: ...

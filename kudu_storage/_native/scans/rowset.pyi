@@ -8,7 +8,7 @@ from kudu_storage._native.deltas.apply import DeltaApplier
 from kudu_storage._native.deltas.change_list import DeltaRun
 from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.scans.bloom_reader import BloomReader
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 class KeyFinder:
     def __init__(self, index: CFileReader, bloom: BloomReader | None, min_key: bytes, max_key: bytes) -> None: ...

@@ -38,8 +38,8 @@ from kudu_storage._native.scans.unpacked_block cimport (
 )
 
 from kudu_storage._native.deltas.change_list import CELL_SCHEMA
-from kudu_storage.common.schema import with_deleted_column
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import with_deleted_column
+from kudu_storage.schema.schema import Schema
 from kudu_storage.errors import BadFormat, InvalidArgument
 
 cdef enum:

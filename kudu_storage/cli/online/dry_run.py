@@ -13,9 +13,9 @@ from kudu_storage.client.cluster.tablets import TabletMap
 from kudu_storage.client.cluster.writer import UNCOVERED, Refused
 from kudu_storage.client.refused_rows import refused_rows
 from kudu_storage.common.limits import CLIENT_CELL_BYTES_MAX
-from kudu_storage.common.row_codec import CELL_BYTES_DEFAULT_MAX, RowOp
 from kudu_storage.errors import ClusterError
 from kudu_storage.row_files.trial import Destination
+from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX, RowOp
 from kudu_storage.table.outcomes import WriteReport
 
 if TYPE_CHECKING:

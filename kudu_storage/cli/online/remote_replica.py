@@ -69,10 +69,10 @@ def list_replicas(server: Address, connection: Connection, include_schema: bool,
 def _replica_lines(entry: pb.ListTabletsResponsePB.StatusAndSchemaPB, with_schema: bool) -> Iterator[str]:
     from kudu_storage.cli.table import human_bytes
     from kudu_storage.client.administration.remote_replicas import data_state_of, state_of
-    from kudu_storage.common.cell_text import schema_text
-    from kudu_storage.common.partition import Partition, PartitionSchema
-    from kudu_storage.common.schema import Schema
     from kudu_storage.protos import enum_name
+    from kudu_storage.schema.cell_text import schema_text
+    from kudu_storage.schema.partition import Partition, PartitionSchema
+    from kudu_storage.schema.schema import Schema
 
     status, schema = entry.tablet_status, Schema.from_pb(entry.schema)
     partitions = PartitionSchema.from_pb(entry.partition_schema, schema)

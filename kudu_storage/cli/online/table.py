@@ -222,8 +222,8 @@ def locate_row(masters: tuple[Address, ...], table_name: str, primary_key: str, 
     from kudu_storage.cli.output import ByteExactOutput
     from kudu_storage.client.administration.json_values import cells_of, read_array
     from kudu_storage.client.administration.rows import find_row, tablet_of_row
-    from kudu_storage.common.cell_text import row_text
     from kudu_storage.errors import InvalidArgument
+    from kudu_storage.schema.cell_text import row_text
 
     out = ByteExactOutput()
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage.common.cell_text import column_text, debug_text, schema_text
-from kudu_storage.common.partition import Partition
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import enum_name
+from kudu_storage.schema.cell_text import column_text, debug_text, schema_text
+from kudu_storage.schema.partition import Partition
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 if TYPE_CHECKING:
     from kudu_storage.client.administration.placement import PlacedReplica, PlacedTablet

@@ -97,7 +97,7 @@ def _directories_in(source: str) -> list[str]:
 @contextlib.contextmanager
 def _connected(source: str, at: int | None, allow_missing: bool, history_seconds: int | None,
                connection: Connection) -> Iterator[SqlConnection]:
-    from kudu_storage.common.extras import import_duckdb
+    from kudu_storage.process.extras import import_duckdb
 
     import_duckdb()
     if paths := _directories_in(source):

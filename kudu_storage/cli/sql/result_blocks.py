@@ -10,10 +10,10 @@ from dataclasses import replace
 from typing import Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock, restored
-from kudu_storage.common.extras import import_pyarrow
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.types import BY_NAME
+from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.sql_text import quote
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
 
 BATCH_ROWS: Final = 8192
 _WIDE_INTEGER: Final = "DECIMAL(38, 0)"

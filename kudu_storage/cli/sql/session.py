@@ -16,8 +16,8 @@ from kudu_storage.cli.sql.prompt_history import History
 from kudu_storage.cli.sql.results import Output
 from kudu_storage.cli.sql.statements import split
 from kudu_storage.cli.sql.terminal_text import escaped
-from kudu_storage.common.extras import import_duckdb, import_pyarrow
 from kudu_storage.errors import InvalidArgument, KuduStorageError
+from kudu_storage.process.extras import import_duckdb, import_pyarrow
 
 if TYPE_CHECKING:
     from kudu_storage.query.connection import SqlConnection

@@ -9,9 +9,9 @@ from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.open_table import OpenTable
-from kudu_storage.common.schema import ColumnSchema
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
+from kudu_storage.schema.schema import ColumnSchema
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster

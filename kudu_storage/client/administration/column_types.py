@@ -5,8 +5,8 @@ import re
 from typing import Final
 
 from kudu_storage.client.schema import ColumnSpec
-from kudu_storage.common.user_types import TYPES
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.user_types import TYPES
 
 _WRITTEN: Final = re.compile(r"(\w+)\s*(?:\(\s*(\d+)\s*(?:,\s*(\d+)\s*)?\))?")
 # The meaning of a type's parameters, as in decimal(10, 2).

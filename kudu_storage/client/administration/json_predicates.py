@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from kudu_storage.client.administration.json_values import cells_of, read_array, word_of
 from kudu_storage.client.cluster import statuses
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate, PredicateKind
 
 _COMPARISONS: Final[dict[str, PredicateKind]] = {"=": "eq", "<": "lt", "<=": "le", ">": "gt", ">=": "ge"}

@@ -11,10 +11,10 @@ from decimal import Decimal, InvalidOperation
 from typing import Any
 
 from kudu_storage.client.cluster import statuses
-from kudu_storage.common.plain_values import time_of_text
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.schema import ColumnSchema
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.plain_values import time_of_text
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.schema import ColumnSchema
 
 _WORDS = {bool: "a boolean", int: "an integer", Decimal: "a number", str: "text", list: "an array",
           dict: "an object", type(None): "null"}

@@ -18,8 +18,8 @@ from kudu_storage._native.columns.generated import generated_block
 from kudu_storage.client.arrow_writes import Connected, write_frame
 from kudu_storage.client.cluster.partitioning import HashLevel, Partitions
 from kudu_storage.client.schema import INT32, INT64, STRING, schema_builder
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import KuduStorageError, RowError
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.outcomes import WriteReport
 
 if TYPE_CHECKING:

@@ -9,8 +9,8 @@ from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import Masters
 from kudu_storage.client.cluster.tablets import location_pages
-from kudu_storage.common.partition import Partition
 from kudu_storage.protos import pb
+from kudu_storage.schema.partition import Partition
 
 # kudu.consensus.RaftPeerPB.Role, kudu.master.ReplicaTypeFilter
 _FOLLOWER, _LEADER = 0, 1

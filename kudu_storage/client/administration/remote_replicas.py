@@ -21,10 +21,10 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.tablet_scan import block_of
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import enum_name, pb
 from kudu_storage.rpc.proxy import Answer, CallOptions
+from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

@@ -19,11 +19,11 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.partitioning import HashLevel, KeyRange, Partitions, Row
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.open_table import OpenTable
-from kudu_storage.common.cell_text import column_text, schema_text
-from kudu_storage.common.partition import HashDimension
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import InvalidArgument, KuduNotFound
+from kudu_storage.schema.cell_text import column_text, schema_text
+from kudu_storage.schema.partition import HashDimension
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster

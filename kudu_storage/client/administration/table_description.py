@@ -17,9 +17,9 @@ from kudu_storage.client.administration.json_values import cells_of, read_json, 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.partitioning import HashLevel, KeyRange, Partitions, Row
 from kudu_storage.client.schema import SchemaBuilder, for_a_cluster
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.user_types import TYPES
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.user_types import TYPES
 
 _Value = TypeVar("_Value")
 # Listed in the order of the numbers that stand for them in JSON.

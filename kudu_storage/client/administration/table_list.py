@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from kudu_storage.client.administration.placement import PlacedTablet, tablets_of
 from kudu_storage.client.cluster.catalog import ListedTable
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.common.partition import PartitionSchema
 from kudu_storage.errors import KuduNotFound
+from kudu_storage.schema.partition import PartitionSchema
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster

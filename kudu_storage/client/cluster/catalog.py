@@ -17,10 +17,10 @@ from kudu_storage.client.cluster.masters import (
 from kudu_storage.client.cluster.partitioning import Partitions
 from kudu_storage.client.cluster.table_changes import TableChange
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.schema_builder import without_column_ids
 from kudu_storage.errors import ClusterError, KuduNotFound
 from kudu_storage.protos import pb
+from kudu_storage.schema.builder import without_column_ids
+from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster

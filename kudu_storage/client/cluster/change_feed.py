@@ -27,8 +27,8 @@ from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import ClusterError, KuduInvalidArgument, KuduNotFound
+from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster

@@ -28,8 +28,8 @@ from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST, ScanSpec, TabletScan
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import KuduNotFound
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.result import Row, row_type
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from kudu_storage.common.schema import Schema
 from kudu_storage.protos import pb
+from kudu_storage.schema.schema import Schema
 
 # kudu.RowOperationsPB.Type
 _SPLIT_ROW: Final = 4

@@ -4,10 +4,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from kudu_storage.common.partition import PartitionSchema
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.schema_builder import without_column_ids
 from kudu_storage.protos import pb
+from kudu_storage.schema.builder import without_column_ids
+from kudu_storage.schema.partition import PartitionSchema
+from kudu_storage.schema.schema import Schema
 
 
 @dataclass(frozen=True)

@@ -39,11 +39,11 @@ from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
 from kudu_storage.client.cluster.wire_predicates import put_keys, put_predicate
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import CallTimeout, ClusterError, RequestRefused, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import Answer, CallOptions, Proxy
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
 
 if TYPE_CHECKING:

@@ -19,9 +19,9 @@ from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import Masters
 from kudu_storage.client.cluster.tables import TableInfo, table_info
-from kudu_storage.common.partition import BUCKET_BYTES, Partition
 from kudu_storage.errors import KuduTimedOut
 from kudu_storage.protos import pb
+from kudu_storage.schema.partition import BUCKET_BYTES, Partition
 
 _LEADER: Final = 1              # kudu.consensus.RaftPeerPB.Role
 # Between two questions who leads: what a writer waits at most once an election has ended.

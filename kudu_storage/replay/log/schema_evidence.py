@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from kudu_storage.common.schema import ColumnSchema, Schema
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 
 @dataclass(frozen=True, slots=True)

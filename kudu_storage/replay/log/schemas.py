@@ -6,11 +6,11 @@ from typing import Any, NamedTuple
 
 from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, KuduStorageError, SchemaUntrusted
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.protos import message_class
 from kudu_storage.replay.log.schema_evidence import Choice, HeaderSchema, choose_initial, doubts
+from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.report import Problem
 

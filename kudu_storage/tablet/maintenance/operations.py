@@ -36,8 +36,6 @@ from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rewrites.memrowset_flush import MissedChanges
 from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.schema_alterer import SchemaAlterer
 from kudu_storage.errors import (
     CalledWithin,
     DirectoryFailed,
@@ -48,6 +46,8 @@ from kudu_storage.errors import (
     Unsupported,
 )
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
+from kudu_storage.schema.alterer import SchemaAlterer
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance import cancellation, delta_policy
 from kudu_storage.tablet.maintenance.compaction import (
     MergeInput,

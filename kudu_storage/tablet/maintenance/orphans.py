@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.fs.block_references import rowset_blocks
+from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.tablet.stores.view import FlushedRowSet

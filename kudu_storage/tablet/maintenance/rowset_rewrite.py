@@ -17,8 +17,8 @@ from typing import Any
 
 from kudu_storage._native.applying.targets import RowStore
 from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage.common.schema import Schema
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.rowset_writer import WrittenRowSet
 from kudu_storage.tablet.stores.flushed import has_deaths, live_parts, open_flushed, with_files
 from kudu_storage.tablet.stores.view import FlushedRowSet

@@ -24,10 +24,10 @@ from kudu_storage._native.rewrites.rowset_sink import StoreSink, append_rows, ke
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.limits import KIB
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.blocks import BlockTransaction
 from kudu_storage.protos import pb
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.tablet.maintenance import cancellation
 
 ROWSET: Final = "kudu.tablet.RowSetDataPB"

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field, replace
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.keys import encode_key
 from kudu_storage.errors import InvalidArgument, KuduStorageError
+from kudu_storage.schema.keys import encode_key
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.tablet.scans.scan_cursor import Reading
 from kudu_storage.tablet.scans.tablet_scan import TabletScan

@@ -23,10 +23,10 @@ from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.arguments import bounded, items, seconds
 from kudu_storage.common.hybrid_time import from_micros, hybrid_time_of
-from kudu_storage.common.keys import decode_key, encoded_key_of
-from kudu_storage.common.partial_row import PartialRow, Record
-from kudu_storage.common.schema import Schema, with_deleted_column
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, WrongType
+from kudu_storage.schema.keys import decode_key, encoded_key_of
+from kudu_storage.schema.partial_row import PartialRow, Record
+from kudu_storage.schema.schema import Schema, with_deleted_column
 from kudu_storage.table.predicates import Predicates, predicates_in
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
 from kudu_storage.tablet.scans.open_scan import DELETED_COLUMN, OpenScan, Wanted

@@ -28,9 +28,9 @@ from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.point_reader import BlockReader
-from kudu_storage.common.keys import encode_key_cell
 from kudu_storage.common.limits import KIB
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.keys import encode_key_cell
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate, key_range
 from kudu_storage.tablet.scans.cache_budget import CacheBudget
 from kudu_storage.tablet.scans.short_range import ROWS_MAX, ShortRange

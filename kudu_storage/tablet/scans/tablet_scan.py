@@ -25,8 +25,8 @@ from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.schema import ColumnSchema, Schema, with_deleted_column
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.schema import ColumnSchema, Schema, with_deleted_column
 from kudu_storage.table.predicates import Predicate, key_points, key_range, only_key
 from kudu_storage.tablet.scans.read_ahead import ReadAhead, Source, in_any_order, in_order
 from kudu_storage.tablet.scans.wire_blocks import ColumnarAnswers, RowwiseAnswers

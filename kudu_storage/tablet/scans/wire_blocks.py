@@ -24,7 +24,7 @@ from kudu_storage._native.columns.filter import BlockFilter
 from kudu_storage._native.columns.kudu_columnar import ColumnarEncoder
 from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder
 from kudu_storage._native.columns.row_checksum import checksum
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 
 # --scanner_default_batch_size_bytes
 BATCH_BYTES = 1 << 20

@@ -13,8 +13,8 @@ from typing import Any
 
 from kudu_storage._native.applying.proposals import highest_number
 from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage.common.schema import Schema
 from kudu_storage.protos import pb
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet
 
 

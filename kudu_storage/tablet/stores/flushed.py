@@ -13,8 +13,8 @@ from kudu_storage._native.deltas.apply import DeltaApplier
 from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.schema import Schema
 from kudu_storage.fs.blocks import BlockManager
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet
 from kudu_storage.tablet.stores.view import FlushedRowSet
 

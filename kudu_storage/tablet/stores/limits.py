@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from kudu_storage.common.limits import CELL_BYTES_MAX, ENCODED_KEY_BYTES_MAX, KIB
-from kudu_storage.common.row_codec import CELL_BYTES_DEFAULT_MAX
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX
 
 # A rowset names its first and its last key in the footer of a column file, which Kudu reads up to 64 KiB.
 KEY_BYTES_STORED_MAX: Final = 30 * KIB

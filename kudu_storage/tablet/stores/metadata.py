@@ -22,13 +22,13 @@ from typing import Any, Self
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InternalError, InvalidArgument, KuduStorageError
 from kudu_storage.fs.block_references import live_references, named_block_ids
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
 from kudu_storage.fs.files.pb_container import as_text, container_bytes, read_single, replace_file, serialize
 from kudu_storage.fs.superblock import NOTHING_DURABLE, TYPE, set_schema
 from kudu_storage.protos import pb
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.auto_increment import store_counter
 
 

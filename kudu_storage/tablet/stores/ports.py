@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.rows import TabletRows
 
 

@@ -27,10 +27,10 @@ from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.hybrid_clock import system_us
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.schema_builder import without_column_ids
 from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed, TabletFailed, Unsupported
 from kudu_storage.protos import pb
+from kudu_storage.schema.builder import without_column_ids
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.history import History, mark_by_age
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.metadata import SchemaChange

@@ -11,7 +11,7 @@ from kudu_storage._native.applying.targets import RowStore
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.scans.point_reader import KeyedStores
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from kudu_storage._native.rows.arrow_rows import ArrowRows
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.common.frames import source_of
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument, MemoryBackpressure, NoSpace, RowError, SchemaMismatch, WaitTimeout
+from kudu_storage.schema.frames import source_of
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import KINDS
 from kudu_storage.table.outcomes import WriteReport, row_errors
 from kudu_storage.tablet.writes.sole_leader import InFlight, SoleLeader

@@ -8,9 +8,9 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kudu_storage.common.process_end import at_process_end
-from kudu_storage.common.weak_members import WeakMembers
 from kudu_storage.errors import KuduStorageError, RowErrors, RowsNotWritten
+from kudu_storage.process.process_end import at_process_end
+from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.table.operations import FlushMode
 
 if TYPE_CHECKING:

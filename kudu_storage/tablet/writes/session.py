@@ -29,7 +29,6 @@ from kudu_storage._native.rows.gatherer import Gatherer
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.common.arguments import bounded, seconds
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.row_codec import RowOp
 from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.errors import (
     InvalidArgument,
@@ -43,13 +42,14 @@ from kudu_storage.errors import (
     SchemaMismatch,
     SessionFull,
 )
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.operations import KINDS, FlushMode, Record, WriteOperation, schema_of
 from kudu_storage.table.outcomes import row_errors
 from kudu_storage.tablet.writes.open_sessions import log_dropped, log_rejected, log_unwritten, note_closed, note_open
 from kudu_storage.tablet.writes.sole_leader import InFlight, SoleLeader
 
 if TYPE_CHECKING:
-    from kudu_storage.common.schema import Schema
+    from kudu_storage.schema.schema import Schema
     from kudu_storage.table.protocols import SessionProtocol
 
 FLUSH_MODES: Final[dict[str, FlushMode]] = {

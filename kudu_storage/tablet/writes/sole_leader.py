@@ -33,9 +33,6 @@ from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.process_end import Finalizer
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.schema_builder import without_column_ids
 from kudu_storage.errors import (
     BadFormat,
     CalledWithin,
@@ -50,6 +47,9 @@ from kudu_storage.errors import (
     Unsupported,
     WaitTimeout,
 )
+from kudu_storage.process.process_end import Finalizer
+from kudu_storage.schema.builder import without_column_ids
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.metadata import SchemaChange
 from kudu_storage.tablet.stores.ports import LogSink, MemoryBudget, Token
 from kudu_storage.tablet.stores.rows import Columns, TabletRows

@@ -16,11 +16,11 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any, BinaryIO, Final, Literal, TextIO
 
-from kudu_storage.common.schema import Schema
 from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.protos import enum_name
 from kudu_storage.protos.text import debug_string, short_debug_string
+from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.reader import open_segment
 from kudu_storage.wal.tools.entries import (
     ALTER_SCHEMA_OP,

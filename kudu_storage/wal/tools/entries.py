@@ -9,10 +9,10 @@ import os
 from collections.abc import Iterator
 from typing import Any, Final
 
-from kudu_storage.common.row_codec import RowOperation, decode_row_operations
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, BlankSegment, CorruptionError, Unsupported
 from kudu_storage.protos import pb
+from kudu_storage.schema.row_codec import RowOperation, decode_row_operations
+from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.missing_log import is_log, no_log
 from kudu_storage.wal.reader import Segment, SegmentFile, list_segments, open_listed, open_segment, sequence_of_name
 

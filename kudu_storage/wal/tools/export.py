@@ -30,12 +30,12 @@ from typing import Any, BinaryIO, Final, Literal
 
 from kudu_storage._native.columns import text as row_text
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common import types
-from kudu_storage.common.cell_text import PythonValue, json_value, python_value
-from kudu_storage.common.row_codec import RowOperation
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, CorruptionError, InvalidArgument
 from kudu_storage.fs.files.output_file import is_stream, open_output, require_writable
+from kudu_storage.schema import types
+from kudu_storage.schema.cell_text import PythonValue, json_value, python_value
+from kudu_storage.schema.row_codec import RowOperation
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.wal.tools.entries import (
     ALTER_SCHEMA_OP,
     COMMIT,
@@ -97,7 +97,7 @@ def export(source: str | os.PathLike[str], out: str | os.PathLike[str] | BinaryI
     """Write all row operations of a log directory or of one segment file, and return their number.
 
     `out` is a path, or a binary stream that is left open. "jsonl" formats values as
-    kudu_storage.common.cell_text.json_value does. "csv" follows kudu_storage.tablet.output, including `raw_text` and
+    kudu_storage.schema.cell_text.json_value does. "csv" follows kudu_storage.tablet.output, including `raw_text` and
     `byte_order_mark`. "arrow" is the Arrow IPC stream format, or the file format if the name ends in .arrow or
     .feather. A file gets its name only when it is complete.
 

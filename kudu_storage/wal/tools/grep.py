@@ -13,14 +13,14 @@ from datetime import UTC, datetime
 from decimal import Context, Decimal, InvalidOperation
 from typing import Any
 
-from kudu_storage.common.cell_text import debug_text
 from kudu_storage.common.hybrid_time import from_micros, to_datetime
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.row_codec import RowOperation
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import CorruptionError, InvalidArgument, Unsupported
 from kudu_storage.protos import enum_name
 from kudu_storage.protos.text import short_debug_string
+from kudu_storage.schema.cell_text import debug_text
+from kudu_storage.schema.row_codec import RowOperation
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.wal.tools.entries import (
     ALTER_SCHEMA_OP,
     REPLICATE,

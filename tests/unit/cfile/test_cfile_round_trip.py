@@ -29,10 +29,10 @@ from kudu_storage._native.scans.rowset import RowSetReader
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.cfile.block_source import open_column_file
 from kudu_storage.cfile.dump import value_texts
-from kudu_storage.common import types
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, DiskError, InvalidArgument
 from kudu_storage.fs.files.memory_file import create_memory_file
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import Schema
 
 CODECS = [1, 2, 3, 4]
 

@@ -14,9 +14,9 @@ from kudu_storage.client.administration.json_values import cells_of, read_array
 from kudu_storage.client.administration.patterns import name_filter
 from kudu_storage.client.administration.table_description import hash_levels, read_table
 from kudu_storage.client.cluster.partitioning import HashLevel
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import ClusterError, InvalidArgument, NotFound
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
 from kudu_storage.table.predicates import Predicate
 
 COLUMNS = [{"column_name": "id", "column_type": "INT32"}, {"column_name": "name", "column_type": "string"},

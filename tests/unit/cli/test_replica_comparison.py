@@ -15,9 +15,9 @@ from tablet_files import OPTIONS, simple_schema
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage.cli.local_replica import local_replica
-from kudu_storage.common.row_codec import RowOp
 from kudu_storage.errors import InvalidArgument, NotFound
 from kudu_storage.replay.comparison import compare_replicas
+from kudu_storage.schema.row_codec import RowOp
 
 Row = tuple[Any, ...]
 

@@ -23,12 +23,6 @@ from kudu_storage.client.cluster.masters import Masters
 from kudu_storage.client.cluster.request_ids import RequestIds
 from kudu_storage.client.cluster.retry_policy import Next, after_call, after_master_error, after_tablet_error
 from kudu_storage.client.cluster.wire_predicates import order_of, put_predicate
-from kudu_storage.common.partition import HashDimension, Partition, PartitionSchema
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.row_values import cell_value
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.schema_builder import schema_builder
-from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import (
     AuthenticationRefused,
     CallTimeout,
@@ -44,6 +38,12 @@ from kudu_storage.errors import (
 )
 from kudu_storage.protos import message_class
 from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.schema.builder import schema_builder
+from kudu_storage.schema.partition import HashDimension, Partition, PartitionSchema
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.row_values import cell_value
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
 from kudu_storage.table.partition_pruner import Pruner
 from kudu_storage.table.predicates import Column, Predicate
 from kudu_storage.wal.tools.grep import key_cells

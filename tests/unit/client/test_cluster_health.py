@@ -31,8 +31,8 @@ from kudu_storage.client.administration.health import (
 from kudu_storage.client.administration.placement import PlacedReplica, PlacedTablet
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
-from kudu_storage.common.partition import Partition
 from kudu_storage.protos import message_class
+from kudu_storage.schema.partition import Partition
 
 IDS = ["s1", "s2", "s3"]
 

@@ -8,10 +8,10 @@ from kudu_storage.client.administration.placement import PlacedTablet
 from kudu_storage.client.administration.table_copy import partitions_of, throttled, with_gaps_filled
 from kudu_storage.client.cluster.partitioning import HashLevel, KeyRange, Partitions
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.common.partition import HashDimension, Partition, PartitionSchema, RangeHashSchema
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.partition import HashDimension, Partition, PartitionSchema, RangeHashSchema
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
 
 SCHEMA = Schema((ColumnSchema("a", BY_NAME["INT8"], is_key=True, id=10),
                  ColumnSchema("b", BY_NAME["STRING"], is_key=True, id=11),

@@ -26,8 +26,8 @@ from kudu_storage.client.administration.placement import PlacedReplica, PlacedTa
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.partition import Partition
 from kudu_storage.protos import pb
+from kudu_storage.schema.partition import Partition
 
 REFUSED = Trouble(statuses.NETWORK_ERROR, "connection refused")
 UNSAFE = {"remote_replica unsafe_change_config", "tablet unsafe_replace_tablet"}

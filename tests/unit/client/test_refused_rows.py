@@ -7,12 +7,12 @@ from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.writer import Refused
 from kudu_storage.client.refused_rows import refused_rows
-from kudu_storage.common.partition import PartitionSchema
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.row_values import UNSET
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import RowExists, RowInvalid, RowNotFound
+from kudu_storage.schema.partition import PartitionSchema
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.row_values import UNSET
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
 
 
 def table(*keys: ColumnSchema) -> TableInfo:

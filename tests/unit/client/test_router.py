@@ -1,4 +1,4 @@
-"""Rows to tablets, natively, held against the slow form in common/partition.py."""
+"""Rows to tablets, natively, held against the slow form in schema/partition.py."""
 from __future__ import annotations
 
 import random
@@ -9,12 +9,12 @@ import pytest
 
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import Router
-from kudu_storage.common.partition import HashDimension, PartitionSchema
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.row_codec import RowOp, decode_row_operations
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.schema_builder import schema_builder
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.builder import schema_builder
+from kudu_storage.schema.partition import HashDimension, PartitionSchema
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.row_codec import RowOp, decode_row_operations
+from kudu_storage.schema.schema import Schema
 
 INSERT = 1
 

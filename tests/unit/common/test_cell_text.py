@@ -10,10 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kudu_storage.common import types
-from kudu_storage.common.cell_text import column_text, debug_text, escape_hex, json_value, python_value
-from kudu_storage.common.schema import ColumnSchema
 from kudu_storage.errors import BadFormat
+from kudu_storage.schema import types
+from kudu_storage.schema.cell_text import column_text, debug_text, escape_hex, json_value, python_value
+from kudu_storage.schema.schema import ColumnSchema
 
 
 def column(type_name: str, **rest: object) -> ColumnSchema:

@@ -5,10 +5,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kudu_storage.common import types
-from kudu_storage.common.keys import decode_key, encode_key
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
+from kudu_storage.schema import types
+from kudu_storage.schema.keys import decode_key, encode_key
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 
 def key_schema(*type_names: str) -> Schema:

@@ -10,14 +10,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from truth import GOLDEN, json_cell, truth_rows
 
-from kudu_storage.common import types
-from kudu_storage.common.partition import HashDimension, Partition, PartitionSchema, murmur2_64
-from kudu_storage.common.row_codec import encode_row_operations
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, Unsupported
 from kudu_storage.fs.superblock import Superblock, read_superblock, set_schema
 from kudu_storage.protos import message_class
 from kudu_storage.replay import replay
+from kudu_storage.schema import types
+from kudu_storage.schema.partition import HashDimension, Partition, PartitionSchema, murmur2_64
+from kudu_storage.schema.row_codec import encode_row_operations
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 CASE = GOLDEN / "s06_partitioned"
 SUPERBLOCKS = {path.name: read_superblock(path) for path in metadata_files(SUPERBLOCK) if CASE.name in path.parts}

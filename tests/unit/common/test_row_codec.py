@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from kudu_storage.common import types
-from kudu_storage.common.row_codec import RowOp, RowOperation, decode_row_operations, encode_row_operations
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, Contradiction, CorruptionError
+from kudu_storage.schema import types
+from kudu_storage.schema.row_codec import RowOp, RowOperation, decode_row_operations, encode_row_operations
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 
 def column(name: str, type_name: str, **rest: object) -> ColumnSchema:

@@ -10,11 +10,11 @@ import pytest
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.schema_alterer import SchemaAlterer
-from kudu_storage.common.schema_builder import SchemaBuilder, with_column_ids
-from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import InvalidArgument, Unsupported
+from kudu_storage.schema.alterer import SchemaAlterer
+from kudu_storage.schema.builder import SchemaBuilder, with_column_ids
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
 
 
 def test_columns_are_described_in_one_call_or_in_a_chain() -> None:

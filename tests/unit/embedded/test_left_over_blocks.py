@@ -13,8 +13,6 @@ from block_store import data_roots
 
 from kudu_storage import Tablet
 from kudu_storage._native.base.disk import Disk
-from kudu_storage.common.schema import Schema
-from kudu_storage.common.schema_builder import schema_builder
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.blocks import unfinished as notes
 from kudu_storage.fs.blocks.directories import open_directories
@@ -22,6 +20,8 @@ from kudu_storage.fs.blocks.unfinished import FILE_NAME, UnfinishedBlocks
 from kudu_storage.fs.file_system import check_file_system, format_file_system
 from kudu_storage.fs.files import pb_container
 from kudu_storage.fs.roots import server_roots
+from kudu_storage.schema.builder import schema_builder
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores import metadata
 
 OPTIONS: dict[str, Any] = {"maintenance": "manual", "durability": "os"}

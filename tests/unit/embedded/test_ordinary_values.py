@@ -18,10 +18,10 @@ from kudu_storage._native.encoding.numbers import float_text
 from kudu_storage.client.administration.json_values import cells_of
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.open_table import OpenTable
-from kudu_storage.common.partition import PartitionSchema
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.row_values import UNSET
 from kudu_storage.errors import InvalidArgument, KuduInvalidArgument
+from kudu_storage.schema.partition import PartitionSchema
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.row_values import UNSET
 
 DAY = datetime.date(2026, 3, 14)
 MIDNIGHT = datetime.datetime(2026, 3, 14, tzinfo=datetime.UTC)

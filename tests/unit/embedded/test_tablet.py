@@ -13,7 +13,6 @@ import pytest
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import (
     DirectoryLocked,
     InvalidArgument,
@@ -29,6 +28,7 @@ from kudu_storage.errors import (
     Unsupported,
 )
 from kudu_storage.fs.superblock import read_superblock, write_superblock
+from kudu_storage.schema.schema import Schema
 
 
 def small_schema() -> Schema:

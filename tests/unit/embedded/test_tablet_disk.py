@@ -12,9 +12,9 @@ from tablet_model import Model, check_rows, model_schema
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument, NoSpace, RowErrors, TabletClosed
 from kudu_storage.protos import message_class
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.facts import MemoryFacts
 from kudu_storage.tablet.maintenance.op_scores import MaintenancePolicy
 from kudu_storage.tablet.maintenance.policies import Policy, next_action

@@ -20,8 +20,8 @@ from tablet_steps import STEPS
 
 from kudu_storage import Tablet
 from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage.common.schema import Schema
 from kudu_storage.replay import replay
+from kudu_storage.schema.schema import Schema
 
 HISTORIES = tries(6)
 FIRST_SEED = int(os.environ.get("KUDU_STORAGE_FIRST_SEED", "0"))

@@ -66,7 +66,7 @@ def test_a_log_opens_while_children_of_its_killed_owner_live(how: str, tmp_path:
 
 
 def test_a_tablet_opens_while_children_of_its_killed_owner_live(tmp_path: Path) -> None:
-    from kudu_storage.common.schema_builder import SchemaBuilder
+    from kudu_storage.schema.builder import SchemaBuilder
 
     builder = SchemaBuilder()
     builder.add_column("id", "int64", nullable=False)

@@ -23,9 +23,9 @@ from kudu_servers.master.rules.replication import (
 )
 from kudu_servers.master.rules.reports import Known
 from kudu_servers.master.rules.schemas import Limits
-from kudu_storage.common.partition import PartitionSchema
-from kudu_storage.common.schema import Schema
 from kudu_storage.protos import message_class
+from kudu_storage.schema.partition import PartitionSchema
+from kudu_storage.schema.schema import Schema
 
 HEALTH = {"+": Health.HEALTHY, "?": Health.UNKNOWN, "-": Health.FAILED, "x": Health.FAILED_UNRECOVERABLE}
 

@@ -9,7 +9,7 @@ from memrows import MemRows
 
 from kudu_storage._native.base import arena
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.row_codec import RowOp
+from kudu_storage.schema.row_codec import RowOp
 
 
 def filled():

@@ -9,11 +9,11 @@ import pytest
 
 from kudu_storage._native.columns.arrow_numbers import converted
 from kudu_storage._native.encoding.numbers import float_text
-from kudu_storage.common import types
-from kudu_storage.common.arrow_types import REALS, SIGNED, UNSIGNED, cell_words, decimal_of, type_words
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.schema import ColumnSchema
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema import types
+from kudu_storage.schema.arrow_types import REALS, SIGNED, UNSIGNED, cell_words, decimal_of, type_words
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.schema import ColumnSchema
 
 COLUMNS = [*(ColumnSchema("c", types.BY_NAME[name]) for name in ("INT8", "INT16", "INT32", "INT64", "FLOAT", "DOUBLE")),
            ColumnSchema("c", types.BY_NAME["DECIMAL32"], precision=9, scale=2),

@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, InvalidArgument, Truncated
+from kudu_storage.schema.schema import Schema
 
 pa = pytest.importorskip("pyarrow")
 

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.merge import BlockMerge, encoded_keys
-from kudu_storage.common.keys import encode_key
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import Contradiction, InvalidArgument
+from kudu_storage.schema.keys import encode_key
+from kudu_storage.schema.schema import Schema
 
 SCHEMA = Schema((column("a", "STRING", is_key=True, nullable=False), column("b", "INT16", is_key=True, nullable=False),
                  column("v", "STRING"), column("n", "INT64")))

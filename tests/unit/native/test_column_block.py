@@ -12,8 +12,8 @@ from blocks import ALL_TYPES, SAMPLE_ROW, one_column, rows_of
 from hypothesis import given
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument, Unsupported
+from kudu_storage.schema.schema import Schema
 
 
 @given(rows_of(ALL_TYPES))

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.equal_rows import equal_rows
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InternalError
+from kudu_storage.schema.schema import Schema
 
 COLUMNS = Schema(tuple(column for column in ALL_TYPES if column.name in {"id", "c_int64", "n_string", "n_double"}))
 

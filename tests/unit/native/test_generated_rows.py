@@ -7,9 +7,9 @@ from decimal import Decimal
 import pytest
 
 from kudu_storage._native.columns.generated import generated_block
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
 
 SCHEMA = Schema((ColumnSchema("a", BY_NAME["INT64"], is_key=True), ColumnSchema("b", BY_NAME["STRING"], is_key=True),
                  ColumnSchema("v", BY_NAME["INT32"], nullable=True)))

@@ -1,4 +1,4 @@
-"""Rows as Kudu prints them: the native writer against common/cell_text.py, cell by cell."""
+"""Rows as Kudu prints them: the native writer against schema/cell_text.py, cell by cell."""
 from __future__ import annotations
 
 import locale
@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from kudu_storage._native.columns.block import ColumnBlock, restored
 from kudu_storage._native.columns.kudu_text import kudu_text_pieces
-from kudu_storage.common.cell_text import row_text
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.types import BY_NAME
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.cell_text import row_text
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import BY_NAME
 
 FIXED = {name: kind.width_bytes for name, kind in BY_NAME.items() if kind.width_bytes}
 SCHEMA = Schema(tuple(ColumnSchema(f"{name} é", kind, nullable=True, precision=9, length=9)

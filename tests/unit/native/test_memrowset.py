@@ -21,10 +21,10 @@ from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rewrites.memrowset_flush import FlushScan, MissedChanges
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.keys import encode_key
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InternalError, InvalidArgument
+from kudu_storage.schema.keys import encode_key
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import Schema
 
 ALL = Snapshot.everything()
 

@@ -24,8 +24,8 @@ from hypothesis import strategies as st
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.text import csv, csv_header, csv_pieces, jsonl, jsonl_pieces
 from kudu_storage._native.encoding.numbers import double_text, float_text
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, InvalidArgument
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 COMPUTED = ("=", "+", "-", "@", "\t", "\r")        # what a spreadsheet computes begins so

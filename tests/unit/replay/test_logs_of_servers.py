@@ -11,10 +11,10 @@ import pytest
 from crafted_log import TABLET_ID, CraftedLog, client_of, column, int64
 
 from kudu_storage import Tablet
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import Contradiction, InvalidArgument, RowErrors
 from kudu_storage.replay import replay
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import Schema
 
 TEXT_KEYS = Schema((column("k", "STRING", is_key=True, id=10), column("v", "STRING", nullable=True, id=11)))
 

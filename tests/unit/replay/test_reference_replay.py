@@ -13,9 +13,9 @@ from random_log import random_log
 from reference_replay import Replayed, replay
 from support import wal_format as spec
 
-from kudu_storage.common.cell_text import json_value
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import Contradiction, MissingOperations
+from kudu_storage.schema.cell_text import json_value
+from kudu_storage.schema.schema import Schema
 
 ROOT = fixtures_root()
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from random_log import TABLET_ID, RandomLog, random_log
 
-from kudu_storage.common.keys import encode_key
 from kudu_storage.replay import Replay, replay
+from kudu_storage.schema.keys import encode_key
 
 SEEDS = range(300)
 

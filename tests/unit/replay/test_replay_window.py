@@ -10,8 +10,8 @@ from crafted_log import KEY_AND_TEXT, CraftedLog, client_of, int64
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage._native.wal.named_stores import NamedStores
-from kudu_storage.common.row_codec import RowOp
 from kudu_storage.replay.log._replayer import CLIENT_SCHEMA, DONE, RELOAD, Replayer
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.wal.reader import open_segment
 
 

@@ -9,10 +9,10 @@ import pytest
 from store_follower import SECOND, Follower
 from write_requests import SCHEMA, alter_request, inserts, request_id, wider, write_request
 
-from kudu_storage.common.row_codec import RowOp
 from kudu_storage.protos import message_class
 from kudu_storage.replay import recovered_rows
 from kudu_storage.replicated import STALE, recovery
+from kudu_storage.schema.row_codec import RowOp
 
 WIDE = wider(SCHEMA, "n")
 

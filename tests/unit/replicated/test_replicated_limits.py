@@ -15,11 +15,11 @@ from write_requests import SCHEMA, STRING, alter_request, inserts, request_id, w
 from consensus.transport.codes import AppStatus, TabletRefusal
 from kudu_servers.tablet_replica import machine, memory_gate
 from kudu_storage.common.limits import KIB, MIB, RPC_FRAME_BYTES_MAX
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import CorruptionError, RemoteError, TabletClosed
 from kudu_storage.replicated import STALE, request_key
 from kudu_storage.replicated.admission import ROWS_MAX
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 ROOMY = replace(OPTIONS, log={})
 

@@ -15,10 +15,10 @@ from write_requests import NUMBERED, SCHEMA, STRING, alter_request, inserts, req
 from consensus.raft.inputs import StepDown
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage.common.row_codec import RowOp, encode_row_operations
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import MissingSegment, NoSpace, RemoteError, ServerTooBusy
 from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.schema.row_codec import RowOp, encode_row_operations
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.policies import Action
 
 

@@ -13,9 +13,9 @@ import pytest
 
 import kudu_storage.client as kudu
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument, MissingExtra, NotFound, RowFileError, WrongType
 from kudu_storage.row_files import ReadOptions, RowsFromFile, open_rows
+from kudu_storage.schema.schema import Schema
 
 CLEAN = """id,name,born,joined,amount,active,weight,seen
 1,Ada,1815,2026-01-25,1234.50,true,12.5,2026-01-25T10:30:00Z

@@ -14,9 +14,9 @@ import pytest
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import RowFileError
 from kudu_storage.row_files import ReadOptions, RowsFromFile, open_rows
+from kudu_storage.schema.schema import Schema
 
 FILLING = 100_000           # rows of at least 12 bytes: more than a MiB
 

@@ -10,10 +10,10 @@ from write_requests import SCHEMA, TABLET, fill_config, write_request
 
 from kudu_servers.tserver.server import TabletServer
 from kudu_servers.tserver.services import ADMIN, DATA
-from kudu_storage.common.row_codec import RowOp
 from kudu_storage.errors import RemoteError
 from kudu_storage.rpc import ConnectionOptions, Proxy, RpcCode, connect
 from kudu_storage.rpc.proxy import typed_method
+from kudu_storage.schema.row_codec import RowOp
 
 RENEW, FINAL = RpcCode.ERROR_INVALID_AUTHORIZATION_TOKEN, RpcCode.FATAL_UNAUTHORIZED
 ALL = ("scan", "insert", "update", "delete")

@@ -24,7 +24,6 @@ from kudu_servers.tablet_manager.backoff import Backoff, is_transient
 from kudu_servers.tablet_manager.replica import State
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.row_codec import RowOp
 from kudu_storage.errors import (
     BadChecksum,
     DirectoryFailed,
@@ -40,6 +39,7 @@ from kudu_storage.fs.file_system import check_file_system, format_file_system
 from kudu_storage.fs.files.pb_container import replace_file
 from kudu_storage.fs.files.space import DiskSpace
 from kudu_storage.fs.roots import server_roots
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.tablet.stores import metadata
 
 ALL_OF_IT = str(1 << 62)

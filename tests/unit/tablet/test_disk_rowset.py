@@ -15,10 +15,10 @@ from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.superblock import Superblock, read_superblock
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.scans.tablet_scan import scan_stores
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.tablet.stores.history import mark_by_files

@@ -17,9 +17,9 @@ from kudu_storage._native.applying.logged_writes import LoggedWrites
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.wal.named_stores import NamedStores
-from kudu_storage.common.row_codec import RowOp
 from kudu_storage.errors import BadFormat, Contradiction, InternalError, Unsupported
 from kudu_storage.protos import message_class
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.wal.tools.entries import COMMIT, open_log, segment_entries
 
 

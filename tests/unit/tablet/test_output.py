@@ -124,7 +124,7 @@ def test_an_unknown_format_is_refused() -> None:
 WITHOUT_PYARROW = """
 import io, sys
 sys.modules["pyarrow"] = None
-from kudu_storage.common.schema import Schema
+from kudu_storage.schema.schema import Schema
 from kudu_storage.errors import MissingExtra
 from kudu_storage.tablet.output import write_rows
 assert write_rows([], Schema(()), "jsonl", io.BytesIO()) == 0

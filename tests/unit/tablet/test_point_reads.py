@@ -16,8 +16,8 @@ from wide_model import ENCODINGS, KINDS, random_value
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import CorruptionError, InvalidArgument, TabletClosed
+from kudu_storage.schema.schema import Schema
 
 KEY_TYPES = ["int8", "int16", "int32", "int64", "date", "unixtime_micros", "decimal", "string", "binary", "varchar"]
 CACHES = ["0", "24KiB", "64MiB"]        # nothing fits; little does; all does

@@ -28,11 +28,11 @@ from kudu_storage._native.deltas.apply import DeltaApplier
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.rowset import RowSetReader
-from kudu_storage.common import types
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate, key_range
 from kudu_storage.tablet.scans import read_ahead, tablet_scan
 from kudu_storage.tablet.scans.tablet_scan import TabletScan, scan_stores
@@ -252,7 +252,7 @@ def test_a_diff_scan_with_predicates_is_a_filtered_diff_scan(tmp_path: Path, see
 @pytest.mark.parametrize("schema", [SINGLE, COMPOSITE], ids=["single", "composite"])
 @pytest.mark.parametrize("seed", range(5))
 def test_what_a_key_range_takes_from_the_predicates_it_says_itself(schema: Schema, seed: int) -> None:
-    from kudu_storage.common.keys import encode_key_cell
+    from kudu_storage.schema.keys import encode_key_cell
 
     rng = random.Random(seed)
     rows = [tuple(some_value(c, rng) for c in schema.key_columns) for _ in range(60)]

@@ -9,9 +9,9 @@ import pytest
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.common.schema_alterer import SchemaAlterer
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.block_references import rowset_blocks
+from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.tablet.maintenance.delta_policy import DeltaFileFacts, RowSetDeltas, garbage_bytes
 from kudu_storage.tablet.maintenance.facts import MemoryFacts
 from kudu_storage.tablet.maintenance.op_scores import MaintenancePolicy

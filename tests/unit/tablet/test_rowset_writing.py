@@ -17,9 +17,9 @@ from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.deltas.change_list import encode_change
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.bloom_reader import BloomReader
-from kudu_storage.common.keys import encode_key
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, Contradiction, InternalError
+from kudu_storage.schema.keys import encode_key
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.compaction import flush_delta_store
 from kudu_storage.tablet.stores.metadata import SuperblockChange
 

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.kudu_columnar import ColumnarEncoder, decode_columnar
 from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder, decode_rowwise
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, LimitExceeded
 from kudu_storage.protos import message_class
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.scans.wire_blocks import (
     ColumnarAnswer,
     ColumnarAnswers,

@@ -49,12 +49,12 @@ from kudu_servers.tserver.scans.workers import Workers
 from kudu_storage import Tablet
 from kudu_storage._native.cfile.reader import thread_reads
 from kudu_storage.common.hybrid_time import from_micros
-from kudu_storage.common.keys import encode_key
 from kudu_storage.common.limits import COLUMN_COUNT_MAX
-from kudu_storage.common.raw_cells import cell_of
 from kudu_storage.errors import BadChecksum, InvalidArgument, RemoteError, ServerTooBusy
 from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import typed_method
+from kudu_storage.schema.keys import encode_key
+from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.tablet.scans import served_scan
 from kudu_storage.tablet.scheduler import Scheduler
 

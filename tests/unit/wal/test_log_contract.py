@@ -21,9 +21,7 @@ from kudu_storage import Log, LogCache
 from kudu_storage._native.base.build_info import build_info
 from kudu_storage._native.base.thread_pool import pool_threads
 from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage.common import types
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import (
     BadFormat,
     Collected,
@@ -39,6 +37,8 @@ from kudu_storage.errors import (
     NotYetWritten,
     WaitTimeout,
 )
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.wal.reader import open_segment
 from kudu_storage.wal.retention import RetentionPolicy
 from kudu_storage.wal.tools.verify import verify

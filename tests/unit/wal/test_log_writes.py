@@ -13,11 +13,11 @@ import pytest
 from kudu_storage import Log
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage.common import types
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.row_codec import RowOp
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, LogBackpressure, LogClosed, NoSpace
+from kudu_storage.schema import types
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 SCHEMA = Schema((ColumnSchema("key", types.BY_NAME["INT64"], is_key=True),
                  ColumnSchema("value", types.BY_NAME["STRING"], nullable=True)))

@@ -12,9 +12,9 @@ from crafted_log import TABLET_ID, TIMESTAMP_STEP, CraftedLog, int64
 from support import wal_format as spec
 
 from kudu_storage._native.wal.store_anchors import StoreAnchors, StoreUse
-from kudu_storage.common.row_codec import RowOp
 from kudu_storage.errors import BadFormat
 from kudu_storage.protos import message_class
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.wal.tools.entries import COMMIT, open_log, segment_entries
 
 Target = tuple[int, int, int]       # MemRowSet, rowset, delta store; -1: none

@@ -11,11 +11,11 @@ from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import Router
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
-from kudu_storage.common import types
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import RpcError
 from kudu_storage.protos import message_class
 from kudu_storage.rpc.proxy import Answer, CallOptions
+from kudu_storage.schema import types
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _TIMEOUT_S = 5.0
 _COMMIT_WAIT = 2        # kudu.ExternalConsistencyMode

@@ -10,11 +10,11 @@ from collections.abc import Callable
 from decimal import Context, Decimal, Inexact
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage.common.plain_values import PYTHON_TYPES, fitting_value, is_nan, plain_value_for
 from kudu_storage.errors import InvalidArgument, KuduInvalidArgument
+from kudu_storage.schema.plain_values import PYTHON_TYPES, fitting_value, is_nan, plain_value_for
 
 if TYPE_CHECKING:
-    from kudu_storage.common.schema import ColumnSchema
+    from kudu_storage.schema.schema import ColumnSchema
 
 
 class _Unset:

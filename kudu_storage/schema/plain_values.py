@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kudu_storage.errors import InvalidArgument
 
 if TYPE_CHECKING:
-    from kudu_storage.common.schema import ColumnSchema, Schema
+    from kudu_storage.schema.schema import ColumnSchema, Schema
 
 # The Python type for each column type. Values of exactly this type need no conversion here.
 PYTHON_TYPES: Final[dict[str, type]] = {

@@ -14,11 +14,11 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final
 
-from kudu_storage.common.cell_text import debug_text
-from kudu_storage.common.keys import decode_key_cell, encode_key_cell
 from kudu_storage.common.limits import COLUMN_COUNT_MAX
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, Unsupported
+from kudu_storage.schema.cell_text import debug_text
+from kudu_storage.schema.keys import decode_key_cell, encode_key_cell
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 BUCKET_BYTES: Final = 4
 _MURMUR_PRIME: Final = 0xC6A4A7935BD1E995

@@ -4,8 +4,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from kudu_storage.common import types
-from kudu_storage.common.types import ColumnType
+from kudu_storage.schema import types
+from kudu_storage.schema.types import ColumnType
 
 
 @dataclass(frozen=True, slots=True)

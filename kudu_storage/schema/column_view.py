@@ -3,10 +3,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from kudu_storage.common.user_types import KuduType, user_type
+from kudu_storage.schema.user_types import KuduType, user_type
 
 if TYPE_CHECKING:
-    from kudu_storage.common.schema import ColumnSchema
+    from kudu_storage.schema.schema import ColumnSchema
 
 
 class ColumnTypeAttributes(NamedTuple):

@@ -14,10 +14,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from kudu_storage.common import types
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.schema_rules import (
+from kudu_storage.errors import InvalidArgument, KuduStorageError, Unsupported
+from kudu_storage.schema import types
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.rules import (
     COLUMN_COUNT_DEFAULT_MAX,
     COMPRESSIONS,
     DECIMAL_DIGITS_MAX,
@@ -30,9 +30,9 @@ from kudu_storage.common.schema_rules import (
     check_encoding_of,
     check_varchar_length,
 )
-from kudu_storage.common.types import ColumnType
-from kudu_storage.common.user_types import TYPES, KuduType
-from kudu_storage.errors import InvalidArgument, KuduStorageError, Unsupported
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import ColumnType
+from kudu_storage.schema.user_types import TYPES, KuduType
 
 ENCODING_AUTO, ENCODING_PLAIN, ENCODING_PREFIX = "auto", "plain", "prefix"
 ENCODING_BIT_SHUFFLE, ENCODING_RLE, ENCODING_DICT = "bitshuffle", "rle", "dict"

@@ -8,14 +8,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage.common import types
 from kudu_storage.common.limits import COLUMN_COUNT_MAX, COLUMN_ID_MAX
-from kudu_storage.common.types import ColumnType
 from kudu_storage.errors import BadFormat, InvalidArgument, Unsupported
+from kudu_storage.schema import types
+from kudu_storage.schema.types import ColumnType
 
 if TYPE_CHECKING:
-    from kudu_storage.common.column_view import ColumnView
-    from kudu_storage.common.partial_row import PartialRow, Record
+    from kudu_storage.schema.column_view import ColumnView
+    from kudu_storage.schema.partial_row import PartialRow, Record
 
 AUTO_INCREMENTING_NAME: Final = "auto_incrementing_id"
 
@@ -168,7 +168,7 @@ class Schema:
         return iter(self.columns)
 
     def __repr__(self) -> str:
-        from kudu_storage.common.cell_text import column_text
+        from kudu_storage.schema.cell_text import column_text
 
         lines = "".join(f"    {column_text(column)},\n" for column in self.columns)
         return f"Schema (\n{lines}    PRIMARY KEY ({', '.join(self.primary_keys())})\n)"
@@ -185,7 +185,7 @@ class Schema:
 
     def at(self, i: int) -> ColumnView:
         """Return the column at position `i`; negative positions count from the end."""
-        from kudu_storage.common.column_view import ColumnView
+        from kudu_storage.schema.column_view import ColumnView
 
         if not -len(self.columns) <= i < len(self.columns):
             raise IndexError(f"Column index {i} is not in range")
@@ -205,7 +205,7 @@ class Schema:
 
     def new_row(self, record: Record = None) -> PartialRow:
         """Return a partial row of this schema, for use as a scan bound or a range partition bound."""
-        from kudu_storage.common.partial_row import PartialRow
+        from kudu_storage.schema.partial_row import PartialRow
 
         return PartialRow(self, record)
 

@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage.common.limits import ENCODED_KEY_BYTES_MAX
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 if TYPE_CHECKING:
-    from kudu_storage.common.partial_row import PartialRow
+    from kudu_storage.schema.partial_row import PartialRow
 
 _SEPARATOR: Final = b"\x00\x00"
 

@@ -1,7 +1,7 @@
 """Validation of table and column definitions, by the rules of Kudu's master. Pure.
 
 It applies to new definitions. Invalid ones would keep a tablet server from starting or from reading the files, or could
-not be expressed by its clients. Schemas that are already on disk are read as they are (common/schema.py). Sources:
+not be expressed by its clients. Schemas that are already on disk are read as they are (schema/schema.py). Sources:
 master/catalog_manager.cc (ValidateClientSchema), common/schema.cc (Schema::Reset), client/schema.cc and
 client/value.cc, cfile/type_encodings.cc, cfile/block_compression.cc.
 """
@@ -10,9 +10,9 @@ from __future__ import annotations
 from typing import Final
 
 from kudu_storage.common.limits import COLUMN_COUNT_MAX, MIB
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.types import ColumnType
 from kudu_storage.errors import InvalidArgument, WrongType
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.types import ColumnType
 
 # Flags of a master, by default: --max_num_columns, --max_identifier_length, --max_column_comment_length.
 COLUMN_COUNT_DEFAULT_MAX: Final = 300

@@ -23,9 +23,9 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final
 
-from kudu_storage.common.cell_text import column_text, debug_text, row_text
-from kudu_storage.common.schema import ColumnSchema, Schema
 from kudu_storage.errors import BadFormat, Contradiction
+from kudu_storage.schema.cell_text import column_text, debug_text, row_text
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 # Kudu's --max_cell_size_bytes: a longer cell makes its row fail, and only its row.
 CELL_BYTES_DEFAULT_MAX: Final = 64 * 1024

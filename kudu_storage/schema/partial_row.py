@@ -4,13 +4,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from kudu_storage.common.cell_text import debug_text, type_name
-from kudu_storage.common.plain_values import is_nan, pandas_row
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.row_values import UNSET, cell_value
+from kudu_storage.schema.cell_text import debug_text, type_name
+from kudu_storage.schema.plain_values import is_nan, pandas_row
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.row_values import UNSET, cell_value
 
 if TYPE_CHECKING:
-    from kudu_storage.common.schema import Schema
+    from kudu_storage.schema.schema import Schema
 
 Record: TypeAlias = "Mapping[Any, Any] | Sequence[Any] | None"
 

@@ -6,11 +6,11 @@ import struct
 from decimal import Context, Decimal, DecimalException, Inexact, InvalidOperation
 from typing import TYPE_CHECKING, Any
 
-from kudu_storage.common.plain_values import check_day, fitting_value
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.plain_values import check_day, fitting_value
 
 if TYPE_CHECKING:
-    from kudu_storage.common.schema import ColumnSchema
+    from kudu_storage.schema.schema import ColumnSchema
 
 
 def cell_of(column: ColumnSchema, value: Any) -> bytes:

@@ -4,7 +4,7 @@
     alterer.alter_column("v", rename_to="value").default(7)
     alterer.drop_column("old")
 
-A master's validation (schema_rules.py) applies only to what is new or changed, so an older, invalid table can be fixed.
+A master's validation (schema/rules.py) applies only to what is new or changed, so an older, invalid table can be fixed.
 Steps are applied in order, as on a master (master/catalog_manager.cc, ApplyAlterSchemaSteps; common/schema.cc):
 A1  Key columns may be renamed, but not added or dropped. No column changes its type or nullability.
 A2  A new column that is not nullable has a default. Older rows always read that default: `default()` of alter_column()
@@ -18,10 +18,10 @@ from dataclasses import replace
 from typing import Any
 
 from kudu_storage.common.limits import COLUMN_ID_MAX
-from kudu_storage.common.raw_cells import cell_of
-from kudu_storage.common.schema import ColumnSchema, Schema
-from kudu_storage.common.schema_builder import ColumnSpec, check_encoding, column_spec, named_setting
-from kudu_storage.common.schema_rules import (
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.builder import ColumnSpec, check_encoding, column_spec, named_setting
+from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.rules import (
     COLUMN_COUNT_DEFAULT_MAX,
     COMPRESSIONS,
     ENCODINGS,
@@ -32,8 +32,8 @@ from kudu_storage.common.schema_rules import (
     check_default,
     check_table_name,
 )
-from kudu_storage.common.user_types import KuduType
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.user_types import KuduType
 
 _Step = Callable[[list[ColumnSchema], Callable[[], int]], list[ColumnSchema]]
 

@@ -9,8 +9,8 @@ import sys
 from collections.abc import Iterable
 from typing import Any, Final
 
-from kudu_storage.common.schema import Schema
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
+from kudu_storage.schema.schema import Schema
 
 _ADVICE: Final = "a pyarrow, polars, pandas or DuckDB table or frame, or anything else with __arrow_c_stream__"
 _NAMELESS_INDEX: Final = re.compile(r"__index_level_\d+__")

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 from kudu_storage.errors import BadFormat
 
 if TYPE_CHECKING:
-    from kudu_storage.common.schema import ColumnSchema, Schema
+    from kudu_storage.schema.schema import ColumnSchema, Schema
 
 PythonValue = int | bool | float | str | bytes | Decimal | None
 

@@ -1,0 +1,1 @@
+"""The data model: column types, schemas, rows, keys and partitions. Opens nothing."""
