@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from kudu_storage._native.wal.cache import LogCache
-    from kudu_storage.embedded.tablet import Tablet
+    from kudu_storage.embedded_tablet.tablet import Tablet
     from kudu_storage.wal.log import Log
 
 __version__ = "0.3.0"
@@ -17,7 +17,7 @@ __all__ = ["Log", "LogCache", "Tablet", "__version__"]
 
 _MODULES = ("client", "errors")
 _LAZY = {"Log": "kudu_storage.wal.log", "LogCache": "kudu_storage._native.wal.cache",
-         "Tablet": "kudu_storage.embedded.tablet"}
+         "Tablet": "kudu_storage.embedded_tablet.tablet"}
 
 
 def __getattr__(name: str) -> Any:

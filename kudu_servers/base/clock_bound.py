@@ -18,7 +18,7 @@ from consensus.member.clock import elapsed_us
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.lifecycle.read_times import ReadTimes
+from kudu_storage.tablet_lifecycle.read_times import ReadTimes
 
 FILE: Final = "clock-bound"
 # Less than a process needs to start, so a restart does not push the clock ahead of the machine's.

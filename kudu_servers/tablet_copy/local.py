@@ -15,16 +15,16 @@ from kudu_servers.tablet_copy.remote import Begun
 from kudu_servers.tablet_copy.wire import Piece
 from kudu_storage.client.administration.patterns import name_filter
 from kudu_storage.common.tablet_files import FileId
-from kudu_storage.copies.copied_files import CopiedFiles
-from kudu_storage.copies.held_files import StoppedReplica
-from kudu_storage.copies.last_logged import last_logged_op_id
-from kudu_storage.copies.rules import check_replaceable
 from kudu_storage.errors import CopyRefused, NotFound
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
+from kudu_storage.tablet_copy_files.held_files import StoppedReplica
+from kudu_storage.tablet_copy_files.last_logged import last_logged_op_id
+from kudu_storage.tablet_copy_files.rules import check_replaceable
 
 
 class LocalCopies(NamedTuple):

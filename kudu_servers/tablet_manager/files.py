@@ -18,8 +18,6 @@ from typing import Any, Final
 
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.shortages import is_shortage
-from kudu_storage.copies.copied_files import remove_log
-from kudu_storage.copies.rules import DELETED, TOMBSTONED, consensus_metadata, emptied, state_of
 from kudu_storage.errors import BadFormat, CorruptionError, InvalidArgument, KuduStorageError, NotFound, ReplicaPresent
 from kudu_storage.fs import Disk
 from kudu_storage.fs.blocks import BlockManager
@@ -37,6 +35,8 @@ from kudu_storage.fs.files.pb_container import read_single
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import COPYING, READY, write_superblock
 from kudu_storage.protos import pb
+from kudu_storage.tablet_copy_files.copied_files import remove_log
+from kudu_storage.tablet_copy_files.rules import DELETED, TOMBSTONED, consensus_metadata, emptied, state_of
 
 _log = logging.getLogger(__name__)
 # Opening a rowset takes about as long as replaying this many bytes of log.

@@ -11,7 +11,7 @@ from consensus.replica.snapshots import StateSnapshot
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import MissingOperations
-from kudu_storage.replicated.store import ReplicaStore
+from kudu_storage.tablet_replica_files.store import ReplicaStore
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,8 +18,8 @@ from kudu_storage.cli.roots import with_history_age
 
 if TYPE_CHECKING:
     from kudu_storage.replay.comparison import ComparedReplica, Comparison
+    from kudu_storage.replay.row_differences import Cells, Difference
     from kudu_storage.schema.schema import ColumnSchema
-    from kudu_storage.tablet.row_differences import Cells, Difference
 
 _CELL_CHARACTERS_MAX: Final = 100
 

@@ -193,7 +193,7 @@ def _rebuild(result: Replay, files: TabletFiles, out: Path, blocks: BlockManager
 
 
 def _write(results: list[Replay], rows: RowFile) -> None:
-    from kudu_storage.tablet.replayed import merged_scan
+    from kudu_storage.replay.replayed_tablet import merged_scan
 
     tablets = [r.tablet for r in results if r.tablet is not None]
     if not tablets:

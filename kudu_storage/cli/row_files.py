@@ -16,8 +16,8 @@ import click
 
 if TYPE_CHECKING:
     from kudu_storage._native.columns.block import ColumnBlock
+    from kudu_storage.cli.row_output import Format
     from kudu_storage.schema.schema import Schema
-    from kudu_storage.tablet.output import Format
 
 FORMATS: Final = ("jsonl", "csv", "arrow", "parquet")
 _ENDINGS: Final = {".jsonl": "jsonl", ".ndjson": "jsonl", ".json": "jsonl", ".csv": "csv", ".arrow": "arrow",
@@ -54,7 +54,7 @@ class RowFile:
 
     def write(self, blocks: Iterable[ColumnBlock], schema: Schema) -> None:
         """Write all rows."""
-        from kudu_storage.tablet.output import write_rows
+        from kudu_storage.cli.row_output import write_rows
 
         with self.opened() as stream:
             write_rows(blocks, schema, self.format, stream, raw_text=self.raw_text,
@@ -90,7 +90,7 @@ def row_file(out: Path | None, form: str | None, default: str, *, csv_raw: bool,
     if path is not None:
         _require_place(path)
     if chosen in ("arrow", "parquet"):      # a slow import, which text does without
-        from kudu_storage.tablet.output import require_format
+        from kudu_storage.cli.row_output import require_format
 
         require_format(rows.format)
     return rows

@@ -22,10 +22,10 @@ from kudu_storage.replay.log.found import find_log
 from kudu_storage.replay.log.log_reader import Progress
 from kudu_storage.replay.metadata import ReplicaMetadata, begin_report, load_metadata
 from kudu_storage.replay.read_replica import read_replica
+from kudu_storage.replay.replayed_tablet import ReplayedTablet
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE, open_rowsets, store_problem
 from kudu_storage.replay.shown_rows import shown_rows
-from kudu_storage.tablet.replayed import ReplayedTablet
 from kudu_storage.wal.report import Problem
 
 if TYPE_CHECKING:

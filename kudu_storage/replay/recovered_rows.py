@@ -20,10 +20,10 @@ from kudu_storage.replay.log.found import find_log
 from kudu_storage.replay.log.log_reader import Observe
 from kudu_storage.replay.metadata import ReplicaMetadata, begin_report, load_metadata
 from kudu_storage.replay.read_replica import ReadReplica, read_replica
+from kudu_storage.replay.replayed_tablet import ReplayedTablet
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import newest_flushed, open_rowsets
 from kudu_storage.replay.shown_rows import layout_at_end, shown_rows
-from kudu_storage.tablet.replayed import ReplayedTablet
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 if TYPE_CHECKING:

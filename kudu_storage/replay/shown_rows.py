@@ -16,8 +16,8 @@ from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.replay.completeness import lacks_an_alter
 from kudu_storage.replay.read_replica import ReadReplica
+from kudu_storage.replay.replayed_tablet import ReplayedTablet
 from kudu_storage.replay.rowsets_on_disk import age_of_history, history_of
-from kudu_storage.tablet.replayed import ReplayedTablet
 from kudu_storage.wal.report import Problem
 
 if TYPE_CHECKING:

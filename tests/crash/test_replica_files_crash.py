@@ -12,11 +12,11 @@ from effort import some
 from kudu_servers.tablet_manager.files import ReplicaFiles, Stored
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.opid import OpId
-from kudu_storage.copies.rules import DELETED, TOMBSTONED, emptied
 from kudu_storage.fs.file_system import check_file_system
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import READY
 from kudu_storage.fs.tenancy import open_tenant
+from kudu_storage.tablet_copy_files.rules import DELETED, TOMBSTONED, emptied
 
 NEW, LAST = "e" * 32, OpId(3, 77)
 

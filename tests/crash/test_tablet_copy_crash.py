@@ -16,14 +16,14 @@ from effort import some
 
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.tablet_files import block, segment
-from kudu_storage.copies import copied_files
-from kudu_storage.copies.copied_files import CopiedFiles
-from kudu_storage.copies.held_files import HeldFiles, StoppedReplica
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.file_system import check_file_system, format_file_system
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.tablet_copy_files import copied_files
+from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
+from kudu_storage.tablet_copy_files.held_files import HeldFiles, StoppedReplica
 
 if TYPE_CHECKING:
     from crash_counts import Counts

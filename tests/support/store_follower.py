@@ -9,9 +9,9 @@ from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.fs.file_system import format_file_system, server_instance
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.protos import message_class
-from kudu_storage.replicated import BlockCache
-from kudu_storage.replicated.store import ReplicaStore
 from kudu_storage.tablet.stores.limits import RowLimits
+from kudu_storage.tablet_replica_files import BlockCache
+from kudu_storage.tablet_replica_files.store import ReplicaStore
 
 SECOND = from_micros(1_000_000)
 

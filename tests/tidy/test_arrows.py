@@ -199,4 +199,4 @@ def test_the_product_imports_nothing_that_only_tests_have() -> None:
 
 def test_servers_do_not_import_the_embedded_tablet() -> None:
     assert not [path for path in SOURCES if ROOT / "consensus" in path.parents
-                and any(name.startswith("kudu_storage.embedded") for name in ours_of(path))]
+                and any(name.startswith("kudu_storage.embedded_tablet") for name in ours_of(path))]

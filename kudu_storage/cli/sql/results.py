@@ -9,9 +9,9 @@ from typing import Any, BinaryIO, cast
 
 from kudu_storage._native.columns.text import jsonl
 from kudu_storage.cli.row_files import RowFile
+from kudu_storage.cli.row_output import write_batches, write_rows
 from kudu_storage.cli.sql.result_blocks import batches_of, blocks_of, is_number
 from kudu_storage.cli.sql.terminal_text import escaped, table_pages
-from kudu_storage.tablet.output import write_batches, write_rows
 
 
 @dataclass(frozen=True, slots=True)

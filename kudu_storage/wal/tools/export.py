@@ -97,7 +97,7 @@ def export(source: str | os.PathLike[str], out: str | os.PathLike[str] | BinaryI
     """Write all row operations of a log directory or of one segment file, and return their number.
 
     `out` is a path, or a binary stream that is left open. "jsonl" formats values as
-    kudu_storage.schema.cell_text.json_value does. "csv" follows kudu_storage.tablet.output, including `raw_text` and
+    kudu_storage.schema.cell_text.json_value does. "csv" follows kudu_storage.cli.row_output, including `raw_text` and
     `byte_order_mark`. "arrow" is the Arrow IPC stream format, or the file format if the name ends in .arrow or
     .feather. A file gets its name only when it is complete.
 

@@ -9,11 +9,11 @@ from commands import refusal, run_ours, succeeds
 from copies import filled, rows_checksum
 
 from kudu_storage import Tablet
-from kudu_storage.copies import copied_files
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.file_system import check_file_system, format_file_system
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.tablet_copy_files import copied_files
 
 PEER = "a" * 32
 

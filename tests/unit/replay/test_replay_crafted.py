@@ -16,9 +16,9 @@ from kudu_storage.errors import DiskError, InvalidArgument
 from kudu_storage.protos import message_class
 from kudu_storage.replay import replay
 from kudu_storage.replay.log._replayer import DONE, Replayer
+from kudu_storage.replay.replayed_tablet import merged_scan
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
-from kudu_storage.tablet.replayed import merged_scan
 from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.tools.verify import verify
 

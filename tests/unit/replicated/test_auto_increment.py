@@ -8,10 +8,10 @@ import pytest
 from store_follower import Follower
 from write_requests import NUMBERED, alter_request, wider, write_request
 
-from kudu_storage.copies.rules import final_superblock
 from kudu_storage.fs.superblock import read_superblock, write_superblock
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.tablet.stores.auto_increment import stored_counter
+from kudu_storage.tablet_copy_files.rules import final_superblock
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from write_requests import SCHEMA, alter_request, inserts, request_id, wider, wr
 
 from kudu_storage.protos import message_class
 from kudu_storage.replay import recovered_rows
-from kudu_storage.replicated import STALE, recovery
 from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.tablet_replica_files import STALE, recovery
 
 WIDE = wider(SCHEMA, "n")
 

@@ -13,8 +13,8 @@ from blocks import ALL_TYPES, SAMPLE_ROW, one_column
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.text import csv, csv_header, jsonl
+from kudu_storage.cli.row_output import FORMATS, Format, write_rows
 from kudu_storage.errors import BadFormat, InvalidArgument, Truncated
-from kudu_storage.tablet.output import FORMATS, Format, write_rows
 
 pa = pytest.importorskip("pyarrow")
 
@@ -126,7 +126,7 @@ import io, sys
 sys.modules["pyarrow"] = None
 from kudu_storage.schema.schema import Schema
 from kudu_storage.errors import MissingExtra
-from kudu_storage.tablet.output import write_rows
+from kudu_storage.cli.row_output import write_rows
 assert write_rows([], Schema(()), "jsonl", io.BytesIO()) == 0
 for format in ("arrow", "parquet"):
     try:

@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.replay.row_differences import KeyedRows, first_difference
 from kudu_storage.schema.schema import Schema
-from kudu_storage.tablet.row_differences import KeyedRows, first_difference
 
 COLUMNS = Schema((column("a", "STRING", is_key=True, nullable=False), column("b", "INT8", is_key=True, nullable=False),
                   column("v", "INT32")))

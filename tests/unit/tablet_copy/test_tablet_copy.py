@@ -25,8 +25,6 @@ from kudu_storage import Log, Tablet
 from kudu_storage.cli import plugged
 from kudu_storage.cli.local_replica import local_replica
 from kudu_storage.common.tablet_files import block, segment
-from kudu_storage.copies.copied_files import CopiedFiles
-from kudu_storage.copies.held_files import StoppedReplica
 from kudu_storage.errors import (
     ConnectionLost,
     CopyRefused,
@@ -46,6 +44,8 @@ from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import read_superblock, write_superblock
 from kudu_storage.rpc.services import Request
+from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
+from kudu_storage.tablet_copy_files.held_files import StoppedReplica
 
 
 def state_of(roots: ServerRoots, tablet_id: str) -> str:

@@ -26,22 +26,19 @@ from kudu_storage.common.arguments import bounded, seconds, text
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.refusals import refuse
 from kudu_storage.common.sizes import parse_bytes
-from kudu_storage.copies.held_files import FileHolder, HeldFiles
-from kudu_storage.embedded.layout import DATA_DIRS_PER_TABLET, new_tablet
-from kudu_storage.embedded.openable import cmeta_of, openable_superblock
-from kudu_storage.embedded.read_api import TabletReading
-from kudu_storage.embedded.recovery import commit_pending, leader_of
-from kudu_storage.embedded.tablet_log import TabletLog
-from kudu_storage.embedded.view import TabletView
-from kudu_storage.embedded.which_tablet import check_same, choose, find, wanted_schema
+from kudu_storage.embedded_tablet.layout import DATA_DIRS_PER_TABLET, new_tablet
+from kudu_storage.embedded_tablet.openable import cmeta_of, openable_superblock
+from kudu_storage.embedded_tablet.read_api import TabletReading
+from kudu_storage.embedded_tablet.recovery import commit_pending, leader_of
+from kudu_storage.embedded_tablet.tablet_log import TabletLog
+from kudu_storage.embedded_tablet.view import TabletView
+from kudu_storage.embedded_tablet.which_tablet import check_same, choose, find, wanted_schema
 from kudu_storage.errors import InvalidArgument, RowErrors, WrongType
 from kudu_storage.fs.file_system import server_instance
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.fs.tenancy import Tenant, open_tenant
-from kudu_storage.lifecycle.maintained import MaintainedTablet, SchedulerBudget
-from kudu_storage.lifecycle.open_checks import check_group
 from kudu_storage.replay.recovered_rows import recover_rows
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.schema import Schema
@@ -58,6 +55,9 @@ from kudu_storage.tablet.writes.arrow_writes import write_arrow
 from kudu_storage.tablet.writes.open_sessions import ClosingSessions
 from kudu_storage.tablet.writes.session import Session, new_operation
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
+from kudu_storage.tablet_copy_files.held_files import FileHolder, HeldFiles
+from kudu_storage.tablet_lifecycle.maintained import MaintainedTablet, SchedulerBudget
+from kudu_storage.tablet_lifecycle.open_checks import check_group
 from kudu_storage.wal.log import Log, check_log_options
 
 _LOG_OPTIONS = frozenset({"durability", "segment_size", "compression", "queue_size", "cache_size", "retention"})

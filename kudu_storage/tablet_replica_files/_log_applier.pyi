@@ -1,8 +1,8 @@
 from typing_extensions import Buffer
 
 from kudu_storage._native.applying.log_follower import Applied, LogFollower
-from kudu_storage.replicated.log_retention import KeptLog
 from kudu_storage.tablet.stores.rows import TabletRows
+from kudu_storage.tablet_replica_files.log_retention import KeptLog
 
 class LogApplierBase:
     """The native base of LogApplier. The subclass sets `_follower` and provides _new_follower() and _read()."""

@@ -10,7 +10,7 @@ from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.table.predicates import Predicate
 
 if TYPE_CHECKING:
-    from kudu_storage.embedded.read_api import TabletReading
+    from kudu_storage.embedded_tablet.read_api import TabletReading
 
 _THREADS_MAX: Final = 8
 

@@ -3,12 +3,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kudu_storage.embedded.tablet_log import check_one_voter
+from kudu_storage.embedded_tablet.tablet_log import check_one_voter
 from kudu_storage.errors import NotFound, Unsupported
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import Superblock, read_superblock
-from kudu_storage.lifecycle.open_checks import check_superblock
+from kudu_storage.tablet_lifecycle.open_checks import check_superblock
 
 
 def openable_superblock(files: TabletFiles, uuid: str) -> Superblock:

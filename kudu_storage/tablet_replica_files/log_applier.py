@@ -20,11 +20,11 @@ from kudu_storage._native.wal.operations import look
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected
 from kudu_storage.protos import pb
-from kudu_storage.replicated._log_applier import LogApplierBase
-from kudu_storage.replicated.log_retention import KeptLog
 from kudu_storage.tablet.maintenance.operations import Maintenance
 from kudu_storage.tablet.stores.metadata import SchemaChange
 from kudu_storage.tablet.writes.log_messages import ALTER_SCHEMA, alter_commit, outdated_alter_commit
+from kudu_storage.tablet_replica_files._log_applier import LogApplierBase
+from kudu_storage.tablet_replica_files.log_retention import KeptLog
 from kudu_storage.wal.log_batches import entry_bytes
 from kudu_storage.wal.tools.entries import COMMIT
 

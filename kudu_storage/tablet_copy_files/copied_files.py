@@ -22,18 +22,6 @@ from typing import Any, Final, Protocol
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.limits import CONTAINER_BYTES_MAX, MIB
 from kudu_storage.common.tablet_files import FileId, FileKind
-from kudu_storage.copies.journal import CopyJournal, KeptBlock
-from kudu_storage.copies.rules import (
-    check_replaceable,
-    check_sequences,
-    check_source,
-    consensus_metadata,
-    copying_superblock,
-    final_superblock,
-    no_longer_needed,
-    state_of,
-    tombstone,
-)
 from kudu_storage.errors import (
     DiskError,
     InternalError,
@@ -52,6 +40,18 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import COPYING, read_superblock, write_superblock
 from kudu_storage.fs.tenancy import Tenant, open_tenant
 from kudu_storage.protos import pb
+from kudu_storage.tablet_copy_files.journal import CopyJournal, KeptBlock
+from kudu_storage.tablet_copy_files.rules import (
+    check_replaceable,
+    check_sequences,
+    check_source,
+    consensus_metadata,
+    copying_superblock,
+    final_superblock,
+    no_longer_needed,
+    state_of,
+    tombstone,
+)
 from kudu_storage.wal.reader import list_segments
 
 # Whole blocks become durable together, and are noted together, after so many bytes or blocks.

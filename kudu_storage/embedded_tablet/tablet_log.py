@@ -18,9 +18,9 @@ from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, KuduStorageError, LogBackpressure, LogPoisoned, NoSpace, Unsupported
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata, write_consensus_metadata
-from kudu_storage.lifecycle.read_times import ReadTimes
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.ports import Token
+from kudu_storage.tablet_lifecycle.read_times import ReadTimes
 from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.asyncio_support import aside
 from kudu_storage.wal.log import Log

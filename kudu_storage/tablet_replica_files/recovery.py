@@ -23,16 +23,16 @@ from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata
 from kudu_storage.fs.files.layout import RECOVERY_SUFFIX, TabletFiles
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.lifecycle.recovery import ALTER_SCHEMA_OP, WRITE_OP, apply_pending, rows_of
 from kudu_storage.protos import pb
 from kudu_storage.replay.recovered_rows import PendingOperation, no_rows, recover_rows
 from kudu_storage.replay.rowsets_on_disk import is_flushed, newest_flushed
-from kudu_storage.replicated.log_start import finish_collection
-from kudu_storage.replicated.results_file import read_results
 from kudu_storage.tablet.stores.auto_increment import stored_counter
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.metadata import SchemaChange, SuperblockChange, TabletMetadata
 from kudu_storage.tablet.stores.rows import TabletRows
+from kudu_storage.tablet_lifecycle.recovery import ALTER_SCHEMA_OP, WRITE_OP, apply_pending, rows_of
+from kudu_storage.tablet_replica_files.log_start import finish_collection
+from kudu_storage.tablet_replica_files.results_file import read_results
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_batches import entry_bytes
 from kudu_storage.wal.log_scan import LogScan

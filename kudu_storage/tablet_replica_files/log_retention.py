@@ -20,9 +20,9 @@ from kudu_storage._native.applying.write_results import WriteResults
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import NoSpace, TabletFailed
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.replicated.log_start import write_log_start
-from kudu_storage.replicated.results_file import results_bytes, write_results
 from kudu_storage.tablet.stores.rows import IN_FLIGHT_OWNER, TabletRows
+from kudu_storage.tablet_replica_files.log_start import write_log_start
+from kudu_storage.tablet_replica_files.results_file import results_bytes, write_results
 from kudu_storage.wal.anchors import Anchor, AnchorKind
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.reader import open_segment

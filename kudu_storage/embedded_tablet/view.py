@@ -28,7 +28,7 @@ from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.opid import OpId
-from kudu_storage.embedded.read_api import TabletReading
+from kudu_storage.embedded_tablet.read_api import TabletReading
 from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
@@ -43,7 +43,6 @@ from kudu_storage.fs.blocks.log_manager import LogBlockManager
 from kudu_storage.fs.files.layout import TabletFiles, superblocks_in
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.lifecycle.open_checks import check_group, check_ready
 from kudu_storage.replay.metadata import load_metadata
 from kudu_storage.replay.recovered_rows import RowsToRead, rows_to_read
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
@@ -52,6 +51,7 @@ from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.tablet.stores.history import moment_text
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import FlushedRowSet, MemStore, View
+from kudu_storage.tablet_lifecycle.open_checks import check_group, check_ready
 from kudu_storage.wal.log import Log
 
 # A writer that flushes or compacts while the view is taken makes it be taken again.

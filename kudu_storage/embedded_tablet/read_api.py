@@ -139,7 +139,7 @@ class TabletReading(Scannable):
             InvalidCheckpoint: `since` is corrupt or belongs to another tablet.
             CheckpointExpired: While iterating, if `since` is older than the tablet's history.
         """
-        from kudu_storage.embedded.change_stream import TabletChangeStream
+        from kudu_storage.embedded_tablet.change_stream import TabletChangeStream
 
         self._rows.require_usable()
         return TabletChangeStream(lambda: self._source, self.table_name, since, follow, timeout)
@@ -174,7 +174,7 @@ class TabletReading(Scannable):
         return self.scanner().__arrow_c_stream__(requested_schema)
 
     def _scan_source(self) -> Source:
-        from kudu_storage.embedded.scan_source import TabletSource
+        from kudu_storage.embedded_tablet.scan_source import TabletSource
 
         return TabletSource(self)
 

@@ -1,7 +1,7 @@
 
 from kudu_storage._native.applying.proposals import Proposal, WriteCheck
 from kudu_storage._native.rows.layout import Projection
-from kudu_storage.replicated.admission import Unfit
+from kudu_storage.tablet_replica_files.admission import Unfit
 
 class AdmissionBase:
     """The native base of Admission. The subclass sets the attributes and provides _learn() and _unfit()."""

@@ -14,24 +14,24 @@ from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.hybrid_clock import system_us
 from kudu_storage.common.tablet_files import WRITE_RESULTS
-from kudu_storage.copies.held_files import FileHolder, HeldFiles
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.fs.tenancy import open_tenant
-from kudu_storage.lifecycle.open_checks import check_group, check_superblock
-from kudu_storage.replicated.log_applier import LogApplier
-from kudu_storage.replicated.log_retention import KeptLog
-from kudu_storage.replicated.lost_tail import LostTail
-from kudu_storage.replicated.recovery import prepare_log_directory, recover_replica
-from kudu_storage.replicated.results_file import results_bytes
 from kudu_storage.tablet.maintenance.operations import Maintenance
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.tablet.stores.rows import TabletRows
+from kudu_storage.tablet_copy_files.held_files import FileHolder, HeldFiles
+from kudu_storage.tablet_lifecycle.open_checks import check_group, check_superblock
+from kudu_storage.tablet_replica_files.log_applier import LogApplier
+from kudu_storage.tablet_replica_files.log_retention import KeptLog
+from kudu_storage.tablet_replica_files.lost_tail import LostTail
+from kudu_storage.tablet_replica_files.recovery import prepare_log_directory, recover_replica
+from kudu_storage.tablet_replica_files.results_file import results_bytes
 from kudu_storage.wal.log import Log
 
 # Never reached: a leader bounds what is not committed, and a follower gets a window of that. A COMMIT cannot wait.

@@ -2,14 +2,21 @@
 from __future__ import annotations
 
 from kudu_storage.common.opid import OpId
-from kudu_storage.embedded.tablet_log import TabletLog
+from kudu_storage.embedded_tablet.tablet_log import TabletLog
 from kudu_storage.errors import Unsupported
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.lifecycle.recovery import ALTER_SCHEMA_OP, NO_OP, WRITE_OP, apply_pending, rows_of, schema_change_of
 from kudu_storage.replay.recovered_rows import RecoveredRows
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
+from kudu_storage.tablet_lifecycle.recovery import (
+    ALTER_SCHEMA_OP,
+    NO_OP,
+    WRITE_OP,
+    apply_pending,
+    rows_of,
+    schema_change_of,
+)
 
 
 def leader_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, port: TabletLog, *,

@@ -15,11 +15,11 @@ from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage.common.limits import KIB, MIB, RPC_FRAME_BYTES_MAX, SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.errors import BadFormat, Contradiction, KuduStorageError
 from kudu_storage.protos import missing_fields, pb
-from kudu_storage.replicated._admission import AdmissionBase
 from kudu_storage.schema.cell_text import column_text
 from kudu_storage.schema.partition import Partition, PartitionSchema
 from kudu_storage.schema.row_codec import map_columns, same_type
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet_replica_files._admission import AdmissionBase
 
 # Maximum rows in one write. Even if all are rejected, the response fits into an RPC frame of the default size.
 ROWS_MAX: Final = 1_500_000
