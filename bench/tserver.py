@@ -32,8 +32,8 @@ from real_kudu import load, oracle, processor_seconds, programs
 from rounds import spread
 
 import kudu_storage.client as kudu
-from kudu_storage.client.administration.membership import Membership
-from kudu_storage.client.administration.single_server import CONSENSUS, SingleServer
+from kudu_storage.admin.membership import Membership
+from kudu_storage.admin.single_server import CONSENSUS, SingleServer
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.protos import message_class
 

@@ -71,9 +71,9 @@ async def _gather(cluster: Cluster, servers: Sequence[Address],
     import asyncio
 
     from kudu_servers.master.rules.rebuilding import Reported
-    from kudu_storage.client.administration.health import members_of
-    from kudu_storage.client.administration.remote_replicas import RemoteReplicas
-    from kudu_storage.client.administration.single_server import is_unauthorized
+    from kudu_storage.admin.health import members_of
+    from kudu_storage.admin.remote_replicas import RemoteReplicas
+    from kudu_storage.admin.single_server import is_unauthorized
     from kudu_storage.errors import ClusterError, KuduNotAuthorized
 
     outcomes = {str(server): _OK for server in servers}

@@ -9,8 +9,8 @@ from typing import Any, Final, TypeVar
 
 from kudu_servers.local.layout import LocalServer
 from kudu_servers.local.supervisor import HOST
-from kudu_storage.client.administration.placement import tablets_of
-from kudu_storage.client.administration.single_server import SingleServer
+from kudu_storage.admin.placement import tablets_of
+from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.cluster import Cluster

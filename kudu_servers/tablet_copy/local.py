@@ -13,7 +13,7 @@ from kudu_servers.tablet_copy.client import CopyOptions, CopyProgress, CopyRepor
 from kudu_servers.tablet_copy.ports import Held
 from kudu_servers.tablet_copy.remote import Begun
 from kudu_servers.tablet_copy.wire import Piece
-from kudu_storage.client.administration.patterns import name_filter
+from kudu_storage.admin.patterns import name_filter
 from kudu_storage.common.tablet_files import FileId
 from kudu_storage.errors import CopyRefused, NotFound
 from kudu_storage.fs import Disk

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from kudu_servers.tablet_manager.files import ReplicaFiles
-from kudu_storage.client.administration.patterns import name_filter
+from kudu_storage.admin.patterns import name_filter
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import CorruptionError, NotFound
 from kudu_storage.fs.files.pb_container import as_text

@@ -5,9 +5,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from kudu_storage.client.administration.alterations import settable_configs
-from kudu_storage.client.administration.placement import PlacedTablet, tablets_of
-from kudu_storage.client.administration.table_copy import partitions_of
+from kudu_storage.admin.alterations import settable_configs
+from kudu_storage.admin.placement import PlacedTablet, tablets_of
+from kudu_storage.admin.table_copy import partitions_of
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import ADD_DROP_RANGE_PARTITIONS, IMMUTABLE_COLUMN, RANGE_SPECIFIC_HASH_SCHEMA
 from kudu_storage.client.cluster.partitioning import KeyRange, Partitions

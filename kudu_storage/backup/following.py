@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.admin.table_copy import CopySettings, hash_levels, key_range, require_same_columns
 from kudu_storage.backup.copy_columns import attribute_steps, column_steps, paired, recognized
 from kudu_storage.backup.copy_state import CopyState, StateRow
 from kudu_storage.backup.definition import (
@@ -30,7 +31,6 @@ from kudu_storage.backup.definition import (
 )
 from kudu_storage.backup.rows import RowCount, write_all
 from kudu_storage.changes import Checkpoint, Deleted, RangeAdded, RangeDropped, SchemaChanged, Upserted
-from kudu_storage.client.administration.table_copy import CopySettings, hash_levels, key_range, require_same_columns
 from kudu_storage.client.cluster import statuses
 from kudu_storage.errors import CheckpointExpired, ClusterError, KuduNotFound
 from kudu_storage.protos import pb

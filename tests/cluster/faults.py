@@ -13,8 +13,8 @@ from oracle import Server
 import kudu_storage.client as kudu
 from cluster.stage import Broken, Group, NotYet, Stage, name_of
 from cluster.workload import Workload
-from kudu_storage.client.administration.membership import Membership
-from kudu_storage.client.administration.single_server import CONSENSUS, TABLET_SERVER_ADMIN
+from kudu_storage.admin.membership import Membership
+from kudu_storage.admin.single_server import CONSENSUS, TABLET_SERVER_ADMIN
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.protos import message_class

@@ -14,8 +14,8 @@ from oracle import MiniCluster, Server
 import kudu_storage.client as kudu
 from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.client import aio
-from kudu_storage.client.administration.single_server import SingleServer
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.servers import TABLET_SERVER

@@ -18,10 +18,10 @@ from table_histories import all_types, altered, contents, counted, hashed_ranges
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
+from kudu_storage.admin.table_copy import CopySettings
 from kudu_storage.backup import copy_state, following
 from kudu_storage.backup.copy_state import StateRow
 from kudu_storage.backup.following import Follower
-from kudu_storage.client.administration.table_copy import CopySettings
 from kudu_storage.client.cluster.catalog import Catalog
 from kudu_storage.errors import ClusterError, KuduNotSupported
 

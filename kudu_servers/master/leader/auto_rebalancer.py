@@ -20,11 +20,11 @@ from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.rules.entries import is_soft_deleted
 from kudu_servers.master.rules.replication import is_fully_replicated
 from kudu_servers.master.rules.reports import Known
+from kudu_storage.admin.rebalancing.layout import TabletLayout
+from kudu_storage.admin.rebalancing.leaders import plan_transfers
+from kudu_storage.admin.rebalancing.replicas import Goals, Move, plan_moves
+from kudu_storage.admin.rebalancing.schedule import Schedule
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.rebalancing.layout import TabletLayout
-from kudu_storage.rebalancing.leaders import plan_transfers
-from kudu_storage.rebalancing.replicas import Goals, Move, plan_moves
-from kudu_storage.rebalancing.schedule import Schedule
 
 _BATCH_SIZE: Final = 1000       # tablets; the event loop runs between two batches
 _HEALTH_CHECK_S: Final = 1.0

@@ -1,4 +1,4 @@
-"""The health of tablets and tables, by the rules of ksck (client/administration/health.py), from heartbeats alone.
+"""The health of tablets and tables, by the rules of ksck (admin/health.py), from heartbeats alone.
 
 Catalog entries are replaced and never modified, so the event loop passes them to the web threads without copying.
 """

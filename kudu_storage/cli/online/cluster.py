@@ -15,8 +15,8 @@ from kudu_storage.cli.online.rebalance import rebalance
 from kudu_storage.cli.table import FORMATS
 
 if TYPE_CHECKING:
-    from kudu_storage.client.administration.checksums import ChecksumSettings, Progress, TableChecksums
-    from kudu_storage.client.administration.health import Report
+    from kudu_storage.admin.checksums import ChecksumSettings, Progress, TableChecksums
+    from kudu_storage.admin.health import Report
     from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.client.cluster.cluster import Cluster
 
@@ -88,14 +88,14 @@ def ksck(masters: tuple[Address, ...], connection: Connection, checksum_scan: bo
 
     The exit code is 0 if the cluster is healthy and 1 otherwise.
     """
+    from kudu_storage.admin.checksums import ChecksumSettings
+    from kudu_storage.admin.health import TIME_SOURCE, UNUSUAL
+    from kudu_storage.admin.patterns import name_filter
+    from kudu_storage.admin.survey import SurveySettings
     from kudu_storage.cli.json_text import json_text
     from kudu_storage.cli.online.health_json import health_json
     from kudu_storage.cli.online.health_text import SECTIONS, HealthText
     from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.client.administration.checksums import ChecksumSettings
-    from kudu_storage.client.administration.health import TIME_SOURCE, UNUSUAL
-    from kudu_storage.client.administration.patterns import name_filter
-    from kudu_storage.client.administration.survey import SurveySettings
 
     categories = [name.lower() for name in flags_categories_to_check.split(",") if name]
     if strange := next((name for name in categories if name not in (TIME_SOURCE, UNUSUAL)), None):
@@ -124,9 +124,9 @@ def ksck(masters: tuple[Address, ...], connection: Connection, checksum_scan: bo
 
 async def _checked(found: Cluster, settings: Any, sums: ChecksumSettings | None,
                    told: _ProgressLines) -> tuple[Report, TableChecksums | None]:
-    from kudu_storage.client.administration.checksums import checksum_tables
-    from kudu_storage.client.administration.health import judge
-    from kudu_storage.client.administration.survey import survey
+    from kudu_storage.admin.checksums import checksum_tables
+    from kudu_storage.admin.health import judge
+    from kudu_storage.admin.survey import survey
 
     answers = await survey(found, settings)
     report = judge(answers, categories=settings.categories, check_consensus=settings.check_consensus)

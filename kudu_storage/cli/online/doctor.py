@@ -13,7 +13,7 @@ from kudu_storage.cli.online.connection import Connection, with_connection, with
 from kudu_storage.cli.output import ByteExactOutput
 
 if TYPE_CHECKING:
-    from kudu_storage.client.administration.doctor.findings import Command, Finding
+    from kudu_storage.admin.doctor.findings import Command, Finding
     from kudu_storage.client.cluster.addresses import Address
 
 # The options without which a printed command could not connect to a secured cluster.
@@ -30,8 +30,8 @@ def doctor(masters: tuple[Address, ...], connection: Connection) -> None:
 
     The exit code is 0 if the cluster is healthy, even with warnings, and 1 otherwise.
     """
-    from kudu_storage.client.administration.doctor.diagnosis import diagnose
-    from kudu_storage.client.administration.doctor.examination import examine
+    from kudu_storage.admin.doctor.diagnosis import diagnose
+    from kudu_storage.admin.doctor.examination import examine
 
     findings = diagnose(connection.run(masters, lambda cluster: examine(cluster, connection.timeout_s)))
     ByteExactOutput().write(findings_text(findings, list(_security_flags(click.get_current_context()))))
@@ -48,7 +48,7 @@ def _security_flags(context: click.Context) -> Iterator[str]:
 
 def findings_text(findings: Sequence[Finding], connection_flags: Sequence[str] = ()) -> str:
     """Format the findings. Each command is one line, and no other line is indented as far."""
-    from kudu_storage.client.administration.doctor.findings import counted, listed
+    from kudu_storage.admin.doctor.findings import counted, listed
 
     lines = []
     for finding in findings:

@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.client.administration.single_server import SingleServer
+from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo

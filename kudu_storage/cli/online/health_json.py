@@ -4,9 +4,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from kudu_storage.cli.online.health_text import SECTIONS, tablet_status
-from kudu_storage.client.administration.checksums import TableChecksums
-from kudu_storage.client.administration.health import (
+from kudu_storage.admin.checksums import TableChecksums
+from kudu_storage.admin.health import (
     Members,
     ReplicaReport,
     Report,
@@ -15,6 +14,7 @@ from kudu_storage.client.administration.health import (
     TabletHealth,
     TabletReport,
 )
+from kudu_storage.cli.online.health_text import SECTIONS, tablet_status
 from kudu_storage.protos import enum_name
 from kudu_storage.protos.text import plain_dict
 

@@ -5,9 +5,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import count
 from typing import Final
 
-from kudu_storage.cli.table import table_text
-from kudu_storage.client.administration.checksums import TableChecksums
-from kudu_storage.client.administration.health import (
+from kudu_storage.admin.checksums import TableChecksums
+from kudu_storage.admin.health import (
     FlagReport,
     FlagServers,
     Members,
@@ -19,6 +18,7 @@ from kudu_storage.client.administration.health import (
     TabletHealth,
     TabletReport,
 )
+from kudu_storage.cli.table import table_text
 from kudu_storage.protos import enum_name
 
 SECTIONS: Final = ("MASTER_SUMMARIES", "TSERVER_STATES", "TSERVER_SUMMARIES", "VERSION_SUMMARIES", "TABLET_SUMMARIES",

@@ -35,8 +35,8 @@ def add_master(arguments: tuple[str, ...], connection: Connection, wait_secs: in
     The command runs the new master until it has the catalog and is a voter, and then stops it. Each FLAG is one of
     `master run`; give those that the master will always have. The command can be interrupted and run again.
     """
+    from kudu_storage.admin.master_group import MasterGroup
     from kudu_storage.cli.online.master_process import MasterProcess
-    from kudu_storage.client.administration.master_group import MasterGroup
 
     flags = list(arguments)
     positional = [argument for argument in flags if not argument.startswith("-")][:2]
@@ -76,7 +76,7 @@ def remove_master(masters: tuple[Address, ...], server: Address, connection: Con
 
     The leader cannot be removed, nor a master without which the running ones would not be a majority.
     """
-    from kudu_storage.client.administration.master_group import MasterGroup
+    from kudu_storage.admin.master_group import MasterGroup
 
     connection.run(masters, lambda cluster: MasterGroup(cluster, connection.timeout_s).remove(server, master_uuid))
     click.echo(f"Successfully removed master {server} from the cluster.\n"
@@ -95,8 +95,8 @@ def authz_cache() -> None:
 @with_connection
 def refresh(masters: tuple[Address, ...], connection: Connection, force: bool) -> None:
     """Make all masters fetch the authorization policies again. A master without Ranger has none to fetch."""
-    from kudu_storage.client.administration.server_states import all_masters
-    from kudu_storage.client.administration.single_server import SingleServer
+    from kudu_storage.admin.server_states import all_masters
+    from kudu_storage.admin.single_server import SingleServer
     from kudu_storage.client.cluster import statuses
     from kudu_storage.client.cluster.servers import MASTER
     from kudu_storage.errors import ClusterError

@@ -10,8 +10,8 @@ from kudu_storage.cli.online.connection import Connection, with_connection, with
 from kudu_storage.cli.online.scan_options import ScanOptions, column_names, with_scan_options
 
 if TYPE_CHECKING:
+    from kudu_storage.admin.load import Load, Loaded
     from kudu_storage.cli.online.connection import Connected
-    from kudu_storage.client.administration.load import Load, Loaded
     from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.client.cluster.tables import TableInfo
 
@@ -82,7 +82,7 @@ def loadgen(masters: tuple[Address, ...], connection: Connection, table_name: st
             keep_auto_table: bool, run_scan: bool, run_cleanup: bool, use_upsert: bool, show_first_n_errors: int,
             **how: Any) -> None:
     """Write generated rows as fast as the cluster accepts them, and print the time taken."""
-    from kudu_storage.client.administration.load import make_load_table
+    from kudu_storage.admin.load import make_load_table
 
     load = _load(**how)
     with connection.open(masters) as found:
@@ -112,7 +112,7 @@ def loadgen(masters: tuple[Address, ...], connection: Connection, table_name: st
 
 def _load(*, num_threads: int, num_rows_per_thread: int, seq_start: int, use_random: bool, use_random_pk: bool,
           use_random_non_pk: bool, string_len: int, string_fixed: str) -> Load:
-    from kudu_storage.client.administration.load import Load
+    from kudu_storage.admin.load import Load
 
     both = use_random and not (use_random_pk or use_random_non_pk)
     return Load(num_threads, None if num_rows_per_thread < 0 else num_rows_per_thread, seq_start, use_random_pk or both,
@@ -122,7 +122,7 @@ def _load(*, num_threads: int, num_rows_per_thread: int, seq_start: int, use_ran
 def _write(found: Connected, table: TableInfo, load: Load, kind: str, connection: Connection,
            errors_max: int) -> Loaded:
     """Raises ClusterError, after the report."""
-    from kudu_storage.client.administration.load import write_load
+    from kudu_storage.admin.load import write_load
     from kudu_storage.client.cluster import statuses
 
     done = write_load(found, table, load, kind, connection.timeout_s, errors_max)
@@ -150,7 +150,7 @@ def _report(done: Loaded, kind: str) -> str:
 def _count(found: Connected, table: TableInfo, expected: int, connection: Connection) -> None:
     """Raises ClusterError: the table has another number of rows."""
     from kudu_storage._native.columns.block import ColumnBlock
-    from kudu_storage.client.administration.table_reader import Wanted, read, reading_of
+    from kudu_storage.admin.table_reader import Wanted, read, reading_of
     from kudu_storage.client.cluster import statuses
     from kudu_storage.client.cluster.tablet_scan import YOUR_WRITES
 

@@ -14,8 +14,8 @@ from kudu_storage.cli.progress import StatusLine
 from kudu_storage.cli.table import FORMATS
 
 if TYPE_CHECKING:
-    from kudu_storage.client.administration.health import Report
-    from kudu_storage.client.administration.rebalancer import RebalanceSettings
+    from kudu_storage.admin.health import Report
+    from kudu_storage.admin.rebalancer import RebalanceSettings
     from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.client.cluster.cluster import Cluster
 
@@ -99,12 +99,12 @@ def rebalance(masters: tuple[Address, ...], connection: Connection, report_only:
     """
     import asyncio
 
+    from kudu_storage.admin.patterns import name_filter
+    from kudu_storage.admin.rebalancer import Rebalancer, RebalanceSettings, inspect
+    from kudu_storage.admin.rebalancing.replicas import Goals
+    from kudu_storage.admin.survey import SurveySettings
     from kudu_storage.cli.online.rebalance_text import DistributionText
     from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.client.administration.patterns import name_filter
-    from kudu_storage.client.administration.rebalancer import Rebalancer, RebalanceSettings, inspect
-    from kudu_storage.client.administration.survey import SurveySettings
-    from kudu_storage.rebalancing.replicas import Goals
 
     surveyed = SurveySettings(connection.timeout_s, fetch_info_concurrency, (), quiescing=False,
                               takes_table=name_filter(tables), with_soft_deleted=move_replicas_from_ignored_tservers)
@@ -150,7 +150,7 @@ def rebalance(masters: tuple[Address, ...], connection: Connection, report_only:
 
 def _healthy_among(report: Report, uuids: set[str]) -> set[str]:
     """Raises KuduInvalidArgument for an unknown UUID."""
-    from kudu_storage.client.administration.health import ServerHealth
+    from kudu_storage.admin.health import ServerHealth
     from kudu_storage.client.cluster import statuses
 
     servers = report.survey.tablet_servers
@@ -163,7 +163,7 @@ def _healthy_among(report: Report, uuids: set[str]) -> set[str]:
 
 def _require_maintenance_mode(report: Report, settings: RebalanceSettings) -> None:
     """Otherwise the master would put new replicas on the servers that are being drained."""
-    from kudu_storage.client.administration.rebalancer import check_servers
+    from kudu_storage.admin.rebalancer import check_servers
     from kudu_storage.client.cluster import statuses
 
     check_servers(report, settings)
@@ -188,10 +188,10 @@ def decommission(masters: tuple[Address, ...], server: str, connection: Connecti
     SERVER is its UUID or its address; it may be down. Stop it when the command has finished. The command can be
     interrupted and run again.
     """
-    from kudu_storage.client.administration.decommission import Decommission
-    from kudu_storage.client.administration.rebalancer import RebalanceSettings
-    from kudu_storage.client.administration.survey import SurveySettings
-    from kudu_storage.rebalancing.replicas import Goals
+    from kudu_storage.admin.decommission import Decommission
+    from kudu_storage.admin.rebalancer import RebalanceSettings
+    from kudu_storage.admin.rebalancing.replicas import Goals
+    from kudu_storage.admin.survey import SurveySettings
 
     surveyed = SurveySettings(connection.timeout_s, fetch_info_concurrency, (), quiescing=False, with_soft_deleted=True)
     settings = RebalanceSettings(surveyed, Goals(), max_moves_per_server, staleness_s_max=max_staleness_interval_sec)

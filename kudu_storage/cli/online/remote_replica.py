@@ -13,7 +13,7 @@ from kudu_storage.cli.output import ByteExactOutput
 from kudu_storage.cli.unsafe import announce, with_dry_run
 
 if TYPE_CHECKING:
-    from kudu_storage.client.administration.remote_replicas import Prepared, RemoteReplicas
+    from kudu_storage.admin.remote_replicas import Prepared, RemoteReplicas
     from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.client.cluster.cluster import Cluster
     from kudu_storage.protos import pb
@@ -32,7 +32,7 @@ def remote_replica() -> None:
 
 
 def _ask(connection: Connection, server: Address, ask: Callable[[RemoteReplicas], Awaitable[_Result]]) -> _Result:
-    from kudu_storage.client.administration.remote_replicas import RemoteReplicas
+    from kudu_storage.admin.remote_replicas import RemoteReplicas
 
     async def work(cluster: Cluster) -> _Result:
         return await ask(RemoteReplicas(cluster.servers, server, connection.timeout_s))
@@ -67,8 +67,8 @@ def list_replicas(server: Address, connection: Connection, include_schema: bool,
 
 
 def _replica_lines(entry: pb.ListTabletsResponsePB.StatusAndSchemaPB, with_schema: bool) -> Iterator[str]:
+    from kudu_storage.admin.remote_replicas import data_state_of, state_of
     from kudu_storage.cli.table import human_bytes
-    from kudu_storage.client.administration.remote_replicas import data_state_of, state_of
     from kudu_storage.protos import enum_name
     from kudu_storage.schema.cell_text import schema_text
     from kudu_storage.schema.partition import Partition, PartitionSchema
@@ -96,7 +96,7 @@ def _replica_lines(entry: pb.ListTabletsResponsePB.StatusAndSchemaPB, with_schem
 @with_connection
 def check(server: Address, connection: Connection) -> None:
     """Check that all replicas on a TSERVER are running. Tombstones do not count."""
-    from kudu_storage.client.administration.remote_replicas import TOMBSTONED, data_state_of, state_of
+    from kudu_storage.admin.remote_replicas import TOMBSTONED, data_state_of, state_of
     from kudu_storage.client.cluster import statuses
 
     stopped = [status for status in _ask(connection, server, lambda replicas: replicas.server.replicas())

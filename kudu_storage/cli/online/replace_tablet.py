@@ -41,7 +41,7 @@ def unsafe_replace_tablet(masters: tuple[Address, ...], tablet_id: str, connecti
 
 async def _losses(cluster: Cluster, tablet_id: str, connection: Connection) -> list[str]:
     """Say what replacing the tablet loses. Raises ClusterError if there is no leader master or no such tablet."""
-    from kudu_storage.client.administration.survey import SurveySettings, survey_tablet
+    from kudu_storage.admin.survey import SurveySettings, survey_tablet
     from kudu_storage.errors import ClusterError, KuduNotFound
 
     await cluster.masters.leader(connection.deadline())

@@ -10,8 +10,8 @@ import click
 from click.core import ParameterSource
 
 if TYPE_CHECKING:
+    from kudu_storage.admin.table_reader import TableReading
     from kudu_storage.cli.online.connection import Connection
-    from kudu_storage.client.administration.table_reader import TableReading
     from kudu_storage.client.cluster.cluster import Cluster
 
 # The values are those of kudu.ReplicaSelection.
@@ -35,8 +35,8 @@ class ScanOptions:
                     columns: tuple[str, ...] | None = None, *, at_snapshot: bool = False,
                     snapshot: int | None = None) -> TableReading:
         """Open the table, and find the tablets to read. Raises InvalidArgument, ClusterError."""
-        from kudu_storage.client.administration.json_predicates import read_predicates
-        from kudu_storage.client.administration.table_reader import Wanted, reading_of
+        from kudu_storage.admin.json_predicates import read_predicates
+        from kudu_storage.admin.table_reader import Wanted, reading_of
         from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST
 
         table = await cluster.open_table(table_name, connection.deadline())

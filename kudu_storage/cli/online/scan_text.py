@@ -6,8 +6,8 @@ import time
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
+    from kudu_storage.admin.table_reader import TableReading, TabletRead
     from kudu_storage.cli.online.connection import Connected
-    from kudu_storage.client.administration.table_reader import TableReading, TabletRead
 
 _PIECE_BYTES: Final = 1 << 18
 
@@ -18,8 +18,8 @@ def print_scan(found: Connected, reading: TableReading, *, show_values: bool, sh
     """
     from kudu_storage._native.columns.block import ColumnBlock
     from kudu_storage._native.columns.kudu_text import kudu_text_pieces
+    from kudu_storage.admin.table_reader import read
     from kudu_storage.cli.online.command import status_text
-    from kudu_storage.client.administration.table_reader import read
     from kudu_storage.errors import KuduStorageError
 
     sys.stdout.flush()

@@ -64,7 +64,7 @@ async def _set_flag(cluster: Cluster, timeout_s: float, entries: Any, kind: str,
     """Set the flag on the servers that a master has listed. Raises ClusterError if that fails on any."""
     import asyncio
 
-    from kudu_storage.client.administration.single_server import SingleServer
+    from kudu_storage.admin.single_server import SingleServer
     from kudu_storage.client.cluster import statuses
     from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.errors import ClusterError

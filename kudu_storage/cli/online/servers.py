@@ -24,7 +24,7 @@ from kudu_storage.cli.table import FORMATS
 if TYPE_CHECKING:
     from collections.abc import Awaitable
 
-    from kudu_storage.client.administration.single_server import SingleServer
+    from kudu_storage.admin.single_server import SingleServer
     from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.client.cluster.cluster import Cluster
 
@@ -56,7 +56,7 @@ for added in (add_master, authz_cache, remove_master, set_flag_of_masters):
 
 
 def _ask(connection: Connection, server: Address, ask: Callable[[SingleServer], Awaitable[Any]]) -> Any:
-    from kudu_storage.client.administration.single_server import SingleServer
+    from kudu_storage.admin.single_server import SingleServer
 
     async def answer(cluster: Cluster) -> Any:
         return await ask(SingleServer(cluster.servers, server, connection.timeout_s))
@@ -101,11 +101,11 @@ def set_flag(server: Address, connection: Connection, flag: str, value: str, for
 
 def dump_memtrackers(server: Address, connection: Connection, memtracker_output: str, form: str) -> None:
     """Print how many bytes of memory the parts of a server use."""
+    from kudu_storage.admin.single_server import GENERIC
     from kudu_storage.cli.json_text import json_text
     from kudu_storage.cli.online.server_text import MEM_TRACKER_COLUMNS, mem_tracker_rows
     from kudu_storage.cli.output import ByteExactOutput
     from kudu_storage.cli.table import table_text
-    from kudu_storage.client.administration.single_server import GENERIC
     from kudu_storage.protos.text import plain_dict
 
     root = _ask(connection, server, lambda one: one.call(GENERIC, "DumpMemTrackers")).root_tracker

@@ -69,12 +69,12 @@ def list_(masters: tuple[Address, ...], connection: Connection, tables: str, sof
           show_table_info: bool, list_tablets: bool, show_tablet_partition_info: bool, show_hash_partition_info: bool,
           list_format: str, columns: str, form: str) -> None:
     """List the tables of a cluster."""
+    from kudu_storage.admin.patterns import name_filter
+    from kudu_storage.admin.table_list import list_tables
     from kudu_storage.cli.json_text import json_text
     from kudu_storage.cli.online.table_text import entry_json, entry_lines, listed_rows
     from kudu_storage.cli.output import ByteExactOutput
     from kudu_storage.cli.table import table_text
-    from kudu_storage.client.administration.patterns import name_filter
-    from kudu_storage.client.administration.table_list import list_tables
 
     if show_tablet_partition_info and not list_tablets:
         raise click.UsageError("--show_tablet_partition_info is meaningless when --list_tablets=false")
@@ -128,10 +128,10 @@ def list_in_flight(masters: tuple[Address, ...], connection: Connection, list_fo
 def describe(masters: tuple[Address, ...], table_name: str, connection: Connection, show_attributes: bool,
              show_column_comment: bool, show_column_id: bool, show_avro_format_schema: bool) -> None:
     """Print a TABLE's columns, partitions, owner, replication factor and comment."""
+    from kudu_storage.admin.placement import tablets_of
     from kudu_storage.cli.json_text import json_text
     from kudu_storage.cli.online.table_text import avro_schema, description
     from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.client.administration.placement import tablets_of
 
     async def told(cluster: Cluster) -> str:
         deadline = connection.deadline()
@@ -168,7 +168,7 @@ def create(masters: tuple[Address, ...], description: str, connection: Connectio
       "num_replicas": 3, "comment": "...", "owner": "...",
       "extra_configs": {"configs": {"kudu.table.history_max_age_sec": "3600"}}}'
     """
-    from kudu_storage.client.administration.table_description import read_table
+    from kudu_storage.admin.table_description import read_table
 
     wanted = read_table(description)
     connection.run(masters, lambda cluster: cluster.catalog.create(
@@ -219,9 +219,9 @@ def statistics(masters: tuple[Address, ...], table_name: str, connection: Connec
 def locate_row(masters: tuple[Address, ...], table_name: str, primary_key: str, connection: Connection,
                check_row_existence: bool) -> None:
     """Print the ID of the tablet that a row belongs to. KEY is a JSON array, such as '[1, "foo"]'."""
+    from kudu_storage.admin.json_values import cells_of, read_array
+    from kudu_storage.admin.rows import find_row, tablet_of_row
     from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.client.administration.json_values import cells_of, read_array
-    from kudu_storage.client.administration.rows import find_row, tablet_of_row
     from kudu_storage.errors import InvalidArgument
     from kudu_storage.schema.cell_text import row_text
 

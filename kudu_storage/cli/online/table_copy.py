@@ -16,8 +16,8 @@ from kudu_storage.cli.online.scan_text import warn_if_stale
 
 if TYPE_CHECKING:
     from kudu_storage._native.columns.block import ColumnBlock
+    from kudu_storage.admin.table_reader import TableReading
     from kudu_storage.cli.online.connection import Connected
-    from kudu_storage.client.administration.table_reader import TableReading
     from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.client.cluster.tables import TableInfo
 
@@ -54,7 +54,7 @@ def copy(masters: tuple[Address, ...], table_name: str, dest_master_addresses: t
          strict_column_id: bool, bytes_a_second: int, read_latest: bool, follow: bool, quiet: bool, scan: ScanOptions,
          connection: Connection) -> None:
     """Copy the rows of a TABLE to another table, in the same or another cluster, creating it if necessary."""
-    from kudu_storage.client.administration.table_copy import CopySettings, table_for_copy
+    from kudu_storage.admin.table_copy import CopySettings, table_for_copy
 
     buckets = [part for part in create_table_hash_bucket_nums.split(",") if part]
     if any(not part.isdecimal() for part in buckets):
@@ -93,9 +93,9 @@ def _copy_rows(source: Connected, reading: TableReading, target: Connected, tabl
     """Raises ClusterError, after the count of rows that were read."""
     from kudu_storage._native.columns.arrow import ArrowStream
     from kudu_storage._native.columns.block import ColumnBlock
+    from kudu_storage.admin.table_copy import throttled
+    from kudu_storage.admin.table_reader import read
     from kudu_storage.cli.progress import RowProgress
-    from kudu_storage.client.administration.table_copy import throttled
-    from kudu_storage.client.administration.table_reader import read
     from kudu_storage.client.arrow_writes import write_frame
     from kudu_storage.client.cluster import statuses
     from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT

@@ -14,8 +14,8 @@ from kudu_storage.cli.online.command import status_text
 from kudu_storage.cli.progress import StatusLine
 
 if TYPE_CHECKING:
+    from kudu_storage.admin.table_copy import CopySettings
     from kudu_storage.cli.online.connection import Connection
-    from kudu_storage.client.administration.table_copy import CopySettings
     from kudu_storage.client.cluster.addresses import Address
 
 # The options of `table copy` that would make the target differ from the source, or that only one pass has a use for.

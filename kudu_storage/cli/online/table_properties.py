@@ -34,7 +34,7 @@ def _table_command(*parameters: Callable[..., Any], **settings: bool) -> Callabl
 
 
 def _set(masters: tuple[Address, ...], connection: Connection, table_name: str, **fields: Any) -> None:
-    from kudu_storage.client.administration.alterations import set_properties
+    from kudu_storage.admin.alterations import set_properties
 
     connection.run(masters, lambda cluster: set_properties(cluster, table_name, connection.deadline(), **fields))
 
@@ -121,7 +121,7 @@ set_limit = OnlineGroup("set_limit", [disk_size, row_count],
 def column_set_default(masters: tuple[Address, ...], table_name: str, column_name: str, default_value: str,
                        connection: Connection) -> None:
     """Set the default of a COLUMN for future inserts. JSON is an array, such as [1] or ["text"]."""
-    from kudu_storage.client.administration.alterations import default_of
+    from kudu_storage.admin.alterations import default_of
     from kudu_storage.client.cluster import statuses
 
     def note(table: TableInfo, changes: TableChanges) -> None:
@@ -148,7 +148,7 @@ def column_set_compression(masters: tuple[Address, ...], table_name: str, column
 
     CODEC is DEFAULT_COMPRESSION, NO_COMPRESSION, SNAPPY, LZ4 or ZLIB.
     """
-    from kudu_storage.client.administration.table_description import COMPRESSIONS
+    from kudu_storage.admin.table_description import COMPRESSIONS
 
     change(masters, connection, table_name,
            lambda _, changes: changes.alter_column(column_name).compression(COMPRESSIONS[codec]))
@@ -161,7 +161,7 @@ def column_set_encoding(masters: tuple[Address, ...], table_name: str, column_na
 
     ENCODING is AUTO_ENCODING, PLAIN_ENCODING, PREFIX_ENCODING, RLE, DICT_ENCODING or BIT_SHUFFLE.
     """
-    from kudu_storage.client.administration.table_description import ENCODINGS
+    from kudu_storage.admin.table_description import ENCODINGS
 
     change(masters, connection, table_name,
            lambda _, changes: changes.alter_column(column_name).encoding(ENCODINGS[encoding]))

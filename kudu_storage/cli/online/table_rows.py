@@ -16,7 +16,7 @@ from kudu_storage.cli.row_files import FORMATS, row_file, with_csv_options, with
 
 if TYPE_CHECKING:
     from kudu_storage._native.columns.block import ColumnBlock
-    from kudu_storage.client.administration.table_reader import TableReading
+    from kudu_storage.admin.table_reader import TableReading
     from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.client.cluster.cluster import Cluster
 
@@ -64,8 +64,8 @@ def export(masters: tuple[Address, ...], table_name: str, connection: Connection
     The output file gets its final name only when it is complete.
     """
     from kudu_storage._native.columns.block import ColumnBlock
+    from kudu_storage.admin.table_reader import read, rows_expected
     from kudu_storage.cli.progress import RowProgress
-    from kudu_storage.client.administration.table_reader import read, rows_expected
 
     target = row_file(out, form, "csv", csv_raw=csv_raw, csv_bom=csv_bom, strings_as_binary=strings_as_binary)
 

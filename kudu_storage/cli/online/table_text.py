@@ -11,8 +11,8 @@ from kudu_storage.schema.partition import Partition
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 if TYPE_CHECKING:
-    from kudu_storage.client.administration.placement import PlacedReplica, PlacedTablet
-    from kudu_storage.client.administration.table_list import TableEntry
+    from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
+    from kudu_storage.admin.table_list import TableEntry
     from kudu_storage.client.cluster.catalog import ListedTable
     from kudu_storage.client.cluster.tables import TableInfo
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
     from typing import Any
 
-    from kudu_storage.client.administration.membership import Membership
+    from kudu_storage.admin.membership import Membership
     from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.client.cluster.cluster import Cluster
 
@@ -46,9 +46,9 @@ def info(masters: tuple[Address, ...], tablet_ids: str, connection: Connection, 
 
     Replicas are marked L (leader), V (voter) or N (non-voter).
     """
+    from kudu_storage.admin.table_list import list_tables
     from kudu_storage.cli.output import ByteExactOutput
     from kudu_storage.cli.table import table_text
-    from kudu_storage.client.administration.table_list import list_tables
 
     wanted = {part.strip() for part in tablet_ids.split(",")}
     found = connection.run(masters, lambda cluster: list_tables(cluster, connection.deadline(), with_tablets=True))
@@ -70,7 +70,7 @@ def info(masters: tuple[Address, ...], tablet_ids: str, connection: Connection, 
 def leader_step_down(masters: tuple[Address, ...], tablet_id: str, connection: Connection, abrupt: bool,
                      new_leader_uuid: str, current_leader_uuid: str) -> None:
     """Make the leader of a TABLET step down and transfer leadership to another replica."""
-    from kudu_storage.client.administration.membership import Membership, NoLeader
+    from kudu_storage.admin.membership import Membership, NoLeader
 
     if abrupt and new_leader_uuid:
         raise click.UsageError("cannot specify both --new_leader_uuid and --abrupt")
@@ -100,7 +100,7 @@ def change_config() -> None:
 
 def _change(masters: tuple[Address, ...], connection: Connection, tablet_id: str,
             change: Callable[[Membership], Coroutine[Any, Any, None]]) -> None:
-    from kudu_storage.client.administration.membership import Membership
+    from kudu_storage.admin.membership import Membership
 
     connection.run(masters, lambda cluster: change(Membership(cluster, tablet_id, connection.timeout_s)))
 
@@ -114,7 +114,7 @@ def _change(masters: tuple[Address, ...], connection: Connection, tablet_id: str
 def add_replica(masters: tuple[Address, ...], tablet_id: str, ts_uuid: str, replica_type: str,
                 connection: Connection) -> None:
     """Add a replica on a SERVER. The new replica gets its data by tablet copy."""
-    from kudu_storage.client.administration.membership import MemberType
+    from kudu_storage.admin.membership import MemberType
 
     _change(masters, connection, tablet_id, lambda members: members.add(ts_uuid, MemberType[replica_type]))
 
@@ -128,7 +128,7 @@ def add_replica(masters: tuple[Address, ...], tablet_id: str, ts_uuid: str, repl
 def change_replica_type(masters: tuple[Address, ...], tablet_id: str, ts_uuid: str, replica_type: str,
                         connection: Connection) -> None:
     """Change the replica on a SERVER to a voter or a non-voter."""
-    from kudu_storage.client.administration.membership import MemberType
+    from kudu_storage.admin.membership import MemberType
 
     _change(masters, connection, tablet_id, lambda members: members.change_type(ts_uuid, MemberType[replica_type]))
 

@@ -7,17 +7,14 @@ from typing import Any
 
 import pytest
 
-from kudu_storage.cli.online.health_json import health_json
-from kudu_storage.cli.online.health_text import HealthText, replica_statistics
-from kudu_storage.cli.table import human_count, table_text
-from kudu_storage.client.administration.checksums import (
+from kudu_storage.admin.checksums import (
     ChecksumSettings,
     ReplicaChecksum,
     TableChecksums,
     TabletChecksum,
     checksum_tables,
 )
-from kudu_storage.client.administration.health import (
+from kudu_storage.admin.health import (
     Flag,
     Report,
     ServerHealth,
@@ -28,7 +25,10 @@ from kudu_storage.client.administration.health import (
     Trouble,
     judge,
 )
-from kudu_storage.client.administration.placement import PlacedReplica, PlacedTablet
+from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
+from kudu_storage.cli.online.health_json import health_json
+from kudu_storage.cli.online.health_text import HealthText, replica_statistics
+from kudu_storage.cli.table import human_count, table_text
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.protos import message_class

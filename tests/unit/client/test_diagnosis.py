@@ -7,10 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from kudu_storage.cli.online.doctor import command_line, findings_text
-from kudu_storage.client.administration.doctor.diagnosis import diagnose
-from kudu_storage.client.administration.doctor.findings import Command, Evidence
-from kudu_storage.client.administration.health import (
+from kudu_storage.admin.doctor.diagnosis import diagnose
+from kudu_storage.admin.doctor.findings import Command, Evidence
+from kudu_storage.admin.health import (
     TIME_SOURCE,
     UNUSUAL,
     Flag,
@@ -22,7 +21,8 @@ from kudu_storage.client.administration.health import (
     Trouble,
     judge,
 )
-from kudu_storage.client.administration.placement import PlacedReplica, PlacedTablet
+from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
+from kudu_storage.cli.online.doctor import command_line, findings_text
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.common.opid import OpId

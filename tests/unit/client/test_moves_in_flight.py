@@ -3,8 +3,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from kudu_storage.client.administration.health import ServerHealth, TabletHealth, TabletReport
-from kudu_storage.client.administration.rebalancer import _changing
+from kudu_storage.admin.health import ServerHealth, TabletHealth, TabletReport
+from kudu_storage.admin.rebalancer import _changing
 from kudu_storage.protos import pb
 
 

@@ -8,10 +8,10 @@ from collections import Counter
 import pytest
 from effort import EFFORT
 
-from kudu_storage.rebalancing.layout import TabletLayout, replicas_by_location
-from kudu_storage.rebalancing.leaders import plan_transfers
-from kudu_storage.rebalancing.replicas import Goals, Move, plan_moves
-from kudu_storage.rebalancing.schedule import Schedule
+from kudu_storage.admin.rebalancing.layout import TabletLayout, replicas_by_location
+from kudu_storage.admin.rebalancing.leaders import plan_transfers
+from kudu_storage.admin.rebalancing.replicas import Goals, Move, plan_moves
+from kudu_storage.admin.rebalancing.schedule import Schedule
 
 SEEDS = range(int(200 * EFFORT))
 

@@ -18,7 +18,7 @@ from tablet_calls import code, tablet_id
 from waiting import WAIT_S, in_loop, until, until_answer
 
 from consensus.raft.progress import Health
-from kudu_storage.client.administration.single_server import SingleServer
+from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import ClusterError, RemoteError, RpcError

@@ -21,8 +21,8 @@ from kudu_servers.base import server as base
 from kudu_servers.tserver import clock_check
 from kudu_servers.tserver.server import TabletServer
 from kudu_storage import Log
-from kudu_storage.client.administration.health import judge
-from kudu_storage.client.administration.survey import SurveySettings, survey
+from kudu_storage.admin.health import judge
+from kudu_storage.admin.survey import SurveySettings, survey
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock, system_us

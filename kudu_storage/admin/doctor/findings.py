@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from kudu_storage.client.administration.health import Report, TabletReport
+from kudu_storage.admin.health import Report, TabletReport
 from kudu_storage.common.opid import OpId
 
 _NAMES_SHOWN: Final = 5

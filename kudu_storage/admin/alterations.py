@@ -4,7 +4,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage.client.administration.json_values import read_array, value_of
+from kudu_storage.admin.json_values import read_array, value_of
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo

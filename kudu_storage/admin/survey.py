@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from kudu_storage.client.administration.health import (
+from kudu_storage.admin.health import (
     TIME_SOURCE,
     UNUSUAL,
     Flag,
@@ -20,8 +20,8 @@ from kudu_storage.client.administration.health import (
     Trouble,
     judge_tablet,
 )
-from kudu_storage.client.administration.placement import tablet_of, tablets_of
-from kudu_storage.client.administration.single_server import SingleServer, is_unauthorized
+from kudu_storage.admin.placement import tablet_of, tablets_of
+from kudu_storage.admin.single_server import SingleServer, is_unauthorized
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline

@@ -1,4 +1,4 @@
-"""Rebalances a cluster: surveys it, plans (kudu_storage.rebalancing), and runs the moves.
+"""Rebalances a cluster: surveys it, plans (kudu_storage.admin.rebalancing), and runs the moves.
 
  A1  All state is in the tablets' Raft configurations, so a run can be interrupted at any time. The next one first
      finishes the moves that it finds in flight.
@@ -15,16 +15,16 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from kudu_storage.client.administration.health import Report, ServerHealth, TabletHealth, TabletReport, judge
-from kudu_storage.client.administration.membership import Membership
-from kudu_storage.client.administration.survey import SurveySettings, survey
+from kudu_storage.admin.health import Report, ServerHealth, TabletHealth, TabletReport, judge
+from kudu_storage.admin.membership import Membership
+from kudu_storage.admin.rebalancing.layout import TabletLayout
+from kudu_storage.admin.rebalancing.replicas import Goals, Move, plan_moves
+from kudu_storage.admin.rebalancing.schedule import Schedule
+from kudu_storage.admin.survey import SurveySettings, survey
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import ClusterError, KuduTimedOut
 from kudu_storage.protos import pb
-from kudu_storage.rebalancing.layout import TabletLayout
-from kudu_storage.rebalancing.replicas import Goals, Move, plan_moves
-from kudu_storage.rebalancing.schedule import Schedule
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster

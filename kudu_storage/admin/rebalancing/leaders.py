@@ -10,7 +10,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from kudu_storage.rebalancing.layout import TabletLayout
+from kudu_storage.admin.rebalancing.layout import TabletLayout
 
 
 class Transfer(NamedTuple):

@@ -4,7 +4,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from kudu_storage.client.administration.json_values import cells_of, read_array, word_of
+from kudu_storage.admin.json_values import cells_of, read_array, word_of
 from kudu_storage.client.cluster import statuses
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.schema import Schema

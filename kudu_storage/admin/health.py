@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from enum import Enum, IntEnum
 from typing import Final, NamedTuple
 
-from kudu_storage.client.administration.placement import PlacedReplica, PlacedTablet
+from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX
 from kudu_storage.protos import pb

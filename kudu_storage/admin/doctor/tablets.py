@@ -9,8 +9,8 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, auto
 
-from kudu_storage.client.administration.doctor.findings import Command, Evidence, Finding, Step, counted, listed
-from kudu_storage.client.administration.health import ReplicaReport, ServerHealth, TabletHealth, TabletReport
+from kudu_storage.admin.doctor.findings import Command, Evidence, Finding, Step, counted, listed
+from kudu_storage.admin.health import ReplicaReport, ServerHealth, TabletHealth, TabletReport
 from kudu_storage.protos import enum_name
 
 _Tablets = Sequence[TabletReport]

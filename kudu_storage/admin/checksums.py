@@ -10,10 +10,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from kudu_storage.client.administration.health import Survey, SurveyedServer, SurveyedTable, Trouble
-from kudu_storage.client.administration.placement import PlacedTablet
-from kudu_storage.client.administration.single_server import TABLET_SERVER, SingleServer
-from kudu_storage.client.administration.survey import trouble_of
+from kudu_storage.admin.health import Survey, SurveyedServer, SurveyedTable, Trouble
+from kudu_storage.admin.placement import PlacedTablet
+from kudu_storage.admin.single_server import TABLET_SERVER, SingleServer
+from kudu_storage.admin.survey import trouble_of
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.errors import ClusterError

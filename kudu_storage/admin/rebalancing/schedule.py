@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Final
 
-from kudu_storage.rebalancing.replicas import Move
+from kudu_storage.admin.rebalancing.replicas import Move
 
 _LOOKAHEAD: Final = 1000    # waiting moves; it bounds the cost of one call
 

@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from kudu_storage.rebalancing.layout import Group, TabletLayout, replicas_by_location, replicas_per_location_max
+from kudu_storage.admin.rebalancing.layout import Group, TabletLayout, replicas_by_location, replicas_per_location_max
 
 
 class Move(NamedTuple):

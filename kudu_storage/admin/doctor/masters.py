@@ -3,9 +3,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from kudu_storage.client.administration.doctor.findings import Command, Evidence, Finding, Step, listed
-from kudu_storage.client.administration.health import SurveyedServer
-from kudu_storage.client.administration.single_server import CATALOG
+from kudu_storage.admin.doctor.findings import Command, Evidence, Finding, Step, listed
+from kudu_storage.admin.health import SurveyedServer
+from kudu_storage.admin.single_server import CATALOG
 from kudu_storage.client.cluster.addresses import Address
 
 

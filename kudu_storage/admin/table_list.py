@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from kudu_storage.client.administration.placement import PlacedTablet, tablets_of
+from kudu_storage.admin.placement import PlacedTablet, tablets_of
 from kudu_storage.client.cluster.catalog import ListedTable
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import KuduNotFound

@@ -9,8 +9,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kudu_storage.client.administration.health import members_of
-from kudu_storage.client.administration.single_server import (
+from kudu_storage.admin.health import members_of
+from kudu_storage.admin.single_server import (
     CONSENSUS,
     TABLET_SERVER,
     TABLET_SERVER_ADMIN,

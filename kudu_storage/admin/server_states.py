@@ -3,7 +3,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kudu_storage.client.administration.single_server import SingleServer
+from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline

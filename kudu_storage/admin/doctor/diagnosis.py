@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from kudu_storage.client.administration.doctor.findings import Evidence, Finding, Step, counted, listed
-from kudu_storage.client.administration.doctor.masters import master_findings
-from kudu_storage.client.administration.doctor.tablets import tablet_findings
-from kudu_storage.client.administration.health import TIME_SOURCE, UNUSUAL, Report, ServerHealth, compare_clocks
+from kudu_storage.admin.doctor.findings import Evidence, Finding, Step, counted, listed
+from kudu_storage.admin.doctor.masters import master_findings
+from kudu_storage.admin.doctor.tablets import tablet_findings
+from kudu_storage.admin.health import TIME_SOURCE, UNUSUAL, Report, ServerHealth, compare_clocks
 from kudu_storage.client.cluster import statuses
 
 _AS_SUPERUSER = Step("Run this command as a user in the servers' --superuser_acl, for example after kinit.")

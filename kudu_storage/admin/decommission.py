@@ -5,16 +5,16 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from kudu_storage.client.administration.health import Report, ServerHealth, SurveyedServer, TabletHealth
-from kudu_storage.client.administration.rebalancer import Rebalancer, RebalanceSettings, check_servers, inspect
-from kudu_storage.client.administration.server_states import registrations, set_maintenance_mode, unregister
-from kudu_storage.client.administration.single_server import SingleServer
+from kudu_storage.admin.health import Report, ServerHealth, SurveyedServer, TabletHealth
+from kudu_storage.admin.rebalancer import Rebalancer, RebalanceSettings, check_servers, inspect
+from kudu_storage.admin.rebalancing.replicas import Goals
+from kudu_storage.admin.server_states import registrations, set_maintenance_mode, unregister
+from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import TABLET_SERVER_PORT, parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import enum_number
-from kudu_storage.rebalancing.replicas import Goals
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster

@@ -8,10 +8,10 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage.client.administration.health import TabletHealth
-from kudu_storage.client.administration.placement import PlacedReplica, tablet_of
-from kudu_storage.client.administration.single_server import CONSENSUS, SingleServer
-from kudu_storage.client.administration.survey import SurveySettings, survey_tablet
+from kudu_storage.admin.health import TabletHealth
+from kudu_storage.admin.placement import PlacedReplica, tablet_of
+from kudu_storage.admin.single_server import CONSENSUS, SingleServer
+from kudu_storage.admin.survey import SurveySettings, survey_tablet
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kudu_storage.client.administration.single_server import CATALOG, SingleServer
+from kudu_storage.admin.single_server import CATALOG, SingleServer
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline

@@ -5,11 +5,11 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from kudu_storage.client.administration.doctor.findings import Evidence
-from kudu_storage.client.administration.health import SurveyedServer, judge
-from kudu_storage.client.administration.remote_replicas import RemoteReplicas
-from kudu_storage.client.administration.single_server import CATALOG
-from kudu_storage.client.administration.survey import SurveySettings, survey
+from kudu_storage.admin.doctor.findings import Evidence
+from kudu_storage.admin.health import SurveyedServer, judge
+from kudu_storage.admin.remote_replicas import RemoteReplicas
+from kudu_storage.admin.single_server import CATALOG
+from kudu_storage.admin.survey import SurveySettings, survey
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.errors import ClusterError
 
