@@ -23,7 +23,7 @@ from kudu_servers.local import LocalCluster, LocalServer
 from kudu_servers.local.tables import create_table
 
 # isort: split
-from master_calls import SimulatedServer
+from support.servers.master_calls import SimulatedServer
 
 TABLETS_A_TABLE = 100
 

@@ -28,8 +28,8 @@ from pathlib import Path
 
 from real_kudu import oracle, processor_seconds
 from rounds import Figures, print_rounds
-from tablet_calls import COLUMNS, Caller, code, tablet_id
-from waiting import until
+from support.servers.tablet_calls import COLUMNS, Caller, code, tablet_id
+from support.waiting import until
 
 from kudu_storage.protos import pb
 from kudu_storage.rpc.core.framing import encode_varint

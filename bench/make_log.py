@@ -21,9 +21,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "support"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
-import oracle
+from support.real_kudu import oracle
 
 TABLE = "bench"
 SINGLE_WRITERS = 16  # one row in flight each; the server groups what is in flight into its appends

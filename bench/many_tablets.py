@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 from real_kudu import load, oracle, processor_seconds, programs
-from tablet_calls import Caller, code
+from support.servers.tablet_calls import Caller, code
 
 BATCH_ROWS = 10_000
 FLAGS = ("--flush_threshold_secs=100000", "--log_preallocate_segments=false")       # else Kudu takes 8 MiB a tablet

@@ -24,8 +24,8 @@ from rounds import print_rounds
 from kudu_storage import client as kudu
 
 # isort: split
-from master_calls import MasterCaller, SimulatedServer
-from waiting import until_answer
+from support.servers.master_calls import MasterCaller, SimulatedServer
+from support.waiting import until_answer
 
 TABLETS_A_TABLE = 100
 LOOKUPS = 2000

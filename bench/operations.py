@@ -26,9 +26,9 @@ from rounds import Figures, print_rounds
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/support"))
-from oracle import require_kudu, wait_for
-from steady_writer import SteadyWriter
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
+from support.real_kudu.oracle import require_kudu, wait_for
+from support.servers.steady_writer import SteadyWriter
 
 
 def ours(*arguments: str, check: bool = True) -> subprocess.CompletedProcess[str]:

@@ -17,9 +17,9 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/support"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
-from tablet_calls import Caller
+from support.servers.tablet_calls import Caller
 
 from kudu_servers.tserver.server import TabletServer
 

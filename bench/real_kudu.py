@@ -1,6 +1,6 @@
 """The real Kudu beside us in benchmarks: finding it, its CPU time, what its log says of maintenance, ratios.
 
-Shared by the benchmarks of this folder; each starts its own servers through tests/support/oracle.py.
+Shared by the benchmarks of this folder; each starts its own servers through tests/support/real_kudu/oracle.py.
 """
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "support"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
-import oracle
+from support.real_kudu import oracle
 
 MIB = 1 << 20
 QUIET_SECONDS = 5.0

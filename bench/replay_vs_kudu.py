@@ -29,9 +29,9 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "support"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
-import oracle
+from support.real_kudu import oracle
 
 REPOSITORY = Path(__file__).resolve().parents[1]
 MIB = 1 << 20

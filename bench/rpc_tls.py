@@ -27,7 +27,7 @@ from kudu_storage.protos import message_class
 from kudu_storage.rpc import ClientConnection, ConnectionOptions, EncryptionPolicy, Proxy, connect
 
 sys.path.insert(0, str(Path(oracle.__file__).parent))
-from authority import Authority
+from support.rpc.authority import Authority
 
 BATCH_BYTES = 8 * MIB
 COLUMNS = 2         # kudu.tserver.ScanRequestPB.new_scan_request.row_format_flags

@@ -30,11 +30,11 @@ from typing import Any
 
 from rounds import spread
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "support"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
-import oracle
 import pyarrow
 import pyarrow.parquet
+from support.real_kudu import oracle
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.rows.mvcc import Snapshot

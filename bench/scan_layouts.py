@@ -24,10 +24,10 @@ from typing import Any
 
 from scan import FLUSH, NARROW, WIDE, Table, Took, filled, flushed, in_turn, opened, processor_seconds
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "support"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
-import oracle
 import pyarrow
+from support.real_kudu import oracle
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock

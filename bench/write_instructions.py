@@ -18,9 +18,9 @@ import time
 from collections import Counter
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/support"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
-from tablet_calls import Caller
+from support.servers.tablet_calls import Caller
 
 WARM_UP_WRITES = 100
 

@@ -32,10 +32,10 @@ from real_kudu import processor_seconds
 from rounds import Figures, print_rounds
 
 ROOT = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(ROOT / "tests/support")]
+sys.path[:0] = [str(ROOT / "tests")]
 
-from maven import class_path  # noqa: E402
-from oracle import VERSION, wait_for  # noqa: E402
+from support.real_kudu.maven import class_path  # noqa: E402
+from support.real_kudu.oracle import VERSION, wait_for  # noqa: E402
 
 from kudu_servers.local import LocalCluster, LocalServer  # noqa: E402
 from kudu_servers.local.probes import Probe  # noqa: E402

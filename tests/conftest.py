@@ -6,13 +6,13 @@ import signal
 from pathlib import Path
 
 import hypothesis
-import oracle
-from effort import EFFORT
-from fork_server import ForkServer
+from support.effort import EFFORT
+from support.real_kudu import oracle
+from support.real_kudu.fork_server import ForkServer
 
 import kudu_storage
 
-pytest_plugins = ["crash_counts", "late", "parallel"]
+pytest_plugins = ["support.plugins.crash_counts", "support.plugins.late", "support.plugins.parallel"]
 
 os.environ["PYTHONPATH"] = str(Path(kudu_storage.__file__).parents[1])
 os.environ["PYTHONSAFEPATH"] = "1"

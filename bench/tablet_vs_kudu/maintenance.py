@@ -13,12 +13,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-import oracle
 import pyarrow
 from real_kudu import FLUSH, MIB, Took, clocked, load, quiet
 from replicas import copied, file_bytes, logged, serving
 from rounds import spread
 from shapes import Shape, loadgen_keys, loadgen_schema, loadgen_table
+from support.real_kudu import oracle
 
 from kudu_storage import Tablet
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy

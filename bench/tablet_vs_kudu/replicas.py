@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-import oracle
 from shapes import Shape
+from support.real_kudu import oracle
 
 from kudu_storage import Tablet
 from kudu_storage.fs.block_references import COLUMN, rowset_blocks

@@ -9,11 +9,11 @@ import shutil
 import statistics
 from pathlib import Path
 
-import oracle
 from make_log import used_bytes
 from real_kudu import FLUSH, MIB, NO_MAINTENANCE, Took, clocked, load, quiet
 from replicas import copied, serving
 from rounds import spread
+from support.real_kudu import oracle
 
 from kudu_storage import Tablet
 

@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
-sys.path.insert(1, str(Path(__file__).resolve().parents[2] / "tests" / "support"))
+sys.path.insert(1, str(Path(__file__).resolve().parents[2] / "tests"))
 
 import maintenance
 import real_kudu

@@ -5,10 +5,10 @@ import shutil
 from collections import Counter
 from pathlib import Path
 
-import oracle
 from real_kudu import FLUSH, quiet
 from replicas import copied, file_bytes, logged, serving
 from shapes import Shape, several
+from support.real_kudu import oracle
 
 from kudu_storage import Tablet
 

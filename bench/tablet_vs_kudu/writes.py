@@ -18,11 +18,11 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-import oracle
 from real_kudu import FLUSH, NO_MAINTENANCE, Took, clocked, load, processor_seconds, quiet
 from restart import COLUMNS, fill
 from rounds import spread
 from shapes import loadgen_keys, loadgen_schema, loadgen_table
+from support.real_kudu import oracle
 
 from kudu_storage import Tablet
 

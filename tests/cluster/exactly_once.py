@@ -9,7 +9,7 @@ import asyncio
 import itertools
 from random import Random
 
-from oracle import Server
+from support.real_kudu.oracle import Server
 
 from cluster.stage import UNANSWERED, Broken, NotYet, Stage, name_of
 from cluster.workload import Step, Workload

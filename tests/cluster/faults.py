@@ -8,7 +8,7 @@ import signal
 from collections.abc import Iterator, Sequence
 from random import Random
 
-from oracle import Server
+from support.real_kudu.oracle import Server
 
 import kudu_storage.client as kudu
 from cluster.stage import Broken, Group, NotYet, Stage, name_of

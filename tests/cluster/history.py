@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-import oracle
+from support.real_kudu import oracle
 
 from cluster.stage import Broken
 

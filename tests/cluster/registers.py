@@ -14,7 +14,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from oracle import Server
+from support.real_kudu.oracle import Server
 
 import kudu_storage.client as kudu
 from cluster.history import ABSENT, Operation

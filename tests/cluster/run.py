@@ -1,6 +1,6 @@
 """Tablet servers under a real master, three workloads, and one fault after the other.
 
-    PYTHONPATH=tests:tests/support python -m cluster.run --minutes 60 [--rate 8] [--rest 5] [--seed N] [--dir DIR]
+    PYTHONPATH=tests python -m cluster.run --minutes 60 [--rate 8] [--rest 5] [--seed N] [--dir DIR]
 
 A round makes a cluster, goes through the faults in a seeded order, and judges what clients saw, all logs, and the
 replicas' checksums. Rounds take the --shapes in turn. The folder of a round that breaks is kept, with the servers' logs
@@ -27,7 +27,7 @@ from pathlib import Path
 from random import Random, SystemRandom
 from typing import NamedTuple
 
-import oracle
+from support.real_kudu import oracle
 
 from cluster import faults, history, upkeep
 from cluster.exactly_once import ExactlyOnce

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
-from oracle import MiniCluster, Server
+from support.real_kudu.oracle import MiniCluster, Server
 
 import kudu_storage.client as kudu
 from kudu_storage._native.columns.kudu_rowwise import decode_rowwise

@@ -5,8 +5,8 @@ from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
 
-import oracle
 import pytest
+from support.real_kudu import oracle
 
 from cluster.faults import KINDS
 from cluster.history import Operation, require_linearizable

@@ -12,7 +12,7 @@ import tempfile
 import time
 from pathlib import Path
 
-import oracle
+from support.real_kudu import oracle
 
 from cluster_soak.network import ISOLATED, unavailable_because
 

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-import oracle
+from support.real_kudu import oracle
 
 from cluster_soak.network import SUBNET, Host, Network
 

@@ -8,8 +8,8 @@ import time
 from collections import Counter
 from pathlib import Path
 
-import oracle
 from sim.cluster.world import note
+from support.real_kudu import oracle
 
 from cluster_soak import usage
 from cluster_soak.ballast import Ballast

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from crash_counts import COUNTS, Counts
-from crash_disk import scratch_root
+from support.files.crash_disk import scratch_root
+from support.plugins.crash_counts import COUNTS, Counts
 
 
 @pytest.fixture(scope="session")

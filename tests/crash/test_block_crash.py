@@ -7,15 +7,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from block_store import BlockScript, data_roots, goes_on, judge
-from crash_disk import CrashedFolder, Fate, each_state, fates
-from effort import one_in, some, tries
+from support.effort import one_in, some, tries
+from support.files.block_store import BlockScript, data_roots, goes_on, judge
+from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
 
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.fs.blocks import open_block_manager
 
 if TYPE_CHECKING:
-    from crash_counts import Counts
+    from support.plugins.crash_counts import Counts
 
 
 def creating_run(script: BlockScript) -> None:

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from block_store import TINY, content, data_roots
-from effort import one_in
+from support.effort import one_in
+from support.files.block_store import TINY, content, data_roots
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -17,7 +17,7 @@ from kudu_storage.fs.blocks.file_manager import FileBlockManager
 from kudu_storage.fs.blocks.log_manager import LogBlockManager
 
 if TYPE_CHECKING:
-    from crash_counts import Counts
+    from support.plugins.crash_counts import Counts
 
 KINDS = ("open", "write", "sync", "allocate", "truncate", "rename", "unlink", "sync_dir", "punch_hole", "make_dir")
 

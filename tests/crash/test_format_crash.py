@@ -1,6 +1,6 @@
 """A power cut after each file call of a server that formats its directories."""
 import pytest
-from crash_disk import CrashedFolder, each_state, fates
+from support.files.crash_disk import CrashedFolder, each_state, fates
 
 from kudu_servers.base.directories import open_directories
 from kudu_storage._native.testing.recording_disk import RecordingDisk

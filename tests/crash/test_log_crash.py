@@ -9,16 +9,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from crash_disk import CrashedFolder, Fate, each_state, fates
-from effort import tries
-from log_history import LogScript, Moment, check_reopens, scripted
+from support.effort import tries
+from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
+from support.wal.log_history import LogScript, Moment, check_reopens, scripted
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import CorruptionError
 
 if TYPE_CHECKING:
-    from crash_counts import Counts
+    from support.plugins.crash_counts import Counts
 
 
 def busy_run(script: LogScript) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from waiting import until
+from support.waiting import until
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -23,7 +23,7 @@ from kudu_storage.tablet.writes.log_messages import no_op_commit
 from kudu_storage.wal.tools.verify import verify
 
 if TYPE_CHECKING:
-    from crash_counts import Counts
+    from support.plugins.crash_counts import Counts
 
 KINDS = ("open", "write", "sync", "allocate", "truncate", "rename", "unlink", "sync_dir")
 OPTIONS: dict[str, Any] = {"segment_size": "16KiB", "compression": "none"}

@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from crash_disk import CrashedFolder, Fate, each_state, fates
+from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk

@@ -5,9 +5,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from copies import filled, rows_checksum
-from crash_disk import CrashedFolder, Fate, each_state, fates
-from effort import some
+from support.effort import some
+from support.files.copies import filled, rows_checksum
+from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
 
 from kudu_servers.tablet_manager.files import ReplicaFiles, Stored
 from kudu_storage._native.testing.recording_disk import RecordingDisk

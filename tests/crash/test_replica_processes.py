@@ -6,7 +6,7 @@ import signal
 from pathlib import Path
 from typing import Any
 
-from replica_process import RemoteError, ReplicaProcess, free_addresses
+from support.replicas.replica_process import RemoteError, ReplicaProcess, free_addresses
 
 DEADLINE_S = 60.0
 

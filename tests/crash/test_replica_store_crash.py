@@ -9,10 +9,10 @@ from contextlib import closing
 from dataclasses import replace
 
 import pytest
-from crash_disk import Call, CrashedFolder, Fate, each_state, fates
-from effort import some
-from tablet_group import lay_out, rows_of
-from write_requests import SCHEMA, TABLET, alter_request, request_id, wider, write_request
+from support.effort import some
+from support.files.crash_disk import Call, CrashedFolder, Fate, each_state, fates
+from support.replicas.tablet_group import lay_out, rows_of
+from support.tablet.write_requests import SCHEMA, TABLET, alter_request, request_id, wider, write_request
 
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.hybrid_clock import HybridClock

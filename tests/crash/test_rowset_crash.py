@@ -12,13 +12,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import delta_rows
-import delta_twin as twin
 import pytest
-from block_store import TINY
-from crash_disk import CrashedFolder, Fate, each_state, fates
-from effort import one_in, some
-from mini_tablet import DATA_UUID, MiniTablet, Rows, expected_rows, random_write, read_rowset
+from support.effort import one_in, some
+from support.files.block_store import TINY
+from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
+from support.models import delta_twin as twin
+from support.tablet import delta_rows
+from support.tablet.mini_tablet import DATA_UUID, MiniTablet, Rows, expected_rows, random_write, read_rowset
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -30,7 +30,7 @@ from kudu_storage.tablet.maintenance.compaction import RowSetFiles
 from kudu_storage.tablet.stores.metadata import SuperblockChange, TabletMetadata
 
 if TYPE_CHECKING:
-    from crash_counts import Counts
+    from support.plugins.crash_counts import Counts
 
 SCHEMA = delta_rows.SCHEMA
 # What a step does once its writes are done; each is a superblock replace or more.

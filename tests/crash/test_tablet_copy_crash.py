@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from copies import filled, rows_checksum
-from crash_disk import CrashedFolder, Fate, each_state, fates
-from effort import some
+from support.effort import some
+from support.files.copies import filled, rows_checksum
+from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
 
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.tablet_files import block, segment
@@ -26,7 +26,7 @@ from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
 from kudu_storage.tablet_copy_files.held_files import HeldFiles, StoppedReplica
 
 if TYPE_CHECKING:
-    from crash_counts import Counts
+    from support.plugins.crash_counts import Counts
 
 SOURCE = "f" * 32
 

@@ -7,16 +7,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from crash_disk import CrashedFolder, Fate, each_state, fates
-from effort import some
-from tablet_model import Model, Operation, model_schema, random_operation, write_batch
+from support.effort import some
+from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
+from support.models.tablet_model import Model, Operation, model_schema, random_operation, write_batch
 
 from kudu_storage import Tablet
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import KuduStorageError, LogPoisoned, NoSpace, RowsNotWritten
 
 if TYPE_CHECKING:
-    from crash_counts import Counts
+    from support.plugins.crash_counts import Counts
 
 OPTIONS: dict[str, Any] = {"segment_size": "16KiB", "compression": "none", "maintenance": "manual"}
 

@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from crash_disk import CrashedFolder, Fate, each_state, fates
-from effort import some
-from tablet_model import Model, check_rows, model_schema, random_operation, write_batch
+from support.effort import some
+from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
+from support.models.tablet_model import Model, check_rows, model_schema, random_operation, write_batch
 
 from kudu_storage import Tablet
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -24,7 +24,7 @@ from kudu_storage.fs.file_system import check_file_system
 from kudu_storage.fs.roots import server_roots
 
 if TYPE_CHECKING:
-    from crash_counts import Counts
+    from support.plugins.crash_counts import Counts
 
 OPTIONS: dict[str, Any] = {"segment_size": "16KiB", "compression": "none", "rowset_size": 1500, "maintenance": "manual"}
 Rows = list[tuple[Any, ...]]

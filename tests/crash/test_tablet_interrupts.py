@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pyarrow
 import pytest
-from interrupts import interrupted, line_count, with_call_within
+from support.interrupts import interrupted, line_count, with_call_within
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet

@@ -7,8 +7,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-import oracle
-from crash_disk import scratch_root
+from support.files.crash_disk import scratch_root
+from support.real_kudu import oracle
 
 from differential.comparison import comparing
 

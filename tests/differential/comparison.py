@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import oracle
+from support.real_kudu import oracle
 
 from differential.generator import Generator
 from differential.known import KNOWN

@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import oracle
 import pyarrow
-from scan_calls import Caller, calling
-from scanned_table import AT_SNAPSHOT, DELETED, ORDERED, new_scan
+from support.real_kudu import oracle
+from support.servers.scan_calls import Caller, calling
+from support.tablet.scanned_table import AT_SNAPSHOT, DELETED, ORDERED, new_scan
 
 import kudu_storage.client as kudu
 from differential.values import Fields

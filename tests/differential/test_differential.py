@@ -5,9 +5,9 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-import oracle
 import pytest
-from effort import tries
+from support.effort import tries
+from support.real_kudu import oracle
 
 from differential.comparison import Comparison, comparing
 from differential.known import KNOWN

@@ -9,11 +9,11 @@ import random
 import struct
 from contextlib import suppress
 
-import cfiles
 import pytest
-from blocks import one_column
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.files import cfiles
+from support.files.blocks import one_column
 
 from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader

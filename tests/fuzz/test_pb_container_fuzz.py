@@ -12,8 +12,8 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from containers import CMETA, SUPERBLOCK, container, old_container, one_file, split
-from effort import bits_of
+from support.effort import bits_of
+from support.files.containers import CMETA, SUPERBLOCK, container, old_container, one_file, split
 
 from kudu_storage.errors import CorruptionError, KuduStorageError, Truncated
 from kudu_storage.fs import consensus_metadata, superblock

@@ -13,9 +13,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-import cfiles
 import pytest
-from effort import tries
+from support.effort import tries
+from support.files import cfiles
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet

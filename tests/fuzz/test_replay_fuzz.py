@@ -6,8 +6,8 @@ import random
 from pathlib import Path
 
 import pytest
-from effort import some, tries
-from truth import GOLDEN, copy_replica, json_rows, truth_rows
+from support.effort import some, tries
+from support.files.truth import GOLDEN, copy_replica, json_rows, truth_rows
 
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.replay import Replay, replay

@@ -10,8 +10,8 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-import stopped
-from effort import tries
+from support.effort import tries
+from support.files import stopped
 
 from kudu_storage.errors import CorruptionError, InternalError, KuduStorageError
 from kudu_storage.fs.block_references import live_references

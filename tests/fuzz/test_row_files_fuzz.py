@@ -13,10 +13,10 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from blocks import ALL_TYPES, SAMPLE_ROW, column, rows_of
-from effort import tries
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
+from support.files.blocks import ALL_TYPES, SAMPLE_ROW, column, rows_of
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.text import csv as csv_of

@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from authority import Authority
-from effort import some, tries
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import some, tries
+from support.rpc.authority import Authority
 
 from kudu_storage.errors import BadFrame, InvalidArgument, RpcError
 from kudu_storage.protos import message_class

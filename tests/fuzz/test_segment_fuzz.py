@@ -13,9 +13,9 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from effort import bits_of
-from segments import CODEC_FOLDERS, memory_file, scan_fd, shortened
-from support import wal_format as spec
+from support.effort import bits_of
+from support.wal import wal_format as spec
+from support.wal.segments import CODEC_FOLDERS, memory_file, scan_fd, shortened
 
 from kudu_storage._native.wal.entry import EntryTally, parse_batch
 from kudu_storage._native.wal.segment import SegmentScanner

@@ -8,7 +8,7 @@ import random
 from collections import Counter
 
 import pytest
-from secured import DAY, SERVICE, authority, introduced, opened, running_realm, showing, token
+from support.servers.secured import DAY, SERVICE, authority, introduced, opened, running_realm, showing, token
 
 from kudu_servers.security.certificates import identity_in
 from kudu_storage.errors import AuthenticationRefused, BadFormat, RpcError

@@ -19,9 +19,9 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from crash_disk import scratch_root
-from effort import EFFORT, FULL, tries
-from tablet_files import OPTIONS, SCHEMAS, Files, Rows, Sound, bits, make
+from support.effort import EFFORT, FULL, tries
+from support.files.crash_disk import scratch_root
+from support.files.tablet_files import OPTIONS, SCHEMAS, Files, Rows, Sound, bits, make
 
 from kudu_storage import Tablet
 from kudu_storage.cli.main import root as command

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from copies import QUICK, filled, new_target, serving
 from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.files.copies import QUICK, filled, new_target, serving
 
 from kudu_servers.tablet_copy import CopyOptions, copy_tablet
 from kudu_servers.tablet_copy.wire import SERVICE, Chunk, check_piece, decode_piece, encode_piece

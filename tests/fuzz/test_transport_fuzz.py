@@ -8,10 +8,10 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
-from consensus_wire import CHANGE_CONFIG, NO_OP, TABLET, WRITE, batch, config_record, request
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from transport_nodes import FakeAdmin
+from support.rpc.consensus_wire import CHANGE_CONFIG, NO_OP, TABLET, WRITE, batch, config_record, request
+from support.rpc.transport_nodes import FakeAdmin
 
 from consensus.raft.messages import UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import UpdateError, VoteDenial

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from blocks import ALL_TYPES, SAMPLE_ROW, rows_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.files.blocks import ALL_TYPES, SAMPLE_ROW, rows_of
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock

@@ -3,9 +3,9 @@ from __future__ import annotations
 
 import random
 
-from tablet_group import SERVICE, group
-from waiting import in_loop
-from write_requests import NUMBERED, request_id, write_request
+from support.replicas.tablet_group import SERVICE, group
+from support.tablet.write_requests import NUMBERED, request_id, write_request
+from support.waiting import in_loop
 
 from consensus.transport.codes import AppStatus
 from kudu_storage.errors import RequestRefused

@@ -9,8 +9,8 @@ import struct
 from pathlib import Path
 from typing import Any
 
-import cfiles
 import pytest
+from support.files import cfiles
 
 from kudu_storage._native.cfile.block_sink import BlockSink
 from kudu_storage._native.cfile.cursor import ColumnCursor

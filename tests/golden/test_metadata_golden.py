@@ -8,8 +8,8 @@ from typing import get_args
 
 import pytest
 from click.testing import CliRunner
-from containers import CMETA, METADATA, REPLAY, SUPERBLOCK, metadata_files
-from fixtures import fixtures_root
+from support.files.containers import CMETA, METADATA, REPLAY, SUPERBLOCK, metadata_files
+from support.fixtures import fixtures_root
 
 from kudu_storage.cli.pbc import pbc
 from kudu_storage.errors import BadChecksum, ForeignFile, KuduStorageError, NewerVersion, Truncated

@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from fixtures import fixtures_root
+from support.fixtures import fixtures_root
 
 SHARED = fixtures_root()
 CHECKS = sorted(path for pattern in ("*/api_check.py", "*/stored/stored_check.py")

@@ -5,7 +5,7 @@ import itertools
 import json
 
 import pytest
-from truth import (
+from support.files.truth import (
     GOLDEN,
     Replica,
     comparable,

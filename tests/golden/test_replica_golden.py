@@ -5,7 +5,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-import stopped
+from support.files import stopped
 
 from kudu_storage._native.columns.row_checksum import checksum
 from kudu_storage._native.rows.layout import RowLayout

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fixtures import fixtures_root
-from segments import COUNTS, GOLDEN, golden
+from support.fixtures import fixtures_root
+from support.wal.segments import COUNTS, GOLDEN, golden
 
 from kudu_storage._native.wal.entry import EntryTally
 from kudu_storage.common.opid import OpId

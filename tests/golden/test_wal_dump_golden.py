@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fixtures import fixtures_root
+from support.fixtures import fixtures_root
 
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.wal.tools.dump import dump_segment

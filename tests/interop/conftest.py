@@ -4,8 +4,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-import oracle
 import pytest
+from support.real_kudu import oracle
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -5,7 +5,7 @@ import re
 from xml.etree import ElementTree
 
 import click
-from commands import refusal
+from support.commands import refusal
 
 from kudu_storage.cli.left_out import LEFT_OUT
 from kudu_storage.cli.main import root

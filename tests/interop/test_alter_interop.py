@@ -4,11 +4,11 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
-import altering_model
-import oracle
 import pytest
-from altering_model import AlteringModel
-from taking_turns import running
+from support.models import altering_model
+from support.models.altering_model import AlteringModel
+from support.real_kudu import oracle
+from support.taking_turns import running
 
 from kudu_storage import Tablet
 from kudu_storage.replay import replay

@@ -6,11 +6,11 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-import oracle
 import pytest
-from block_store import content
 from click.testing import CliRunner, Result
-from fixtures import fixtures_root
+from support.files.block_store import content
+from support.fixtures import fixtures_root
+from support.real_kudu import oracle
 
 from kudu_storage.cli.flags import to_gnu_spelling
 from kudu_storage.cli.fs import fs

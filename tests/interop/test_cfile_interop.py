@@ -8,10 +8,10 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
-import cfiles
-import oracle
 import pytest
-from blocks import column
+from support.files import cfiles
+from support.files.blocks import column
+from support.real_kudu import oracle
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.cfile.block_sink import BlockSink

@@ -13,8 +13,8 @@ from typing import Any
 
 import pyarrow
 import pytest
-from mirror import Mirror
-from oracle import MiniCluster, Server, require_kudu, wait_for
+from support.models.mirror import Mirror
+from support.real_kudu.oracle import MiniCluster, Server, require_kudu, wait_for
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table

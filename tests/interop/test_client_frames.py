@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from oracle import KuduBinaries, MiniCluster
+from support.real_kudu.oracle import KuduBinaries, MiniCluster
 
 import kudu_storage.client as kudu
 from kudu_storage.client import aio, arrow_writes

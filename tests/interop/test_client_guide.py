@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from oracle import KuduBinaries, MiniCluster
+from support.real_kudu.oracle import KuduBinaries, MiniCluster
 
 RUNNER = Path(__file__).resolve().parents[1] / "unit/docs/test_docs_samples.py"
 

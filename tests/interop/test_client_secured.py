@@ -5,7 +5,7 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from oracle import KuduBinaries, MiniCluster, wait_for
+from support.real_kudu.oracle import KuduBinaries, MiniCluster, wait_for
 
 import kudu_storage.client as kudu
 

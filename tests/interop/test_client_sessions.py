@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from oracle import KuduBinaries, MiniCluster, wait_for
+from support.real_kudu.oracle import KuduBinaries, MiniCluster, wait_for
 
 import kudu_storage.client as kudu
 from kudu_storage.client.client import Partitioning

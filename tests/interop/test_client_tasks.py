@@ -5,7 +5,7 @@ import asyncio
 from collections.abc import Iterator
 
 import pytest
-from oracle import KuduBinaries, MiniCluster
+from support.real_kudu.oracle import KuduBinaries, MiniCluster
 
 import kudu_storage.client as kudu
 from kudu_storage.client import aio

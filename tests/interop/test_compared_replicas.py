@@ -3,7 +3,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import oracle
+from support.real_kudu import oracle
 
 from kudu_storage.replay.comparison import compare_replicas
 

@@ -6,9 +6,9 @@ import re
 import shutil
 from pathlib import Path
 
-import oracle
 from click.testing import CliRunner
-from taking_turns import ours, people, running, theirs, write_some
+from support.real_kudu import oracle
+from support.taking_turns import ours, people, running, theirs, write_some
 
 from kudu_storage import Tablet
 from kudu_storage.cli.fs import fs

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fixtures import fixtures_root
+from support.fixtures import fixtures_root
 
 from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.columns.block import ColumnBlock

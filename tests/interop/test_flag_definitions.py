@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import NamedTuple
 from xml.etree import ElementTree
 
-import oracle
 import pytest
-from flagged_servers import LOCAL, operating
-from waiting import WAIT_S, in_loop
+from support.real_kudu import oracle
+from support.servers.flagged_servers import LOCAL, operating
+from support.waiting import WAIT_S, in_loop
 
 from kudu_servers.base.flags import Flag
 from kudu_servers.master import Master

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import truth
-from fixtures import fixtures_root
+from support.files import truth
+from support.fixtures import fixtures_root
 
 from kudu_storage.replay.log_replay import replay
 

@@ -6,9 +6,9 @@ import select
 import subprocess
 import sys
 
-import oracle
 import pytest
-from waiting import WAIT_S
+from support.real_kudu import oracle
+from support.waiting import WAIT_S
 
 pytestmark = pytest.mark.interop
 
@@ -42,8 +42,8 @@ def test_a_run_ends_with_the_process_that_asked_for_it(tmp_path):
     if oracle.FORK_SERVER._library is None:
         pytest.skip("the fork server cannot be built")
     os.mkfifo(tmp_path / "pipe")
-    script = "import fork_server, os; fork_server.ForkServer().run(['cat', 'pipe'], {'PATH': os.environ['PATH']}, None)"
-    environment = {**os.environ, "PYTHONPATH": os.path.dirname(oracle.__file__), "TMPDIR": str(tmp_path)}
+    script = "import os; from support.real_kudu import fork_server; fork_server.ForkServer().run(['cat', 'pipe'], {'PATH': os.environ['PATH']}, None)"
+    environment = {**os.environ, "PYTHONPATH": str(Path(oracle.__file__).parents[2]), "TMPDIR": str(tmp_path)}
     with subprocess.Popen([sys.executable, "-c", script], cwd=tmp_path, env=environment) as asker, \
             open(tmp_path / "pipe", "wb") as pipe:
         asker.kill()

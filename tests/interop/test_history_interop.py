@@ -6,9 +6,9 @@ import random
 import shutil
 from pathlib import Path
 
-import oracle
 import pytest
-from tablet_model import Model, check_rows, in_order, model_schema, random_operation, write_batch
+from support.models.tablet_model import Model, check_rows, in_order, model_schema, random_operation, write_batch
+from support.real_kudu import oracle
 
 from kudu_storage import Tablet
 from kudu_storage.fs.superblock import read_superblock

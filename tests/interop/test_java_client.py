@@ -4,7 +4,7 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from oracle import KuduBinaries, MiniCluster
+from support.real_kudu.oracle import KuduBinaries, MiniCluster
 
 
 def test_the_java_client_writes_scans_alters_and_goes_on_through_a_kill(kudu: KuduBinaries, tmp_path: Path) -> None:

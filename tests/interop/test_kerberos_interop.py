@@ -7,11 +7,11 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 
-import oracle
 import pytest
-from conversation import talk
-from master_answers import told_by
-from secured import SERVICE, Realm, running_realm
+from support.real_kudu import oracle
+from support.rpc.conversation import talk
+from support.servers.master_answers import told_by
+from support.servers.secured import SERVICE, Realm, running_realm
 
 import kudu_storage.client as kudu
 from kudu_servers.local.kdc import REALM

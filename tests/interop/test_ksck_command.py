@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import oracle
 import pytest
-from commands import Ended, run_ours
+from support.commands import Ended, run_ours
+from support.real_kudu import oracle
 
 # What changes from one moment to the next, and the words that each has for a server that is not there.
 VARYING = re.compile(r"(?<=finished in )\d+s|(?<=disk, )\S+(?= rows)|(?<=\()\S+(?= from disk)")

@@ -6,10 +6,10 @@ import re
 import struct
 from pathlib import Path
 
-import oracle
 import pytest
-from our_replica import Replica, rows_of
-from typed_entries import commit, replicate
+from support.real_kudu import oracle
+from support.replicas.our_replica import Replica, rows_of
+from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage.common.opid import OpId

@@ -8,10 +8,22 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
 
-import oracle
 import pytest
-from master_calls import COLUMNS, LOWER, SPLIT, UPPER, Fields, MasterCaller, hashed, named, random_range, rows, step
-from waiting import in_loop, until_answer
+from support.real_kudu import oracle
+from support.servers.master_calls import (
+    COLUMNS,
+    LOWER,
+    SPLIT,
+    UPPER,
+    Fields,
+    MasterCaller,
+    hashed,
+    named,
+    random_range,
+    rows,
+    step,
+)
+from support.waiting import in_loop, until_answer
 
 from kudu_servers.master import Master
 

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from oracle import (
+from support.ports import reserve_address
+from support.real_kudu.oracle import (
     KuduBinaries,
     MiniCluster,
     OurMaster,
@@ -21,7 +22,6 @@ from oracle import (
     wait_for,
     wait_healthy,
 )
-from ports import reserve_address
 
 from kudu_storage import client as kudu_client
 

@@ -8,11 +8,11 @@ import subprocess
 from pathlib import Path
 from typing import Any, get_args
 
-import oracle
 import pytest
 from click.testing import CliRunner, Result
-from containers import CMETA, SUPERBLOCK, container, old_container, one_file, split
-from fixtures import fixtures_root
+from support.files.containers import CMETA, SUPERBLOCK, container, old_container, one_file, split
+from support.fixtures import fixtures_root
+from support.real_kudu import oracle
 
 from kudu_storage.cli.local_replica import local_replica
 from kudu_storage.errors import KuduStorageError

@@ -7,7 +7,7 @@ import urllib.request
 from typing import NamedTuple
 
 import pytest
-from oracle import require_kudu, wait_for
+from support.real_kudu.oracle import require_kudu, wait_for
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

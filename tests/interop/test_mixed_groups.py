@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from oracle import KuduBinaries, MiniCluster, Server, wait_for
+from support.real_kudu.oracle import KuduBinaries, MiniCluster, Server, wait_for
 
 from consensus.raft.progress import Health
 from consensus.transport.addresses import split_address

@@ -3,8 +3,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from oracle import KuduBinaries, MiniCluster, Server, wait_for
-from ports import reserve_address
+from support.ports import reserve_address
+from support.real_kudu.oracle import KuduBinaries, MiniCluster, Server, wait_for
 
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 

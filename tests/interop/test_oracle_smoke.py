@@ -6,9 +6,9 @@ import os
 from pathlib import Path
 from typing import Any
 
-import oracle
 import pytest
-from fixtures import fixtures_root
+from support.fixtures import fixtures_root
+from support.real_kudu import oracle
 
 CASE = "s10_concurrent_writers"
 

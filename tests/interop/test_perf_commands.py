@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterator
 
 import pytest
-from commands import both, run_ours
-from oracle import KuduBinaries, MiniCluster
+from support.commands import both, run_ours
+from support.real_kudu.oracle import KuduBinaries, MiniCluster
 
 COLUMNS = [{"column_name": kind.lower(), "column_type": kind, "is_nullable": kind != "INT64"}
            for kind in ("INT64", "BOOL", "INT8", "INT32", "FLOAT", "DOUBLE", "STRING", "BINARY", "DATE",

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from generated_filters import COLUMNS, TYPES, Filter, as_expression, as_sql, random_filter, rows
-from oracle import MiniCluster, require_kudu
+from support.real_kudu.oracle import MiniCluster, require_kudu
+from support.tablet.generated_filters import COLUMNS, TYPES, Filter, as_expression, as_sql, random_filter, rows
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

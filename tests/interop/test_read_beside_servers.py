@@ -5,7 +5,7 @@ import threading
 import time
 from pathlib import Path
 
-import oracle
+from support.real_kudu import oracle
 
 from kudu_storage import Tablet
 from kudu_storage.errors import ViewOutdated

@@ -3,8 +3,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import oracle
-import stopped
+from support.files import stopped
+from support.real_kudu import oracle
 
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.layout import find_tablets

@@ -4,8 +4,8 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from oracle import KuduBinaries
-from segments import golden
+from support.real_kudu.oracle import KuduBinaries
+from support.wal.segments import golden
 
 from kudu_storage.wal.tools.repair import repair
 

@@ -6,8 +6,8 @@ import json
 import os
 from pathlib import Path
 
-import oracle
-from replica_group import Group
+from support.real_kudu import oracle
+from support.replicas.replica_group import Group
 
 
 def write(folder: Path) -> tuple[str, str]:

@@ -5,10 +5,10 @@ import subprocess
 from pathlib import Path
 
 import click
-import oracle
 import pytest
-import stopped
 from click.testing import CliRunner
+from support.files import stopped
+from support.real_kudu import oracle
 
 from kudu_storage.cli.fs import fs
 from kudu_storage.cli.local_replica import local_replica

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from commands import Ended, both, run_ours
-from oracle import KuduBinaries, MiniCluster
+from support.commands import Ended, both, run_ours
+from support.real_kudu.oracle import KuduBinaries, MiniCluster
 
 import kudu_storage.client as kudu
 from kudu_storage.cli.main import main

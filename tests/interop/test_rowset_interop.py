@@ -9,14 +9,14 @@ import time
 from pathlib import Path
 from typing import Any
 
-import delta_rows
-import delta_twin as twin
-import oracle
 import pytest
-from commands import succeeds
-from mini_tablet import DATA_UUID, TABLET_ID, MiniTablet, expected_rows, random_write
-from our_replica import Replica, rows_of
-from typed_entries import commit, replicate
+from support.commands import succeeds
+from support.models import delta_twin as twin
+from support.real_kudu import oracle
+from support.replicas.our_replica import Replica, rows_of
+from support.tablet import delta_rows
+from support.tablet.mini_tablet import DATA_UUID, TABLET_ID, MiniTablet, expected_rows, random_write
+from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage._native.base.disk import Disk

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import oracle
 import pytest
+from support.real_kudu import oracle
 
 from kudu_storage.errors import NoSuchMethod, RemoteError, RequestRefused
 from kudu_storage.protos import message_class

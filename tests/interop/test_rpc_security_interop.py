@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import oracle
 import pytest
-from authority import Authority, run_openssl
-from conversation import GENERIC, talk
-from master_answers import told_by
+from support.real_kudu import oracle
+from support.rpc.authority import Authority, run_openssl
+from support.rpc.conversation import GENERIC, talk
+from support.servers.master_answers import told_by
 
 from kudu_storage.errors import AuthenticationRefused, ServerNotTrusted, TlsRequired, TokenRefused
 from kudu_storage.protos import message_class

@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import oracle
 import pytest
-from effort import tries
-from scan_calls import Caller, calling, serving
-from scanned_table import (
+from support.effort import tries
+from support.real_kudu import oracle
+from support.servers.scan_calls import Caller, calling, serving
+from support.tablet.scanned_table import (
     AT_SNAPSHOT,
     DELETED,
     ORDERED,

@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import oracle
 import pytest
-from scanned_table import every_type, new_scan, record, write
+from support.real_kudu import oracle
+from support.tablet.scanned_table import every_type, new_scan, record, write
 
 import kudu_storage.client as client
 from kudu_storage import Tablet

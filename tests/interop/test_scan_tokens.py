@@ -5,7 +5,7 @@ import base64
 import re
 from pathlib import Path
 
-from oracle import KuduBinaries, MiniCluster
+from support.real_kudu.oracle import KuduBinaries, MiniCluster
 
 import kudu_storage.client as kudu
 

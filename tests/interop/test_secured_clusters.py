@@ -3,11 +3,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import oracle
 import pytest
-from conversation import talk
-from master_answers import told_by
-from secured import SERVICE, running_realm
+from support.real_kudu import oracle
+from support.rpc.conversation import talk
+from support.servers.master_answers import told_by
+from support.servers.secured import SERVICE, running_realm
 
 from kudu_storage.errors import RpcError
 from kudu_storage.rpc import Credentials

@@ -7,9 +7,9 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from commands import Ended, both, run_ours
-from oracle import KuduBinaries, MiniCluster, wait_for
-from ports import reserve_address
+from support.commands import Ended, both, run_ours
+from support.ports import reserve_address
+from support.real_kudu.oracle import KuduBinaries, MiniCluster, wait_for
 
 
 @pytest.fixture(scope="module")

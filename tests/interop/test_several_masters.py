@@ -5,9 +5,9 @@ import json
 from collections.abc import Iterator
 
 import pytest
-from commands import Ended, run_ours
-from oracle import KuduBinaries, Server, wait_for, wait_healthy
-from ports import reserve_address
+from support.commands import Ended, run_ours
+from support.ports import reserve_address
+from support.real_kudu.oracle import KuduBinaries, Server, wait_for, wait_healthy
 
 
 @pytest.fixture(scope="module")

@@ -4,9 +4,9 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 
-import oracle
 import pytest
-from commands import both, run_ours
+from support.commands import both, run_ours
+from support.real_kudu import oracle
 
 T1 = {
     "table_name": "t1",

@@ -5,8 +5,8 @@ import json
 from collections.abc import Iterator
 
 import pytest
-from commands import Ended, both, run_ours
-from oracle import KuduBinaries, MiniCluster, wait_for
+from support.commands import Ended, both, run_ours
+from support.real_kudu.oracle import KuduBinaries, MiniCluster, wait_for
 
 TABLE = {"schema": {"columns": [{"column_name": "id", "column_type": "INT64"}], "key_column_names": ["id"]}}
 

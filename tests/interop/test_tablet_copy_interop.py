@@ -7,10 +7,10 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-import oracle
 import pytest
-from copies import copy_until, cutting
-from taking_turns import ours, people, running, theirs, write_some
+from support.files.copies import copy_until, cutting
+from support.real_kudu import oracle
+from support.taking_turns import ours, people, running, theirs, write_some
 
 from consensus.transport import Endpoint
 from kudu_servers.tablet_copy import (

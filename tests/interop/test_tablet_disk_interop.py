@@ -8,10 +8,10 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-import oracle
 import pytest
-from tablet_model import Model, check_rows, model_schema, random_operation, write_batch
-from taking_turns import ours, people, running, theirs, write_some
+from support.models.tablet_model import Model, check_rows, model_schema, random_operation, write_batch
+from support.real_kudu import oracle
+from support.taking_turns import ours, people, running, theirs, write_some
 
 from kudu_storage import Tablet
 

@@ -5,10 +5,10 @@ import random
 import shutil
 from pathlib import Path
 
-import oracle
 import pytest
-from tablet_model import Model, model_schema, random_operation, write_batch
-from taking_turns import ours, people, running, theirs, write_some
+from support.models.tablet_model import Model, model_schema, random_operation, write_batch
+from support.real_kudu import oracle
+from support.taking_turns import ours, people, running, theirs, write_some
 
 from kudu_storage import Tablet
 from kudu_storage.errors import DirectoryLocked

@@ -7,11 +7,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import oracle
 import pytest
-from consensus_wire import TABLET, WRITE, batch
-from memory_replica import MemoryReplica
-from transport_nodes import FakeAdmin, Node, group
+from support.real_kudu import oracle
+from support.replicas.memory_replica import MemoryReplica
+from support.rpc.consensus_wire import TABLET, WRITE, batch
+from support.rpc.transport_nodes import FakeAdmin, Node, group
 
 from consensus.raft.effects import Role
 from consensus.raft.inputs import SendFailed, SendFailure, Transfer

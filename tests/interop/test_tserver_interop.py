@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-import oracle
 import pytest
-from oracle import wait_for
+from support.real_kudu import oracle
+from support.real_kudu.oracle import wait_for
 
 from kudu_servers.tserver.server import TabletServer
 from kudu_storage._native.testing.recording_disk import RecordingDisk

@@ -7,10 +7,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import oracle
 import pytest
-from random_log import random_log
-from support import wal_format as spec
+from support.real_kudu import oracle
+from support.wal import wal_format as spec
+from support.wal.random_log import random_log
 
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import message_class

@@ -7,11 +7,20 @@ import secrets
 import struct
 from dataclasses import replace
 
-import oracle
 import pytest
-from tablet_group import SERVICE
-from waiting import Seldom, in_loop, until_answer
-from write_requests import INT64, NUMBERED, STRING, fill_config, inserts, request_id, wider, write_request
+from support.real_kudu import oracle
+from support.replicas.tablet_group import SERVICE
+from support.tablet.write_requests import (
+    INT64,
+    NUMBERED,
+    STRING,
+    fill_config,
+    inserts,
+    request_id,
+    wider,
+    write_request,
+)
+from support.waiting import Seldom, in_loop, until_answer
 
 from consensus.transport.addresses import split_address
 from kudu_storage.errors import RemoteError, ServerTooBusy

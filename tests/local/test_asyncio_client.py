@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pyarrow
 import pytest
-from waiting import in_loop
+from support.waiting import in_loop
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

@@ -13,10 +13,10 @@ from types import SimpleNamespace
 
 import pyarrow.parquet
 import pytest
-from both_engines import ENGINES, new_cluster
-from commands import refusal, succeeds
-from oracle import wait_for
-from table_histories import all_types, altered, contents, counted, hashed_ranges, ranges, rows_of, write
+from support.commands import refusal, succeeds
+from support.models.table_histories import all_types, altered, contents, counted, hashed_ranges, ranges, rows_of, write
+from support.real_kudu.oracle import wait_for
+from support.servers.both_engines import ENGINES, new_cluster
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table

@@ -8,9 +8,9 @@ import os
 import threading
 
 import pytest
-from mirror import Mirror, kinds
-from oracle import wait_for
-from waiting import WAIT_S, in_loop
+from support.models.mirror import Mirror, kinds
+from support.real_kudu.oracle import wait_for
+from support.waiting import WAIT_S, in_loop
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

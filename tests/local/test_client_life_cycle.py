@@ -16,8 +16,8 @@ from typing import Any
 from unittest import mock
 
 import pytest
-from interrupts import interrupted, line_count
-from oracle import wait_for
+from support.interrupts import interrupted, line_count
+from support.real_kudu.oracle import wait_for
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

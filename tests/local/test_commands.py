@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from oracle import wait_for
+from support.real_kudu.oracle import wait_for
 
 from kudu_servers.local import LocalCluster
 from kudu_storage.cli.main import main

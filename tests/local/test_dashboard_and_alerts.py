@@ -11,9 +11,9 @@ from pathlib import Path
 from urllib.parse import urlencode, urlsplit
 
 import pytest
-from commands import succeeds
-from oracle import cache_dir, wait_for
-from ports import reserve_port
+from support.commands import succeeds
+from support.ports import reserve_port
+from support.real_kudu.oracle import cache_dir, wait_for
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table

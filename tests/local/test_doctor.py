@@ -6,8 +6,8 @@ import re
 import shlex
 
 import pytest
-from commands import run_ours, succeeds
-from oracle import require_kudu, wait_for
+from support.commands import run_ours, succeeds
+from support.real_kudu.oracle import require_kudu, wait_for
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table

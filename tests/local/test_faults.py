@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from oracle import require_kudu, wait_for
+from support.real_kudu.oracle import require_kudu, wait_for
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.fixtures import table_maker

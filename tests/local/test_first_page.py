@@ -11,10 +11,10 @@ from functools import partial
 from types import SimpleNamespace
 
 import pytest
-from commands import run_ours
-from oracle import MiniCluster, require_kudu, wait_for
-from ports import reserve_port
-from web_pages import MARKUP, MARKUP_SHOWN, Document
+from support.commands import run_ours
+from support.ports import reserve_port
+from support.real_kudu.oracle import MiniCluster, require_kudu, wait_for
+from support.servers.web_pages import MARKUP, MARKUP_SHOWN, Document
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

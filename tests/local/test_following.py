@@ -11,10 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partialmethod
 
 import pytest
-from both_engines import new_cluster
-from commands import refusal
-from oracle import wait_for
-from table_histories import all_types, altered, contents, counted, hashed_ranges, rows_of, write
+from support.commands import refusal
+from support.models.table_histories import all_types, altered, contents, counted, hashed_ranges, rows_of, write
+from support.real_kudu.oracle import wait_for
+from support.servers.both_engines import new_cluster
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table

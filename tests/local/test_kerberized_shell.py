@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from secured import kerberos_home
+from support.servers.secured import kerberos_home
 
 from kudu_servers.local.kdc import MiniKdc
 from kudu_storage.client import connect

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 import pytest
-from commands import run_ours
-from oracle import wait_for
+from support.commands import run_ours
+from support.real_kudu.oracle import wait_for
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

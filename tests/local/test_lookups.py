@@ -11,10 +11,10 @@ from typing import Any
 
 import pyarrow
 import pytest
-from both_engines import ENGINES, new_cluster
-from oracle import wait_for
-from scanned_table import every_type, key_of, record
-from waiting import in_loop, until
+from support.real_kudu.oracle import wait_for
+from support.servers.both_engines import ENGINES, new_cluster
+from support.tablet.scanned_table import every_type, key_of, record
+from support.waiting import in_loop, until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

@@ -9,9 +9,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from commands import refusal, run_ours, succeeds
-from oracle import REAL_FLAGS, SERVER_FLAGS, OurMaster, Server, require_kudu, wait_for
-from ports import reserve_address
+from support.commands import refusal, run_ours, succeeds
+from support.ports import reserve_address
+from support.real_kudu.oracle import REAL_FLAGS, SERVER_FLAGS, OurMaster, Server, require_kudu, wait_for
 
 FLAGS = ["--raft_heartbeat_interval_ms=100", "--leader_failure_max_missed_heartbeat_periods=20"]
 

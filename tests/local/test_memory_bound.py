@@ -9,7 +9,7 @@ from urllib.request import urlopen
 
 import pyarrow as pa
 import pytest
-from oracle import wait_for
+from support.real_kudu.oracle import wait_for
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

@@ -6,9 +6,9 @@ import subprocess
 import sys
 
 import pytest
-from oracle import wait_for
-from ports import reserve_address
-from steady_writer import SteadyWriter
+from support.ports import reserve_address
+from support.real_kudu.oracle import wait_for
+from support.servers.steady_writer import SteadyWriter
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table

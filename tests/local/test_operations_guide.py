@@ -15,11 +15,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from both_engines import ENGINES, create_events, new_cluster, wait_for_ksck
-from commands import Ended, run_ours, succeeds
-from oracle import wait_for
-from ports import reserve_address
-from steady_writer import SteadyWriter
+from support.commands import Ended, run_ours, succeeds
+from support.ports import reserve_address
+from support.real_kudu.oracle import wait_for
+from support.servers.both_engines import ENGINES, create_events, new_cluster, wait_for_ksck
+from support.servers.steady_writer import SteadyWriter
 
 from kudu_servers.local.engines import find_engine
 

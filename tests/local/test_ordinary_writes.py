@@ -9,8 +9,8 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from commands import Ended, run_ours
-from oracle import require_kudu
+from support.commands import Ended, run_ours
+from support.real_kudu.oracle import require_kudu
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

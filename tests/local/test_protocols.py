@@ -10,7 +10,7 @@ from typing import Any
 
 import pyarrow
 import pytest
-from oracle import wait_for
+from support.real_kudu.oracle import wait_for
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

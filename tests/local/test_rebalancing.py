@@ -9,9 +9,9 @@ import sys
 from collections import Counter
 
 import pytest
-from commands import refusal, run_ours, succeeds
-from oracle import require_kudu, wait_for
-from steady_writer import SteadyWriter
+from support.commands import refusal, run_ours, succeeds
+from support.real_kudu.oracle import require_kudu, wait_for
+from support.servers.steady_writer import SteadyWriter
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from oracle import require_kudu
+from support.real_kudu.oracle import require_kudu
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

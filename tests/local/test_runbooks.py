@@ -18,11 +18,11 @@ import shutil
 import subprocess
 
 import pytest
-from both_engines import ENGINES, create_events, new_cluster, wait_for_ksck, write_events
-from commands import refusal, run_ours, succeeds
-from oracle import REAL_FLAGS, SERVER_FLAGS, require_kudu, wait_for
-from ports import reserve_port
-from steady_writer import SteadyWriter
+from support.commands import refusal, run_ours, succeeds
+from support.ports import reserve_port
+from support.real_kudu.oracle import REAL_FLAGS, SERVER_FLAGS, require_kudu, wait_for
+from support.servers.both_engines import ENGINES, create_events, new_cluster, wait_for_ksck, write_events
+from support.servers.steady_writer import SteadyWriter
 
 from kudu_servers.local.layout import LocalServer
 

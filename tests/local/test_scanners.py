@@ -12,8 +12,8 @@ from itertools import islice
 from typing import Any
 
 import pytest
-from oracle import wait_for
-from waiting import WAIT_S, in_loop, until
+from support.real_kudu.oracle import wait_for
+from support.waiting import WAIT_S, in_loop, until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

@@ -2,9 +2,9 @@
 from __future__ import annotations
 
 import pytest
-from commands import refusal, run_ours, succeeds
-from oracle import require_kudu, wait_for
-from secured import SERVICE, running_realm
+from support.commands import refusal, run_ours, succeeds
+from support.real_kudu.oracle import require_kudu, wait_for
+from support.servers.secured import SERVICE, running_realm
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table

@@ -6,8 +6,8 @@ import shlex
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from commands import refusal, run_ours, succeeds
-from oracle import require_kudu, wait_for
+from support.commands import refusal, run_ours, succeeds
+from support.real_kudu.oracle import require_kudu, wait_for
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table

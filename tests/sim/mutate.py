@@ -1,6 +1,6 @@
 """Breaks the code on purpose, one rule at a time, and shows that a transcript, a test or a seed catches the bug.
 
-    python -m sim.mutate [--markdown FILE] [RULE...]        with tests/, tests/support/ and the root on the path
+    python -m sim.mutate [--markdown FILE] [RULE...]        with tests/ and the root on the path
 
 Each mutation (mutations.py) replaces text in one file of a copy of the packages, and a native module is rebuilt there.
 raft-mutations.md is this script's output.
@@ -99,7 +99,7 @@ def _build(mutation: Mutation, into: Path) -> None:
 
 
 def _run(into: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    path = os.pathsep.join(map(str, (into, ROOT / "tests", ROOT / "tests/support", BUILT)))
+    path = os.pathsep.join(map(str, (into, ROOT / "tests", ROOT / "tests", BUILT)))
     try:
         return subprocess.run([sys.executable, "-B", *arguments], env={**os.environ, "PYTHONPATH": path}, cwd=into,
                               capture_output=True, text=True, timeout=TIMEOUT_S)
@@ -189,7 +189,7 @@ def _row(verdict: Verdict) -> str:
 
 HEAD = """# Deliberate bugs, and what catches them
 
-Output of `python -m sim.mutate --markdown tests/sim/raft-mutations.md` (with `tests/`, `tests/support/` and the root
+Output of `python -m sim.mutate --markdown tests/sim/raft-mutations.md` (with `tests/` and the root
 on the path). Each mutation replaces text in one file of a copy of the packages, and a native module is rebuilt there.
 {missed} of {count} are missed. The third column has the line of a transcript in `tests/scenarios`, or the test, that
 catches the bug. The fourth has the first seed that catches it unaided, among {core} seeds of the core's simulator or

@@ -1,4 +1,4 @@
-"""Runs seeds of the simulators. Needs tests/ and tests/support/ on the path.
+"""Runs seeds of the simulators. Needs tests/ on the path.
 
     python -m sim.run --seeds 0:5000            on all processors; --stack: the whole replica
     python -m sim.run --soak                    from a seed that nobody has seen yet, until stopped

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, Final
 
-from crash_disk import scratch_root
+from support.files.crash_disk import scratch_root
 
 from consensus.raft.configuration import Change, ChangeType, MemberType, voters
 from consensus.raft.messages import RunElection

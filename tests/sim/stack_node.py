@@ -14,8 +14,8 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
-from crash_disk import CrashedFolder, Fate
-from virtual_time import VirtualLoop
+from support.files.crash_disk import CrashedFolder, Fate
+from support.virtual_time import VirtualLoop
 
 from consensus import RaftReplica, StateMachine
 from consensus.member.clock import LoopClock

@@ -10,7 +10,7 @@ from itertools import count
 from random import Random
 
 import pytest
-from effort import tries
+from support.effort import tries
 
 from consensus.raft.effects import Role
 from consensus.raft.inputs import LeaderLost, Tick

@@ -16,9 +16,9 @@ from random import Random
 from typing import Any
 
 import pytest
-from consensus_wire import TABLET
-from effort import tries
-from fake_ports import FakeMachine, FakeOwner
+from support.effort import tries
+from support.rpc.consensus_wire import TABLET
+from support.tablet.fake_ports import FakeMachine, FakeOwner
 
 from consensus.member.driver import Driver
 from consensus.member.log_marks import LogMarks

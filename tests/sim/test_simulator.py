@@ -2,14 +2,14 @@
 from __future__ import annotations
 
 import pytest
-from effort import EFFORT, tries
+from support.effort import EFFORT, tries
 
 from sim.fleet import Job, run_seeds, total
 from sim.history import History
 from sim.tablets import TabletWorld
 from sim.world import FAULTS, World
 
-# More by hand: `python -m sim.run --seeds 0:5000`, with tests/ and tests/support/ on the path, or --soak.
+# More by hand: `python -m sim.run --seeds 0:5000`, with tests/ on the path, or --soak.
 SEED_COUNT = tries(500 if EFFORT > 1 else 200)
 
 

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from effort import tries
+from support.effort import tries
 
 from sim.fleet import Job, total
 from sim.stack import FAULTS, StackWorld
 from sim.world import Violation
 
-# More by hand: `python -m sim.run --stack --seeds 0:300`, with tests/ and tests/support/ on the path, or --soak.
+# More by hand: `python -m sim.run --stack --seeds 0:300`, with tests/ on the path, or --soak.
 SEED_COUNT = tries(30)
 
 

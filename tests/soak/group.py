@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from replica_process import RemoteError, ReplicaProcess, free_addresses
+from support.replicas.replica_process import RemoteError, ReplicaProcess, free_addresses
 
 from soak.cables import Cables
 

@@ -18,7 +18,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from replica_process import answer_lines
+from support.replicas.replica_process import answer_lines
 
 from consensus import RaftReplica, StateMachine
 from consensus.raft.configuration import Config

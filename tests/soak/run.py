@@ -1,5 +1,5 @@
-"""Three replicas as processes, clients that write all the time, and one fault after the other. Needs tests/ and
-tests/support/ on the path.
+"""Three replicas as processes, clients that write all the time, and one fault after the other.
+Needs tests/ on the path.
 
     python -m soak.run --faults 500 [--seed N] [--dir DIR] [--writers 2] [--niceness 19]
     python -m soak.run --hours 8

@@ -6,8 +6,8 @@ from __future__ import annotations
 import ctypes
 import gc
 
-import cfiles
-from blocks import one_column
+from support.files import cfiles
+from support.files.blocks import one_column
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.scans.rowset import KeyFinder

@@ -5,8 +5,8 @@ import io
 import sys
 from dataclasses import dataclass
 
-import oracle
 import pytest
+from support.real_kudu import oracle
 
 from kudu_storage.cli.main import main
 

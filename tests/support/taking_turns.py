@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import oracle
+from support.real_kudu import oracle
 
 import kudu_storage.client as kudu_client
 from kudu_storage import Tablet

@@ -66,7 +66,7 @@ def tracked_files() -> list[Path]:
 
 def test_nothing_generated_is_tracked() -> None:
     built = [p for p in tracked_files() if p.suffix in {".c", ".so", ".binpb", ".pyc"}]
-    handwritten = [ROOT / directory for directory in ("bench/c", "tests/support", "tests/sim/cluster/kernel")]
+    handwritten = [ROOT / directory for directory in ("bench/c", "tests", "tests/sim/cluster/kernel")]
     assert not [p for p in built if p.suffix != ".c" or p.parent not in handwritten]
 
 

@@ -14,10 +14,10 @@ import tarfile
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from both_engines import new_cluster
-from table_histories import HISTORIES, contents
+from support.models.table_histories import HISTORIES, contents
+from support.servers.both_engines import new_cluster
 
 from kudu_storage.backup import backup_table, restore_table
 from kudu_storage.errors import KuduStorageError

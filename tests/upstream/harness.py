@@ -5,8 +5,8 @@ import os
 import sys
 from pathlib import Path
 
-from oracle import HOW_TO_GET, find_kudu
-from secured import kerberos_home
+from support.real_kudu.oracle import HOW_TO_GET, find_kudu
+from support.servers.secured import kerberos_home
 
 import kudu_storage
 

@@ -22,11 +22,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-sys.path[:0] = [str(HERE.parent / "support")]
+sys.path[:0] = [str(HERE.parent)]
 
 from harness import sources, write_kudu_tool  # noqa: E402
-from maven import class_path  # noqa: E402
-from oracle import VERSION  # noqa: E402
+from support.real_kudu.maven import class_path  # noqa: E402
+from support.real_kudu.oracle import VERSION  # noqa: E402
 
 JARS = (f"org.apache.kudu:kudu-client:{VERSION}", f"org.apache.kudu:kudu-test-utils:{VERSION}", "junit:junit:4.13.2",
         "org.hamcrest:hamcrest:3.0", "com.google.guava:guava:33.3.1-jre", "org.apache.logging.log4j:log4j-core:2.24.3",

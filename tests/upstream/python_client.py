@@ -20,7 +20,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-sys.path[:0] = [str(ROOT / "tests/support")]
+sys.path[:0] = [str(ROOT / "tests")]
 
 from faults import with_faults  # noqa: E402
 from harness import sources, write_kudu_tool  # noqa: E402

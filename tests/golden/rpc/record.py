@@ -1,6 +1,6 @@
 """Record what the real `kudu` tool and real servers say to each other: one JSON file of frames for each command.
 
-    PYTHONPATH=tests/support python tests/golden/rpc/record.py OUT_DIR
+    PYTHONPATH=tests python tests/golden/rpc/record.py OUT_DIR
 
 A relay stands between the tool and the server. Encryption is off on both sides, so that the bytes can be read.
 """
@@ -14,7 +14,7 @@ import tempfile
 import threading
 from pathlib import Path
 
-import oracle
+from support.real_kudu import oracle
 
 PLAIN = ["--rpc_encryption=disabled", "--rpc_authentication=disabled"]
 

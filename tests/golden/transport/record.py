@@ -1,6 +1,6 @@
 """Record what real tablet servers say to each other about a replicated tablet: calls of ConsensusService, as JSON.
 
-    PYTHONPATH=tests/support:. python tests/golden/transport/record.py OUT_DIR
+    PYTHONPATH=tests:. python tests/golden/transport/record.py OUT_DIR
 
 A relay stands before each of three tablet servers, whose address is what the server advertises. Encryption is off, so
 that the bytes can be read. Writes, a change of leader and a change of configuration; heartbeats are left out but for a
@@ -19,7 +19,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
-import oracle
+from support.real_kudu import oracle
 
 from kudu_storage.protos import message_class
 from kudu_storage.rpc.core.framing import FrameReader, parse_request, parse_response

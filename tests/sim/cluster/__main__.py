@@ -1,4 +1,4 @@
-"""Simulates clusters from seeds. Run it with tests/ and tests/support/ on PYTHONPATH."""
+"""Simulates clusters from seeds. Run it with tests/ on PYTHONPATH."""
 from __future__ import annotations
 
 import itertools

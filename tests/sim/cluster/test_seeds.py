@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
-from effort import tries
+from support.effort import tries
 
 from sim.cluster import line_coverage
 from sim.cluster.generator import draw_plan

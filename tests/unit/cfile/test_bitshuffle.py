@@ -5,11 +5,11 @@ import random
 import struct
 from collections.abc import Iterator
 
-import cfiles
 import lz4.block
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.files import cfiles
 
 from kudu_storage._native.cfile import bitshuffle
 from kudu_storage.errors import BadFormat

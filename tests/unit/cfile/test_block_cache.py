@@ -3,9 +3,9 @@ from __future__ import annotations
 
 import threading
 
-import cfiles
 import pytest
-from blocks import one_column
+from support.files import cfiles
+from support.files.blocks import one_column
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.cfile.cursor import ColumnCursor

@@ -3,10 +3,10 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-import cfiles
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.files import cfiles
 
 from kudu_storage._native.cfile import binary_block, bloom, rle
 from kudu_storage.errors import BadFormat

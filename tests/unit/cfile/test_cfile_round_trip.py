@@ -8,11 +8,11 @@ import os
 import random
 from typing import Any
 
-import cfiles
 import pytest
-from blocks import cells, column, one_column
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.files import cfiles
+from support.files.blocks import cells, column, one_column
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.cfile.block_sink import BlockSink

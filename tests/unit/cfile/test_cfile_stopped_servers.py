@@ -5,8 +5,8 @@ import functools
 from pathlib import Path
 from typing import Any
 
-import cfiles
 import pytest
+from support.files import cfiles
 
 from kudu_storage._native.cfile.block_sink import BlockSink
 from kudu_storage._native.cfile.cursor import ColumnCursor

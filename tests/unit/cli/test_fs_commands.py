@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from block_store import content
 from click.testing import CliRunner, Result
-from containers import SUPERBLOCK, one_file
+from support.files.block_store import content
+from support.files.containers import SUPERBLOCK, one_file
 
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.cli.flags import to_gnu_spelling

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
-from containers import REPLAY
-from truth import copy_replica
+from support.files.containers import REPLAY
+from support.files.truth import copy_replica
 
 from kudu_storage.cli.local_replica import local_replica
 from kudu_storage.errors import BadChecksum, NotFound

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import click
 import pytest
-from containers import CMETA, REPLAY, one_file
+from support.files.containers import CMETA, REPLAY, one_file
 
 from kudu_storage import __version__
 from kudu_storage._native.base import crc32c

@@ -5,8 +5,8 @@ import shutil
 from typing import NamedTuple
 
 import pytest
-from commands import refusal, run_ours, succeeds
-from copies import filled, rows_checksum
+from support.commands import refusal, run_ours, succeeds
+from support.files.copies import filled, rows_checksum
 
 from kudu_storage import Tablet
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
-from truth import GOLDEN, copy_replica, truth_rows
+from support.files.truth import GOLDEN, copy_replica, truth_rows
 
 from kudu_storage.cli.flags import to_gnu_spelling
 from kudu_storage.cli.main import root

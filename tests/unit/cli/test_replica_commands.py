@@ -5,8 +5,8 @@ import json
 from pathlib import Path
 
 import pytest
-import stopped
 from click.testing import CliRunner, Result
+from support.files import stopped
 
 from kudu_storage.cli.local_replica import local_replica
 from kudu_storage.cli.replay import replay

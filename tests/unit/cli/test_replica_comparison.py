@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
-from crafted_log import CraftedLog, int64
-from stopped import golden_servers
-from tablet_files import OPTIONS, simple_schema
+from support.files.stopped import golden_servers
+from support.files.tablet_files import OPTIONS, simple_schema
+from support.wal.crafted_log import CraftedLog, int64
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet

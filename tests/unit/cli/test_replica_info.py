@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import stopped
 from click.testing import CliRunner, Result
-from containers import REPLAY
+from support.files import stopped
+from support.files.containers import REPLAY
 
 from kudu_storage.cli.local_replica import local_replica
 from kudu_storage.common.hybrid_time import from_micros, to_micros

@@ -10,7 +10,7 @@ import sys
 
 import pyarrow.parquet
 import pytest
-from commands import refusal, run_ours, succeeds
+from support.commands import refusal, run_ours, succeeds
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

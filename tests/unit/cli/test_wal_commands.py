@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
-from segments import golden, shortened
-from support import wal_format as spec
+from support.wal import wal_format as spec
+from support.wal.segments import golden, shortened
 
 from kudu_storage.cli.wal import parse_index_range, wal
 from kudu_storage.errors import BadChecksum, InvalidArgument, NotFound

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from random_log import random_log
-from support import wal_format as spec
+from support.wal import wal_format as spec
+from support.wal.random_log import random_log
 
 from kudu_storage.errors import CorruptionError, InvalidArgument
 from kudu_storage.protos import message_class

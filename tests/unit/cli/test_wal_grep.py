@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from random_log import RandomLog, random_log
-from support import wal_format as spec
+from support.wal import wal_format as spec
+from support.wal.random_log import RandomLog, random_log
 
 from kudu_storage.errors import CorruptionError, InvalidArgument, NotFound
 from kudu_storage.wal.tools.export import META_COLUMNS, export

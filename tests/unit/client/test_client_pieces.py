@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from typing import NoReturn
 
 import pytest
-from waiting import in_loop
+from support.waiting import in_loop
 
 import kudu_storage.client
 from kudu_storage.client.cluster import statuses

@@ -4,7 +4,7 @@ import gc
 from types import SimpleNamespace
 
 import pytest
-from virtual_time import run
+from support.virtual_time import run
 
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.attempts import leads_no_more

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from interrupts import interrupted, line_count
+from support.interrupts import interrupted, line_count
 
 from kudu_storage.client.shared_loop import SharedLoop
 

@@ -2,7 +2,7 @@
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from virtual_time import run
+from support.virtual_time import run
 
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable, Iterator
 
 import pytest
-from racing import together
+from support.racing import together
 
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, from_micros

@@ -5,10 +5,10 @@ import struct
 from typing import Any
 
 import pytest
-from containers import CMETA, SUPERBLOCK, metadata_files
 from hypothesis import given
 from hypothesis import strategies as st
-from truth import GOLDEN, json_cell, truth_rows
+from support.files.containers import CMETA, SUPERBLOCK, metadata_files
+from support.files.truth import GOLDEN, json_cell, truth_rows
 
 from kudu_storage.errors import BadFormat, Unsupported
 from kudu_storage.fs.superblock import Superblock, read_superblock, set_schema

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from containers import CMETA, SUPERBLOCK, metadata_files
+from support.files.containers import CMETA, SUPERBLOCK, metadata_files
 
 from kudu_storage.fs.files.pb_container import read_container
 from kudu_storage.protos import enum_name, file_descriptor_set, message_class, pb, pool

@@ -7,8 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import wal_format
-from stopped import golden_servers
+from support.files.stopped import golden_servers
+from support.wal import wal_format
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster

@@ -53,7 +53,7 @@ def can_run(block: Block) -> bool:
 
 def with_free_addresses(text: str) -> str:
     """Each address that a page names becomes a free one, the same wherever it stands; a master's becomes the test's."""
-    from replica_process import free_addresses
+    from support.replicas.replica_process import free_addresses
 
     text = text.replace("127.0.0.1:7051", os.environ.get("KUDU_MASTER", "127.0.0.1:7051"))
     named = sorted(set(ADDRESS.findall(text)) - {os.environ.get("KUDU_MASTER")})

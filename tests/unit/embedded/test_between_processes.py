@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from other_process import read_in_a_process
+from support.other_process import read_in_a_process
 
 import consensus
 import kudu_storage

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from block_store import data_roots
+from support.files.block_store import data_roots
 
 from kudu_storage import Tablet
 from kudu_storage._native.base.disk import Disk

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from waiting import until
+from support.waiting import until
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet

@@ -7,9 +7,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-import altering_model
 import pytest
-from altering_model import AlteringModel
+from support.models import altering_model
+from support.models.altering_model import AlteringModel
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet

@@ -12,8 +12,8 @@ import zlib
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from mirror import Mirror, kinds
-from waiting import in_loop
+from support.models.mirror import Mirror, kinds
+from support.waiting import in_loop
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import schema_of

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from tablet_model import Model, check_rows, model_schema, random_operation, write_batch
+from support.models.tablet_model import Model, check_rows, model_schema, random_operation, write_batch
 
 from kudu_storage import Tablet
 from kudu_storage._native.testing.recording_disk import RecordingDisk

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tablet_model import Model, check_rows, model_schema
+from support.models.tablet_model import Model, check_rows, model_schema
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet

@@ -11,12 +11,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import altering_model
 import pytest
-from altering_model import AlteringModel
-from effort import tries
-from tablet_model import Model, check_rows, model_schema, random_operation, write_batch
-from tablet_steps import STEPS
+from support.effort import tries
+from support.models import altering_model
+from support.models.altering_model import AlteringModel
+from support.models.tablet_model import Model, check_rows, model_schema, random_operation, write_batch
+from support.tablet.tablet_steps import STEPS
 
 from kudu_storage import Tablet
 from kudu_storage._native.rows.layout import RowLayout

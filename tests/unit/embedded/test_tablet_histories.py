@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from tablet_model import Model, check_rows, model_schema, random_operation, write_batch
+from support.models.tablet_model import Model, check_rows, model_schema, random_operation, write_batch
 
 from kudu_storage import Tablet
 from kudu_storage.replay import replay
@@ -69,7 +69,7 @@ def test_any_operations_leave_what_the_rules_say(seed: int, sizes: list[int],
 _CHILD = """
 import random, sys, threading
 sys.path.insert(0, {support!r})
-from tablet_model import Model, random_operation, write_batch
+from support.models.tablet_model import Model, random_operation, write_batch
 from kudu_storage import Tablet
 seed = int(sys.argv[2])
 rng, model = random.Random(seed), Model()
@@ -92,7 +92,7 @@ while True:
 @pytest.mark.parametrize("others", ["alone", "flushing"])
 @pytest.mark.parametrize("seed", range(3))
 def test_a_killed_process_loses_nothing_that_a_flush_returned_for(seed: int, others: str, tmp_path: Path) -> None:
-    support = str(Path(__file__).resolve().parents[2] / "support")
+    support = str(Path(__file__).resolve().parents[2])
     Tablet.create(tmp_path / "t", model_schema()).close()
     child = subprocess.Popen([sys.executable, "-c", _CHILD.format(support=support), str(tmp_path / "t"), str(seed),
                               others], stdout=subprocess.PIPE)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tablet_model import Model, check_rows, model_schema, random_operation, write_batch
+from support.models.tablet_model import Model, check_rows, model_schema, random_operation, write_batch
 
 from kudu_storage import Tablet
 from kudu_storage.errors import InvalidArgument

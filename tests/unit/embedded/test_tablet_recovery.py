@@ -5,7 +5,7 @@ import random
 from pathlib import Path
 
 import pytest
-from tablet_model import Model, check_rows, model_schema, random_operation, write_batch
+from support.models.tablet_model import Model, check_rows, model_schema, random_operation, write_batch
 
 from kudu_storage import Tablet
 from kudu_storage.replay import replay

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tablet_steps import STEPS
+from support.tablet.tablet_steps import STEPS
 
 import kudu_storage.client as kudu
 from kudu_storage import Log, Tablet

@@ -16,9 +16,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from effort import tries
-from tablet_steps import STEPS
-from wide_model import WideModel, check_rows, in_order, random_keys, random_operation, random_schema, write_batch
+from support.effort import tries
+from support.models.wide_model import (
+    WideModel,
+    check_rows,
+    in_order,
+    random_keys,
+    random_operation,
+    random_schema,
+    write_batch,
+)
+from support.tablet.tablet_steps import STEPS
 
 from kudu_storage import Tablet
 from kudu_storage.replay import replay

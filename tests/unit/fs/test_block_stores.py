@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from block_store import TINY, content, data_roots
+from support.files.block_store import TINY, content, data_roots
 
 from kudu_storage.errors import (
     BadFormat,

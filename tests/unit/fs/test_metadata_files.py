@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from containers import CMETA, SUPERBLOCK, metadata_files, one_file
+from support.files.containers import CMETA, SUPERBLOCK, metadata_files, one_file
 
 from kudu_storage.errors import BadFormat, CorruptionError, InvalidArgument, NotFound, Unsupported
 from kudu_storage.fs import consensus_metadata, superblock

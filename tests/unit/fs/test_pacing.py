@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from block_store import data_roots
+from support.files.block_store import data_roots
 
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.limits import KIB, MIB

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
-from containers import CMETA, SUPERBLOCK, container, crc32c, old_container, one_file, record, split
+from support.files.containers import CMETA, SUPERBLOCK, container, crc32c, old_container, one_file, record, split
 
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.cli.pbc import pbc

@@ -1,7 +1,7 @@
 """How a master changes between following and leading."""
 import asyncio
 
-from waiting import in_loop
+from support.waiting import in_loop
 
 from kudu_servers.master import Master
 from kudu_servers.master.leader.signal import Signal

@@ -7,10 +7,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from types import SimpleNamespace
 
 import pytest
-from master_calls import SimulatedServer
-from ports import reserve_address
-from waiting import in_loop, until, until_answer
-from web_pages import MARKUP, Document, crawl, json_at, text_at
+from support.ports import reserve_address
+from support.servers.master_calls import SimulatedServer
+from support.servers.web_pages import MARKUP, Document, crawl, json_at, text_at
+from support.waiting import in_loop, until, until_answer
 
 import kudu_storage.client as kudu
 from consensus.member.log_marks import LogMarks

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from master_calls import COLUMNS, LOWER, SERVICE, UPPER, MasterCaller, hashed, request, rows, step
-from master_stage import NO_SERVERS, Stage
-from ports import reserve_address
-from waiting import in_loop, until, until_answer
+from support.ports import reserve_address
+from support.servers.master_calls import COLUMNS, LOWER, SERVICE, UPPER, MasterCaller, hashed, request, rows, step
+from support.servers.master_stage import NO_SERVERS, Stage
+from support.waiting import in_loop, until, until_answer
 
 from kudu_servers.master import Master
 from kudu_servers.master.group import host_port

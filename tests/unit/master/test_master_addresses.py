@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from master_calls import SERVICE
-from master_stage import Stage
-from ports import reserve_address
-from waiting import in_loop, until
+from support.ports import reserve_address
+from support.servers.master_calls import SERVICE
+from support.servers.master_stage import Stage
+from support.waiting import in_loop, until
 
 from consensus.transport.addresses import split_address
 from consensus.transport.extras import announced_of, cursor_of, put_cursor

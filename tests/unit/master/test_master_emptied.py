@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from master_calls import COLUMNS
-from master_stage import NO_SERVERS, Stage
-from waiting import in_loop, until
+from support.servers.master_calls import COLUMNS
+from support.servers.master_stage import NO_SERVERS, Stage
+from support.waiting import in_loop, until
 
 from kudu_servers.master import Master, group
 from kudu_servers.tablet_manager import replica

@@ -2,8 +2,8 @@
 import asyncio
 
 import pytest
-from master_stage import Stage
-from waiting import in_loop, until
+from support.servers.master_stage import Stage
+from support.waiting import in_loop, until
 
 from kudu_servers.master import service
 from kudu_servers.master.state import tservers

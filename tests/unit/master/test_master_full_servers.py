@@ -3,8 +3,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from master_stage import Stage
-from waiting import in_loop, until
+from support.servers.master_stage import Stage
+from support.waiting import in_loop, until
 
 from kudu_storage.fs.blocks.store import BlockStore
 

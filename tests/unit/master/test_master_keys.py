@@ -10,11 +10,11 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from authority import Authority
-from master_stage import ask, takes_tokens
-from ports import reserve_address
-from secured import DAY, opened
-from waiting import until, until_answer
+from support.ports import reserve_address
+from support.rpc.authority import Authority
+from support.servers.master_stage import ask, takes_tokens
+from support.servers.secured import DAY, opened
+from support.waiting import until, until_answer
 
 from kudu_servers.master import Master, security
 from kudu_servers.master.state.sys_catalog import Entry

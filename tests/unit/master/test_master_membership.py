@@ -4,8 +4,8 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
-from master_stage import Stage
-from waiting import in_loop, until, until_answer
+from support.servers.master_stage import Stage
+from support.waiting import in_loop, until, until_answer
 
 from consensus.raft.configuration import Change, ChangeType
 from consensus.raft.inputs import ChangeConfig, Quiesce

@@ -7,9 +7,19 @@ import ssl
 import urllib.request
 from contextlib import AsyncExitStack
 
-from ports import reserve_address
-from waiting import in_loop, until_answer
-from web_pages import MARKUP, MARKUP_SHOWN, Document, crawl, fetch, json_at, samples_at, text_at, value_of
+from support.ports import reserve_address
+from support.servers.web_pages import (
+    MARKUP,
+    MARKUP_SHOWN,
+    Document,
+    crawl,
+    fetch,
+    json_at,
+    samples_at,
+    text_at,
+    value_of,
+)
+from support.waiting import in_loop, until_answer
 
 import kudu_storage.client as kudu
 from kudu_servers.master import Master

@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 import pytest
-from master_calls import ABOVE, COLUMNS, UP_TO, hashed, named, request, rows, step
+from support.servers.master_calls import ABOVE, COLUMNS, UP_TO, hashed, named, request, rows, step
 
 from kudu_servers.master.rules import reports, tables
 from kudu_servers.master.rules.entries import TabletEntry

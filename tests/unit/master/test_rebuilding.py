@@ -1,8 +1,8 @@
 """`master unsafe_rebuild`: what it concludes from replicas that disagree, and what a power cut leaves."""
 from __future__ import annotations
 
-from crash_disk import CrashedFolder, each_state, fates
-from effort import some
+from support.effort import some
+from support.files.crash_disk import CrashedFolder, each_state, fates
 
 from kudu_servers.master.offline_catalog import check_no_catalog, create_catalog, update_catalog
 from kudu_servers.master.rules.partitions import rules_message

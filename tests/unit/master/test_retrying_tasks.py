@@ -2,7 +2,7 @@
 import asyncio
 
 import pytest
-from virtual_time import run
+from support.virtual_time import run
 
 from kudu_servers.master.leader.retrying_tasks import RetryingTasks
 from kudu_storage.errors import DiskError

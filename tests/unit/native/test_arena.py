@@ -4,8 +4,8 @@ from __future__ import annotations
 import gc
 import struct
 
-from delta_rows import SCHEMA
-from memrows import MemRows
+from support.tablet.delta_rows import SCHEMA
+from support.tablet.memrows import MemRows
 
 from kudu_storage._native.base import arena
 from kudu_storage.common.limits import MIB

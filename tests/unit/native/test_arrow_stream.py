@@ -10,9 +10,9 @@ from dataclasses import replace
 from typing import Any, ClassVar
 
 import pytest
-from blocks import ALL_TYPES, SAMPLE_ROW, column, one_column, rows_of
 from hypothesis import given
 from hypothesis import strategies as st
+from support.files.blocks import ALL_TYPES, SAMPLE_ROW, column, one_column, rows_of
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock

@@ -5,9 +5,9 @@ import random
 from collections.abc import Iterator, Sequence
 
 import pytest
-from blocks import ALL_TYPES, column, rows_of
 from hypothesis import given
 from hypothesis import strategies as st
+from support.files.blocks import ALL_TYPES, column, rows_of
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.merge import BlockMerge, encoded_keys

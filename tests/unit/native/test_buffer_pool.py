@@ -7,7 +7,7 @@ import threading
 from collections.abc import Iterator
 
 import pytest
-from blocks import one_column
+from support.files.blocks import one_column
 
 from kudu_storage._native.base import buffer_pool
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support import wal_format as spec
+from support.wal import wal_format as spec
 
 from kudu_storage._native.encoding import codec, lz4
 from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX

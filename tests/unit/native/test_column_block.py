@@ -8,8 +8,8 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
-from blocks import ALL_TYPES, SAMPLE_ROW, one_column, rows_of
 from hypothesis import given
+from support.files.blocks import ALL_TYPES, SAMPLE_ROW, one_column, rows_of
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.errors import InvalidArgument, Unsupported

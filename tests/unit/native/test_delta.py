@@ -3,11 +3,11 @@ from __future__ import annotations
 
 from typing import Any
 
-import delta_twin as twin
 import pytest
-from delta_rows import UNHURRIED
 from hypothesis import given
 from hypothesis import strategies as st
+from support.models import delta_twin as twin
+from support.tablet.delta_rows import UNHURRIED
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.deltas.change_list import (
@@ -156,7 +156,7 @@ def test_a_delta_of_a_row_that_is_not_there_is_refused() -> None:
 
 
 def test_only_a_binary_column_holds_deltas() -> None:
-    from blocks import one_column
+    from support.files.blocks import one_column
     with pytest.raises(InvalidArgument):
         DeltaRun.decode(one_column("INT8", 1), undo=False)
     with pytest.raises(InvalidArgument):

@@ -4,11 +4,21 @@ from __future__ import annotations
 import struct
 from collections.abc import Sequence
 
-import delta_twin as twin
 import pytest
-from delta_rows import COLUMNS, SCHEMA, SNAPSHOTS, UNHURRIED, applied_of, cells_of, histories, rows_block, snapshots
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.models import delta_twin as twin
+from support.tablet.delta_rows import (
+    COLUMNS,
+    SCHEMA,
+    SNAPSHOTS,
+    UNHURRIED,
+    applied_of,
+    cells_of,
+    histories,
+    rows_block,
+    snapshots,
+)
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.deltas.apply import DeltaApplier

@@ -3,11 +3,11 @@ from __future__ import annotations
 
 import threading
 
-import delta_twin as twin
 import pytest
-from delta_rows import SCHEMA, UNHURRIED, rows_block
 from hypothesis import given
 from hypothesis import strategies as st
+from support.models import delta_twin as twin
+from support.tablet.delta_rows import SCHEMA, UNHURRIED, rows_block
 
 from kudu_storage._native.deltas.apply import DeltaApplier
 from kudu_storage._native.deltas.change_list import DeltaCells, DeltaRun, encode_change

@@ -5,9 +5,9 @@ from itertools import takewhile
 from typing import Any
 
 import pytest
-from blocks import ALL_TYPES, one_column, rows_of
 from hypothesis import given
 from hypothesis import strategies as st
+from support.files.blocks import ALL_TYPES, one_column, rows_of
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.equal_rows import equal_rows

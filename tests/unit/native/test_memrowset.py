@@ -5,13 +5,13 @@ import struct
 import threading
 from typing import Any
 
-import delta_twin as twin
 import pytest
-from blocks import column
-from delta_rows import SCHEMA, UNHURRIED, applied_of, cells_of, histories, snapshots
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from memrows import MemRows
+from support.files.blocks import column
+from support.models import delta_twin as twin
+from support.tablet.delta_rows import SCHEMA, UNHURRIED, applied_of, cells_of, histories, snapshots
+from support.tablet.memrows import MemRows
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.deltas.apply import DeltaApplier

@@ -4,9 +4,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from blocks import ALL_TYPES, SAMPLE_ROW, one_column, rows_of, truth_tables
-from fixtures import fixtures_root
 from hypothesis import given
+from support.files.blocks import ALL_TYPES, SAMPLE_ROW, one_column, rows_of, truth_tables
+from support.fixtures import fixtures_root
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.columns.block import ColumnBlock

@@ -16,10 +16,10 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
-from blocks import ALL_TYPES, SAMPLE_ROW, as_single, one_column, rows_of, truth_tables
-from fixtures import fixtures_root
 from hypothesis import example, given
 from hypothesis import strategies as st
+from support.files.blocks import ALL_TYPES, SAMPLE_ROW, as_single, one_column, rows_of, truth_tables
+from support.fixtures import fixtures_root
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.text import csv, csv_header, csv_pieces, jsonl, jsonl_pieces

@@ -9,7 +9,7 @@ import sys
 import threading
 
 import pytest
-from interrupts import take_what_waits
+from support.interrupts import take_what_waits
 
 from kudu_storage._native.base.step_lock import StepCondition, StepLock
 from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted

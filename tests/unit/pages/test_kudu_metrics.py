@@ -8,9 +8,9 @@ from math import ceil
 from pathlib import Path
 
 import pytest
-from tablet_calls import COLUMNS, Caller, tablet_id
-from waiting import in_loop, until_answer
-from web_pages import fetch, json_at, samples_at, text_at, value_of
+from support.servers.tablet_calls import COLUMNS, Caller, tablet_id
+from support.servers.web_pages import fetch, json_at, samples_at, text_at, value_of
+from support.waiting import in_loop, until_answer
 
 from kudu_servers.pages.kudu_metrics.definitions import DEFINITIONS
 from kudu_servers.pages.kudu_metrics.histograms import QUANTILES, estimates_s, quantiles_s

@@ -18,13 +18,23 @@ from urllib.parse import quote
 
 import pytest
 import uvicorn
-from authority import Authority
-from ports import reserve_address, reserve_port
 from starlette.applications import Starlette
 from starlette.routing import Mount
-from tablet_calls import COLUMNS, Caller, code, tablet_id
-from waiting import in_loop, until_answer
-from web_pages import MARKUP, MARKUP_SHOWN, Document, crawl, fetch, json_at, samples_at, text_at, value_of
+from support.ports import reserve_address, reserve_port
+from support.rpc.authority import Authority
+from support.servers.tablet_calls import COLUMNS, Caller, code, tablet_id
+from support.servers.web_pages import (
+    MARKUP,
+    MARKUP_SHOWN,
+    Document,
+    crawl,
+    fetch,
+    json_at,
+    samples_at,
+    text_at,
+    value_of,
+)
+from support.waiting import in_loop, until_answer
 
 from kudu_servers.pages.app import WAITING_MAX
 from kudu_servers.pages.metrics import HELP
@@ -345,8 +355,8 @@ async def test_a_port_in_use_stops_the_start_and_missing_libraries_do_not(tmp_pa
 _FRESH_PROCESS = """
 import asyncio, sys
 from kudu_servers.tserver.server import TabletServer
-from tablet_calls import Caller
-from waiting import until
+from support.servers.tablet_calls import Caller
+from support.waiting import until
 
 async def main():
     async with TabletServer(*sys.argv[1:], rpc_duration_too_long_ms=0) as server:

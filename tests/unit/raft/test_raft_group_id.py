@@ -6,8 +6,8 @@ import shutil
 from pathlib import Path
 
 import pytest
-from replica_group import Group
-from waiting import in_loop, until
+from support.replicas.replica_group import Group
+from support.waiting import in_loop, until
 
 from consensus.raft import effects as fx
 from consensus.raft.configuration import voters

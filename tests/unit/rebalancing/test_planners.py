@@ -6,7 +6,7 @@ import random
 from collections import Counter
 
 import pytest
-from effort import EFFORT
+from support.effort import EFFORT
 
 from kudu_storage.admin.rebalancing.layout import TabletLayout, replicas_by_location
 from kudu_storage.admin.rebalancing.leaders import plan_transfers

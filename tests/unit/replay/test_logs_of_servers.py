@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from crafted_log import TABLET_ID, CraftedLog, client_of, column, int64
+from support.wal.crafted_log import TABLET_ID, CraftedLog, client_of, column, int64
 
 from kudu_storage import Tablet
 from kudu_storage.errors import Contradiction, InvalidArgument, RowErrors

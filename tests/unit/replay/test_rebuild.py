@@ -6,8 +6,8 @@ import shutil
 from pathlib import Path
 
 import pytest
-import stopped
 from click.testing import CliRunner
+from support.files import stopped
 
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.cli.replay import replay

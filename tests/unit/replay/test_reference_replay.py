@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fixtures import fixtures_root
-from random_log import random_log
-from reference_replay import Replayed, replay
-from support import wal_format as spec
+from support.fixtures import fixtures_root
+from support.wal import wal_format as spec
+from support.wal.random_log import random_log
+from support.wal.reference_replay import Replayed, replay
 
 from kudu_storage.errors import Contradiction, MissingOperations
 from kudu_storage.schema.cell_text import json_value

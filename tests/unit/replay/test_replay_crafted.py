@@ -5,8 +5,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from crafted_log import KEY_AND_TEXT, CraftedLog, RowOperation, client_of, column, int64
-from support import wal_format as spec
+from support.wal import wal_format as spec
+from support.wal.crafted_log import KEY_AND_TEXT, CraftedLog, RowOperation, client_of, column, int64
 
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout

@@ -5,7 +5,7 @@ import random
 from pathlib import Path
 
 import pytest
-from random_log import TABLET_ID, RandomLog, random_log
+from support.wal.random_log import TABLET_ID, RandomLog, random_log
 
 from kudu_storage.replay import Replay, replay
 from kudu_storage.schema.keys import encode_key

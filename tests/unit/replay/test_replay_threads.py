@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 
 import pytest
-from scanned_table import write
+from support.tablet.scanned_table import write
 
 from kudu_storage import Tablet, client
 from kudu_storage._native.columns.row_checksum import checksum

@@ -5,7 +5,7 @@ import random
 from pathlib import Path
 
 import pytest
-from crafted_log import KEY_AND_TEXT, CraftedLog, client_of, int64
+from support.wal.crafted_log import KEY_AND_TEXT, CraftedLog, client_of, int64
 
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import Projection, RowLayout

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import stopped
+from support.files import stopped
 
 from kudu_storage.fs.files.pb_container import read_single
 from kudu_storage.fs.superblock import TYPE, write_superblock

@@ -10,12 +10,12 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import tablet_group
 import uvloop
-from replica_group import TIMING, Group, Register
-from replica_process import free_addresses
-from waiting import TEST_S, WAIT_S, Seldom, in_loop, until, until_answer
-from write_requests import inserts
+from support.replicas import tablet_group
+from support.replicas.replica_group import TIMING, Group, Register
+from support.replicas.replica_process import free_addresses
+from support.tablet.write_requests import inserts
+from support.waiting import TEST_S, WAIT_S, Seldom, in_loop, until, until_answer
 
 import consensus
 import kudu_storage

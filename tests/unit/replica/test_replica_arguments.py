@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from replica_group import Group, Register
+from support.replicas.replica_group import Group, Register
 
 from consensus import MemoryNetwork, RaftReplica, Timeout
 from consensus.raft import Timing

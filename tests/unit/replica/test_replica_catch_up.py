@@ -4,8 +4,8 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from fake_ports import FakeLog
-from virtual_time import run
+from support.tablet.fake_ports import FakeLog
+from support.virtual_time import run
 
 from consensus.member.catch_up import BUSY_S, BYTES_PER_S, REQUEST_BYTES_MIN, CatchUp
 from consensus.member.ports import Slice

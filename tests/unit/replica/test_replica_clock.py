@@ -6,8 +6,8 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
-from fake_ports import Bench
-from virtual_time import run
+from support.tablet.fake_ports import Bench
+from support.virtual_time import run
 
 from consensus.raft import Kind, Run, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import UpdateError, VoteDenial

@@ -5,8 +5,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from fake_ports import Bench
-from virtual_time import run
+from support.tablet.fake_ports import Bench
+from support.virtual_time import run
 
 from consensus.member.rounds import Call
 from consensus.raft import Kind, Run, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse

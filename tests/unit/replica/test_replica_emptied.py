@@ -6,8 +6,8 @@ import shutil
 from pathlib import Path
 
 import pytest
-from replica_group import Group
-from waiting import until
+from support.replicas.replica_group import Group
+from support.waiting import until
 
 from consensus import RaftReplica
 from consensus.raft.origin import OLD_FILES, Origin

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from replica_group import Group, Register
-from waiting import until
+from support.replicas.replica_group import Group, Register
+from support.waiting import until
 
 from consensus import StateMachine
 from consensus.member._log_port import Applicable

@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from replica_group import Group, Register
-from waiting import until
+from support.replicas.replica_group import Group, Register
+from support.waiting import until
 
 from consensus import RaftReplica, Timeout
 from consensus.member.failures import PeerFailures

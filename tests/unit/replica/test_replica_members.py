@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from replica_group import Group
-from replica_process import free_addresses
-from waiting import until
+from support.replicas.replica_group import Group
+from support.replicas.replica_process import free_addresses
+from support.waiting import until
 
 from consensus import RequestDenied
 from consensus.member.failures import PeerFailures

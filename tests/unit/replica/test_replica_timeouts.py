@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import asyncio
 
-from virtual_time import run
+from support.virtual_time import run
 
 from consensus.member.rounds import TICKS_PER_S, Call, Timeouts
 from kudu_storage.errors import Timeout

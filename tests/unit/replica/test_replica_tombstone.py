@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from consensus_wire import TABLET
-from transport_nodes import DEADLINE_S, FakeAdmin, Node, group
+from support.rpc.consensus_wire import TABLET
+from support.rpc.transport_nodes import DEADLINE_S, FakeAdmin, Node, group
 
 from consensus.member.metadata import MetadataFile
 from consensus.member.tombstone import Tombstone

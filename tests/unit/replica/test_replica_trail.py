@@ -12,9 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from replica_group import Group, Register
-from replica_process import ReplicaProcess, free_addresses
-from waiting import until
+from support.replicas.replica_group import Group, Register
+from support.replicas.replica_process import ReplicaProcess, free_addresses
+from support.waiting import until
 
 from consensus import MemoryNetwork, RaftReplica
 from consensus.raft.effects import Role, RoleChanged

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from replica_group import Group
-from waiting import until
+from support.replicas.replica_group import Group
+from support.waiting import until
 
 from consensus import RaftReplica
 from consensus.member.clock import LoopClock

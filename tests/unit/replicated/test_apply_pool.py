@@ -7,7 +7,7 @@ import threading
 from contextlib import closing
 from functools import partial
 
-from waiting import in_loop
+from support.waiting import in_loop
 
 from kudu_servers.tablet_replica.apply_pool import ApplyPool
 

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from store_follower import Follower
-from write_requests import NUMBERED, alter_request, wider, write_request
+from support.tablet.store_follower import Follower
+from support.tablet.write_requests import NUMBERED, alter_request, wider, write_request
 
 from kudu_storage.fs.superblock import read_superblock, write_superblock
 from kudu_storage.schema.row_codec import RowOp

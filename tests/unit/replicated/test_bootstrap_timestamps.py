@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from store_follower import SECOND, Follower
-from write_requests import inserts, write_request
+from support.tablet.store_follower import SECOND, Follower
+from support.tablet.write_requests import inserts, write_request
 
 from kudu_storage import Tablet
 from kudu_storage.fs.blocks import open_block_manager

@@ -3,8 +3,8 @@ from __future__ import annotations
 
 import logging
 
-from tablet_group import group
-from waiting import in_loop
+from support.replicas.tablet_group import group
+from support.waiting import in_loop
 
 from consensus.raft import Config, Peer, Raft, Recovered, RunElection, UpdateRequest, VoteDenial, VoteResponse
 from consensus.raft import effects as fx

@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tablet_calls import COLUMNS, Caller, code, tablet_id
-from tablet_group import SERVICE, Node, group, level
-from waiting import WAIT_S, in_loop, until, until_answer
-from write_requests import TABLET, inserts
+from support.replicas.tablet_group import SERVICE, Node, group, level
+from support.servers.tablet_calls import COLUMNS, Caller, code, tablet_id
+from support.tablet.write_requests import TABLET, inserts
+from support.waiting import WAIT_S, in_loop, until, until_answer
 
 from kudu_servers.base import clock_bound
 from kudu_servers.base.clock_bound import ClockBound

@@ -6,8 +6,8 @@ import threading
 from pathlib import Path
 
 import pytest
-from store_follower import SECOND, Follower
-from write_requests import SCHEMA, alter_request, inserts, request_id, wider, write_request
+from support.tablet.store_follower import SECOND, Follower
+from support.tablet.write_requests import SCHEMA, alter_request, inserts, request_id, wider, write_request
 
 from kudu_storage.protos import message_class
 from kudu_storage.replay import recovered_rows

@@ -8,9 +8,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tablet_group import OPTIONS, group, level
-from waiting import WAIT_S, in_loop, until
-from write_requests import SCHEMA, STRING, alter_request, inserts, request_id, write_request
+from support.replicas.tablet_group import OPTIONS, group, level
+from support.tablet.write_requests import SCHEMA, STRING, alter_request, inserts, request_id, write_request
+from support.waiting import WAIT_S, in_loop, until
 
 from consensus.transport.codes import AppStatus, TabletRefusal
 from kudu_servers.tablet_replica import machine, memory_gate

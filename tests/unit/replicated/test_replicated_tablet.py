@@ -8,9 +8,18 @@ import shutil
 from dataclasses import replace
 
 import pytest
-from tablet_group import OPTIONS, group, level
-from waiting import in_loop, until
-from write_requests import NUMBERED, SCHEMA, STRING, alter_request, inserts, request_id, wider, write_request
+from support.replicas.tablet_group import OPTIONS, group, level
+from support.tablet.write_requests import (
+    NUMBERED,
+    SCHEMA,
+    STRING,
+    alter_request,
+    inserts,
+    request_id,
+    wider,
+    write_request,
+)
+from support.waiting import in_loop, until
 
 from consensus.raft.inputs import StepDown
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal

@@ -365,7 +365,7 @@ def test_rows_that_cannot_be_read_are_left_out_if_that_was_said(saved: Callable[
 
 
 def test_our_own_files_come_back_as_they_were(saved: Callable[..., Path]) -> None:
-    from blocks import ALL_TYPES, SAMPLE_ROW
+    from support.files.blocks import ALL_TYPES, SAMPLE_ROW
 
     from kudu_storage._native.columns.text import csv, jsonl
 

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import asyncio
 
-from waiting import in_loop
+from support.waiting import in_loop
 
 from kudu_storage import Log
 from kudu_storage.common.durations import BOUNDS_S, Durations

@@ -4,7 +4,7 @@ from __future__ import annotations
 import logging
 
 import pytest
-from secured import introduced, opened, showing, token, visit
+from support.servers.secured import introduced, opened, showing, token, visit
 
 from kudu_storage.errors import NegotiationFailed
 from kudu_storage.rpc import ConnectionOptions

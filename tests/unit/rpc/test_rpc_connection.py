@@ -9,8 +9,8 @@ import struct
 from typing import Any
 
 import pytest
-from rpc_pair import ECHO, SERVICE, RawPeer, connect_raw, pair, turns, until
-from virtual_time import run
+from support.rpc.rpc_pair import ECHO, SERVICE, RawPeer, connect_raw, pair, turns, until
+from support.virtual_time import run
 
 from kudu_storage._native.base.timer_wheel import TimerWheel
 from kudu_storage.common.limits import KIB, MIB

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from rpc_pair import ECHO, SERVICE, RawPeer, connect_raw, pair, raw_client, service, turns, until
-from virtual_time import run
+from support.rpc.rpc_pair import ECHO, SERVICE, RawPeer, connect_raw, pair, raw_client, service, turns, until
+from support.virtual_time import run
 
 import kudu_storage
 from kudu_storage._native.base.follow_ups import follow_up, with_follow_ups

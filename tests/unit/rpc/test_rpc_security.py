@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
-from authority import Authority
-from rpc_pair import ECHO, pair, turns, until
-from secure_peer import (
+from support.rpc.authority import Authority
+from support.rpc.rpc_pair import ECHO, pair, turns, until
+from support.rpc.secure_peer import (
     JWT_EXCHANGE,
     NEGOTIATE,
     SASL_INITIATE,
@@ -21,7 +21,7 @@ from secure_peer import (
     SecurePeer,
     connect_to_peer,
 )
-from virtual_time import run
+from support.virtual_time import run
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import (

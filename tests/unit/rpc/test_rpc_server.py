@@ -6,8 +6,8 @@ import socket
 from typing import Any
 
 import pytest
-from rpc_pair import ECHO, SERVICE, RawPeer, pair, raw_client, service, turns, until
-from virtual_time import run
+from support.rpc.rpc_pair import ECHO, SERVICE, RawPeer, pair, raw_client, service, turns, until
+from support.virtual_time import run
 
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.errors import (

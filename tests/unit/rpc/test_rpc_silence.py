@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from support import virtual_time
-from support.rpc_pair import ECHO, SERVICE, service
+from support.rpc.rpc_pair import ECHO, SERVICE, service
 
 from consensus.transport.routes import Route
 from kudu_storage.client.cluster.addresses import Address

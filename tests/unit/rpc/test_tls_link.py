@@ -3,9 +3,9 @@ import asyncio
 from unittest.mock import Mock
 
 import pytest
-from authority import Authority
-from rpc_pair import turns
-from virtual_time import run
+from support.rpc.authority import Authority
+from support.rpc.rpc_pair import turns
+from support.virtual_time import run
 
 from kudu_storage.rpc.core.stream import Outgoing
 from kudu_storage.rpc.negotiation.tls import TlsSession, client_context

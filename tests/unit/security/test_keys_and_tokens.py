@@ -6,7 +6,7 @@ import time
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
-from secured import DAY, authority, signing_key, token
+from support.servers.secured import DAY, authority, signing_key, token
 
 from kudu_servers.security.certificates import identity_in, server_key, signing_request
 from kudu_servers.security.keys import DER

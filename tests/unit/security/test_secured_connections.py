@@ -11,8 +11,8 @@ from functools import partial
 
 import jwt
 import pytest
-from authority import Authority, run_openssl
-from secured import DAY, SERVICE, authority, introduced, opened, running_realm, showing, token, visit
+from support.rpc.authority import Authority, run_openssl
+from support.servers.secured import DAY, SERVICE, authority, introduced, opened, running_realm, showing, token, visit
 
 from kudu_servers.local.kdc import REALM
 from kudu_servers.security import certificates

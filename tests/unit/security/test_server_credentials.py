@@ -11,10 +11,10 @@ from types import SimpleNamespace
 
 import jwt
 import pytest
-from master_stage import Stage, ask, takes_tokens
-from ports import reserve_address
-from secured import DAY, authority, introduced, opened, visit
-from waiting import in_loop, until
+from support.ports import reserve_address
+from support.servers.master_stage import Stage, ask, takes_tokens
+from support.servers.secured import DAY, authority, introduced, opened, visit
+from support.waiting import in_loop, until
 
 from kudu_servers.security import certificates
 from kudu_storage.errors import RemoteError

@@ -5,8 +5,8 @@ import asyncio
 from functools import wraps
 
 import pytest
-from secured import signing_key, token
-from write_requests import SCHEMA, TABLET, fill_config, write_request
+from support.servers.secured import signing_key, token
+from support.tablet.write_requests import SCHEMA, TABLET, fill_config, write_request
 
 from kudu_servers.tserver.server import TabletServer
 from kudu_servers.tserver.services import ADMIN, DATA

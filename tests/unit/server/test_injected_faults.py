@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from flagged_servers import Operator, master, tablet_server
-from secured import SERVICE, introduced, opened, running_realm, showing, signing_key, token, visit
-from tablet_calls import COLUMNS, code, tablet_id
-from waiting import in_loop, until
+from support.servers.flagged_servers import Operator, master, tablet_server
+from support.servers.secured import SERVICE, introduced, opened, running_realm, showing, signing_key, token, visit
+from support.servers.tablet_calls import COLUMNS, code, tablet_id
+from support.waiting import in_loop, until
 
 from kudu_servers.base.fault_flags import FAULT_FLAGS, negotiation_faults
 from kudu_servers.base.flags import Flags

@@ -6,8 +6,8 @@ import contextlib
 from types import SimpleNamespace
 
 import pytest
-from maintained import FakeTablet, ManualClock, rows_in_memory, tablet
-from virtual_time import run
+from support.tablet.maintained import FakeTablet, ManualClock, rows_in_memory, tablet
+from support.virtual_time import run
 
 from kudu_servers.base import memory
 from kudu_servers.base.common_flags import COMMON_FLAGS

@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from commands import run_ours
-from flagged_servers import Operator, master, tablet_server
-from master_calls import SERVICE, request
-from tablet_calls import code, tablet_id
-from waiting import WAIT_S, in_loop, until, until_answer
+from support.commands import run_ours
+from support.servers.flagged_servers import Operator, master, tablet_server
+from support.servers.master_calls import SERVICE, request
+from support.servers.tablet_calls import code, tablet_id
+from support.waiting import WAIT_S, in_loop, until, until_answer
 
 from consensus.raft.progress import Health
 from kudu_storage.admin.single_server import SingleServer

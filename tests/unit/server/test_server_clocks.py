@@ -9,9 +9,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from master_calls import SimulatedServer
-from master_stage import Stage
-from waiting import in_loop, until
+from support.servers.master_calls import SimulatedServer
+from support.servers.master_stage import Stage
+from support.waiting import in_loop, until
 
 import kudu_storage.client as kudu
 from consensus.member.clock import elapsed_us

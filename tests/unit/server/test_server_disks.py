@@ -12,11 +12,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import copies
 import pytest
-from lone_server import ONE, Served, serving
-from tablet_calls import COLUMNS, Caller, code, tablet_id
-from waiting import WAIT_S, in_loop, until, until_answer
+from support.files import copies
+from support.servers.lone_server import ONE, Served, serving
+from support.servers.tablet_calls import COLUMNS, Caller, code, tablet_id
+from support.waiting import WAIT_S, in_loop, until, until_answer
 
 from kudu_servers.base import space
 from kudu_servers.tablet_manager import backoff, files

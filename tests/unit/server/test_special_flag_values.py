@@ -5,8 +5,8 @@ import contextlib
 from pathlib import Path
 
 import pytest
-from flagged_servers import tablet_server
-from waiting import in_loop, until
+from support.servers.flagged_servers import tablet_server
+from support.waiting import in_loop, until
 
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.security_flags import TLS_13_CIPHERS

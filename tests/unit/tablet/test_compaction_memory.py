@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from allocated import IS_TOLD, allocated_bytes
+from support.allocated import IS_TOLD, allocated_bytes
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from itertools import combinations
 
 import pytest
-from delta_rows import UNHURRIED
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.tablet.delta_rows import UNHURRIED
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.tablet.maintenance.compaction_policy import (

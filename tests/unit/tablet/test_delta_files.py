@@ -5,8 +5,8 @@ import struct
 from collections.abc import Iterator
 from typing import Any
 
-import cfiles
 import pytest
+from support.files import cfiles
 
 from kudu_storage._native.deltas.change_list import DeltaCells, DeltaRun, encode_change
 from kudu_storage._native.rows.mvcc import Snapshot
@@ -81,7 +81,7 @@ def test_deltas_that_contradict_the_footer_or_the_rowset_are_refused() -> None:
 
 
 def test_a_column_that_holds_no_deltas_is_refused() -> None:
-    from blocks import one_column
+    from support.files.blocks import one_column
 
     reader = open_column_file(cfiles.memory_source(cfiles.written_column(one_column("INT32", 1, 2))))
     with pytest.raises(BadFormat):

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import stopped
+from support.files import stopped
 
 from kudu_storage._native.deltas.change_list import encode_change
 from kudu_storage._native.deltas.memstore import DeltaMemStore

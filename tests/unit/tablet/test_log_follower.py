@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import tablet_model as model
-from crafted_log import KEY_AND_TEXT, CraftedLog, int64
+from support.models import tablet_model as model
+from support.wal.crafted_log import KEY_AND_TEXT, CraftedLog, int64
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet

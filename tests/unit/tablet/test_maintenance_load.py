@@ -4,9 +4,9 @@ from __future__ import annotations
 import threading
 
 import pytest
-from effort import tries
-from maintained import MIB
-from tablet_load import SEGMENT_BYTES, LoadedTablet
+from support.effort import tries
+from support.tablet.maintained import MIB
+from support.tablet.tablet_load import SEGMENT_BYTES, LoadedTablet
 
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy
 from kudu_storage.tablet.maintenance.op_scores import MaintenancePolicy

@@ -4,7 +4,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from maintained import (
+from support.tablet.maintained import (
     MIB,
     NOW,
     TABLET,

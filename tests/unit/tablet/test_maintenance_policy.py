@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 import pytest
-from maintained import (
+from support.tablet.maintained import (
     MIB,
     TABLET,
     changes_in_memory,

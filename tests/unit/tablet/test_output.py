@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from blocks import ALL_TYPES, SAMPLE_ROW, one_column
+from support.files.blocks import ALL_TYPES, SAMPLE_ROW, one_column
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.text import csv, csv_header, jsonl

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from racing import together
-from wide_model import ENCODINGS, KINDS, random_value
+from support.models.wide_model import ENCODINGS, KINDS, random_value
+from support.racing import together
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet

@@ -15,12 +15,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import delta_twin as twin
 import pytest
-import stopped
-from blocks import column
-from effort import some
-from mini_tablet import MiniTablet, expected_rows, key_of
+from support.effort import some
+from support.files import stopped
+from support.files.blocks import column
+from support.models import delta_twin as twin
+from support.tablet.mini_tablet import MiniTablet, expected_rows, key_of
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.columns.predicates import ColumnTests

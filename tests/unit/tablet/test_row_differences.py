@@ -3,9 +3,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from blocks import column
 from hypothesis import given
 from hypothesis import strategies as st
+from support.files.blocks import column
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.replay.row_differences import KeyedRows, first_difference

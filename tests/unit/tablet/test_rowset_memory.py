@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import pyarrow as pa
 import pytest
-from allocated import IS_TOLD, allocated_bytes
+from support.allocated import IS_TOLD, allocated_bytes
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet

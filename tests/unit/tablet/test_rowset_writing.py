@@ -7,11 +7,11 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
-import delta_twin as twin
 import pytest
-from delta_rows import SCHEMA
-from effort import tries
-from mini_tablet import COMPOSITE, MiniTablet, key_of, random_write, read_rowset, some_cells
+from support.effort import tries
+from support.models import delta_twin as twin
+from support.tablet.delta_rows import SCHEMA
+from support.tablet.mini_tablet import COMPOSITE, MiniTablet, key_of, random_write, read_rowset, some_cells
 
 from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.deltas.change_list import encode_change

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from copies import filled, new_target, serving
+from support.files.copies import filled, new_target, serving
 
 import kudu_storage.client as kudu
 from kudu_servers.tablet_copy import copy_tablet

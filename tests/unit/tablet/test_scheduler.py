@@ -10,7 +10,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from maintained import MIB, TABLET, FakeTablet, ManualClock, changes_in_memory, rows_in_memory, rowset, tablet
+from support.tablet.maintained import (
+    MIB,
+    TABLET,
+    FakeTablet,
+    ManualClock,
+    changes_in_memory,
+    rows_in_memory,
+    rowset,
+    tablet,
+)
 
 import kudu_storage.tablet.scheduler as scheduler_module
 from kudu_storage.errors import DiskError, InvalidArgument, MemoryBackpressure, TabletClosed

@@ -8,11 +8,11 @@ from concurrent.futures import ProcessPoolExecutor
 from types import SimpleNamespace
 from typing import Any
 
-import cfiles
 import pytest
-from allocated import IS_TOLD, finder_bytes
-from blocks import column, one_column
-from racing import together
+from support.allocated import IS_TOLD, finder_bytes
+from support.files import cfiles
+from support.files.blocks import column, one_column
+from support.racing import together
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.cfile.cursor import ColumnCursor

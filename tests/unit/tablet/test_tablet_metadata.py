@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import delta_rows
 import pytest
-from block_store import data_roots
-from mini_tablet import new_superblock
+from support.files.block_store import data_roots
+from support.tablet import delta_rows
+from support.tablet.mini_tablet import new_superblock
 
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import DiskError, InvalidArgument

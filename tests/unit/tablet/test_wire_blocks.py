@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 import pytest
-from blocks import ALL_TYPES, SAMPLE_ROW, column, rows_of
 from hypothesis import given
 from hypothesis import strategies as st
+from support.files.blocks import ALL_TYPES, SAMPLE_ROW, column, rows_of
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.kudu_columnar import ColumnarEncoder, decode_columnar

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
-from copies import OPTIONS, QUICK, SOURCE, Writer, copy_until, filled, new_target, rows_checksum, serving
-from tablet_model import model_schema
+from support.files.copies import OPTIONS, QUICK, SOURCE, Writer, copy_until, filled, new_target, rows_checksum, serving
+from support.models.tablet_model import model_schema
 
 from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest

@@ -4,7 +4,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from consensus_wire import CHANGE_CONFIG, NO_OP, WRITE, batch, config_record, request
+from support.rpc.consensus_wire import CHANGE_CONFIG, NO_OP, WRITE, batch, config_record, request
 
 from kudu_storage._native.messages.consensus_ops import fixed64_field, ops_field, prepare_ops, split_request
 from kudu_storage.errors import BadFormat, BadFrame, FrameTooLarge, InvalidArgument

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from consensus_wire import TABLET
-from transport_nodes import DEADLINE_S, FakeAdmin, Node, group
+from support.rpc.consensus_wire import TABLET
+from support.rpc.transport_nodes import DEADLINE_S, FakeAdmin, Node, group
 
 from consensus.raft.configuration import Change, ChangeType, Config, MemberType, Peer
 from consensus.raft.effects import Role

@@ -9,9 +9,9 @@ from random import Random
 from typing import Any
 
 import pytest
-from fake_ports import FakeMachine, FakeOwner
-from transport_nodes import group
-from waiting import until
+from support.rpc.transport_nodes import group
+from support.tablet.fake_ports import FakeMachine, FakeOwner
+from support.waiting import until
 
 from consensus.member.clock import LoopClock, SystemRandom
 from consensus.member.member import Member

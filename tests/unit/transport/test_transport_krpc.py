@@ -8,8 +8,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from consensus_wire import NO_OP, TABLET, WRITE, batch, request
-from transport_nodes import DEADLINE_S, FakeAdmin, Node, group, introduce
+from support.rpc.consensus_wire import NO_OP, TABLET, WRITE, batch, request
+from support.rpc.transport_nodes import DEADLINE_S, FakeAdmin, Node, group, introduce
 
 from consensus.raft.inputs import SendFailed, SendFailure
 from consensus.raft.messages import Run, RunElection, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse

@@ -5,9 +5,9 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from consensus_wire import CHANGE_CONFIG, NO_OP, TABLET, WRITE, batch, config_record, request
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.rpc.consensus_wire import CHANGE_CONFIG, NO_OP, TABLET, WRITE, batch, config_record, request
 
 from consensus.raft.configuration import Change, ChangeType, Config, MemberType, Peer
 from consensus.raft.inputs import SendFailed, SendFailure

@@ -4,7 +4,7 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 
-from waiting import in_loop, until
+from support.waiting import in_loop, until
 
 from kudu_servers.tablet_manager import quiescing
 from kudu_servers.tablet_manager.quiescing import TRANSFERS_MAX, quiesce_replicas

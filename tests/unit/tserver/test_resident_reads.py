@@ -4,9 +4,9 @@ import struct
 from pathlib import Path
 
 import pytest
-from scan_calls import serving
-from scanned_table import new_scan, write
-from waiting import in_loop
+from support.servers.scan_calls import serving
+from support.tablet.scanned_table import new_scan, write
+from support.waiting import in_loop
 
 import kudu_storage.client as client
 from kudu_storage import Tablet

@@ -15,9 +15,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from effort import tries
-from scan_calls import SERVICE, EmbeddedReadable, calling, following, serving
-from scanned_table import (
+from support.effort import tries
+from support.servers.scan_calls import SERVICE, EmbeddedReadable, calling, following, serving
+from support.tablet.scanned_table import (
     AT_SNAPSHOT,
     DELETED,
     ORDERED,
@@ -30,7 +30,7 @@ from scanned_table import (
     random_scan,
     write,
 )
-from waiting import until
+from support.waiting import until
 
 import kudu_storage.client as client
 from kudu_servers.local.tables import schema_of

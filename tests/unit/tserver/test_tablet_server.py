@@ -17,13 +17,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import copies
 import pytest
-from copies import SOURCE
-from lone_server import ALONE, ONE, Served, serving
-from tablet_calls import COLUMNS, SERVICES, Caller, code, tablet_id
-from waiting import WAIT_S, in_loop, until, until_answer
-from write_requests import request_id
+from support.files import copies
+from support.files.copies import SOURCE
+from support.servers.lone_server import ALONE, ONE, Served, serving
+from support.servers.tablet_calls import COLUMNS, SERVICES, Caller, code, tablet_id
+from support.tablet.write_requests import request_id
+from support.waiting import WAIT_S, in_loop, until, until_answer
 
 from kudu_servers.tablet_manager.backoff import Backoff
 from kudu_servers.tablet_manager.manager import TabletManager

@@ -3,8 +3,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from segments import golden, memory_file, scan
-from support import wal_format as spec
+from support.wal import wal_format as spec
+from support.wal.segments import golden, memory_file, scan
 
 from kudu_storage._native.wal.entry import EntryTally, parse_batch
 from kudu_storage._native.wal.segment import SegmentScanner

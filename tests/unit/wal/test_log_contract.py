@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from typed_entries import commit, replicate
+from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log, LogCache
 from kudu_storage._native.base.build_info import build_info

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from typed_entries import commit, replicate
+from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from racing import DEADLINE_S
+from support.racing import DEADLINE_S
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk

@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from crafted_log import CraftedLog
-from support import wal_format as spec
-from typed_entries import commit, replicate
+from support.wal import wal_format as spec
+from support.wal.crafted_log import CraftedLog
+from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage.errors import MissingOperations, NotYetWritten

@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fixtures import fixtures_root
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from random_log import random_log
-from support import wal_format as spec
+from support.fixtures import fixtures_root
+from support.wal import wal_format as spec
+from support.wal.random_log import random_log
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk

@@ -11,7 +11,7 @@ from types import FrameType
 from typing import Any
 
 import pytest
-from interrupts import take_what_waits
+from support.interrupts import take_what_waits
 
 import kudu_storage
 from kudu_storage import Log

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from typed_entries import commit, replicate
+from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage._native.wal.entries import Entry, EntryIterator

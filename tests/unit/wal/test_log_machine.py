@@ -11,8 +11,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
-from support.wal_format import read_entries
-from typed_entries import commit, replicate
+from support.wal.typed_entries import commit, replicate
+from support.wal.wal_format import read_entries
 
 from kudu_storage import Log
 from kudu_storage._native.wal.writer import Append

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from waiting import until
+from support.waiting import until
 
 from kudu_storage import Log, LogCache
 from kudu_storage._native.testing.recording_disk import RecordingDisk

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from random_log import random_log
-from support import wal_format as spec
-from typed_entries import commit, live_operations, opid_of, replicate
+from support.wal import wal_format as spec
+from support.wal.random_log import random_log
+from support.wal.typed_entries import commit, live_operations, opid_of, replicate
 
 from kudu_storage import Log
 from kudu_storage._native.wal.entry import parse_batch

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from racing import DEADLINE_S, together
-from typed_entries import commit, replicate
+from support.racing import DEADLINE_S, together
+from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk

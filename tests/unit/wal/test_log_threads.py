@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from racing import DEADLINE_S, together
+from support.racing import DEADLINE_S, together
 
 from kudu_storage import Log
 from kudu_storage.errors import Collected, LogBackpressure, LogClosed, NotYetWritten

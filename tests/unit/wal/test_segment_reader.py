@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from segments import CODEC_FOLDERS, golden, memory_file, scan, scan_fd, shortened
-from support import wal_format as spec
+from support.wal import wal_format as spec
+from support.wal.segments import CODEC_FOLDERS, golden, memory_file, scan, scan_fd, shortened
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.encoding import lz4

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import stopped
-from crafted_log import TABLET_ID, TIMESTAMP_STEP, CraftedLog, int64
-from support import wal_format as spec
+from support.files import stopped
+from support.wal import wal_format as spec
+from support.wal.crafted_log import TABLET_ID, TIMESTAMP_STEP, CraftedLog, int64
 
 from kudu_storage._native.wal.store_anchors import StoreAnchors, StoreUse
 from kudu_storage.errors import BadFormat

@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fixtures import fixtures_root
-from random_log import random_log
-from support import wal_format as spec
-from support.wal_format import Codec, Ending
+from support.fixtures import fixtures_root
+from support.wal import wal_format as spec
+from support.wal.random_log import random_log
+from support.wal.wal_format import Codec, Ending
 
 from kudu_storage.errors import BadFormat, ForeignFile, LimitExceeded, NewerVersion, Truncated
 from kudu_storage.protos import message_class

@@ -5,7 +5,7 @@ import random
 from collections import defaultdict
 from itertools import islice
 
-from mirror import Mirror
+from support.models.mirror import Mirror
 
 import kudu_storage.client as kudu
 from kudu_storage.changes import Checkpoint

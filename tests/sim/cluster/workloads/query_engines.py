@@ -5,7 +5,7 @@ import contextlib
 import random
 import struct
 
-from scanned_table import bloom_of
+from support.tablet.scanned_table import bloom_of
 
 import kudu_storage.client as kudu
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT
