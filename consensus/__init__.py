@@ -1,12 +1,14 @@
-"""Replication and servers above kudu_storage: the Raft core, replicas, tablet servers and masters.
+"""The Raft layer above kudu_storage: the Raft core, its transport, and replicas of a state machine.
 
-Public names are imported on first use, so importing this package loads neither asyncio nor the servers.
+Public names are imported on first use, so importing this package does not load asyncio. The servers and
+tablet copy are in kudu_servers; their names here are those of earlier releases.
 PYTEST_DONT_REWRITE keeps pytest from warning when a package that comes with a plugin was imported before it.
 """
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from kudu_storage import former_names
 from kudu_storage.errors import (
     Aborted,
     NotLeader,
@@ -20,12 +22,12 @@ from kudu_storage.errors import (
 )
 
 if TYPE_CHECKING:
+    from consensus.local import LocalCluster
+    from consensus.master import Master
     from consensus.replica.replica import RaftReplica
     from consensus.replica.state_machine import StateMachine
     from consensus.transport.memory import MemoryNetwork
-    from kudu_servers.local.cluster import LocalCluster
-    from kudu_servers.master.server import Master
-    from kudu_servers.tserver.server import TabletServer
+    from consensus.tserver.server import TabletServer
 
 __all__ = ["Aborted", "LocalCluster", "Master", "MemoryNetwork", "NotLeader", "ProposalsFull", "RaftReplica",
            "ReplicaClosed", "ReplicaFailed", "RequestDenied", "StateMachine", "TabletServer", "Timeout",
@@ -33,8 +35,10 @@ __all__ = ["Aborted", "LocalCluster", "Master", "MemoryNetwork", "NotLeader", "P
 
 _MODULES = ("raft", "tablet_copy", "transport")
 _LAZY = {"RaftReplica": "consensus.replica.replica", "StateMachine": "consensus.replica.state_machine",
-         "MemoryNetwork": "consensus.transport.memory", "TabletServer": "kudu_servers.tserver.server",
-         "Master": "kudu_servers.master.server", "LocalCluster": "kudu_servers.local.cluster"}
+         "MemoryNetwork": "consensus.transport.memory", "TabletServer": "consensus.tserver.server",
+         "Master": "consensus.master", "LocalCluster": "consensus.local"}
+
+former_names.keep_importable(__name__)
 
 
 def __getattr__(name: str) -> Any:

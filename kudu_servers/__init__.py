@@ -1,4 +1,30 @@
 """Kudu's servers on kudu_storage and consensus: the tablet server, the master, their pages, and local clusters.
 
+Public names are imported on first use, so importing this package loads neither asyncio nor the servers.
 PYTEST_DONT_REWRITE keeps pytest from warning when a package that comes with a plugin was imported before it.
 """
+from __future__ import annotations
+
+import importlib
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from kudu_servers.local.cluster import LocalCluster
+    from kudu_servers.master.server import Master
+    from kudu_servers.tserver.server import TabletServer
+
+__all__ = ["LocalCluster", "Master", "TabletServer"]
+
+_LAZY = {"LocalCluster": "kudu_servers.local.cluster", "Master": "kudu_servers.master.server",
+         "TabletServer": "kudu_servers.tserver.server"}
+
+
+def __getattr__(name: str) -> Any:
+    if name in _LAZY:
+        return getattr(importlib.import_module(_LAZY[name]), name)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+def __dir__() -> list[str]:
+    """List the public names, including those that have not been imported yet."""
+    return list(__all__)

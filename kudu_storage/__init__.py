@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from kudu_storage import former_names
+
 if TYPE_CHECKING:
     from kudu_storage._native.wal.cache import LogCache
     from kudu_storage.embedded_tablet.tablet import Tablet
@@ -18,6 +20,8 @@ __all__ = ["Log", "LogCache", "Tablet", "__version__"]
 _MODULES = ("client", "errors")
 _LAZY = {"Log": "kudu_storage.wal.log", "LogCache": "kudu_storage._native.wal.cache",
          "Tablet": "kudu_storage.embedded_tablet.tablet"}
+
+former_names.keep_importable(__name__)
 
 
 def __getattr__(name: str) -> Any:

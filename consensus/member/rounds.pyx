@@ -20,9 +20,10 @@ from collections import deque
 
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Aborted, InternalError, Timeout
+from kudu_storage.former_names import logger_name
 
 TICKS_PER_S = 64
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 @cython.final

@@ -1,7 +1,7 @@
 """Transfers state machine snapshots over Kudu RPC to followers that can no longer catch up from the leader's log.
 
-Kudu has no such RPC, since its replicas are copied as files (kudu_servers/tablet_copy). This is a separate service beside
-ConsensusService.
+Kudu has no such RPC, since its replicas are copied as files (kudu_servers/tablet_copy). This is a separate service
+beside ConsensusService.
 
     Install   32 tablet id | u32 snapshot's CRC-32C | u64 its size | u64 offset | u32 chunk's CRC-32C | the chunk
     response  u64: the bytes received so far, which is the full size once the snapshot is installed

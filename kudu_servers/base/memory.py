@@ -21,6 +21,7 @@ from kudu_servers.base.process_memory import ProcessMemory
 from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_storage._native.base import arena, buffer_pool, heap
 from kudu_storage.common.limits import MIB
+from kudu_storage.former_names import logger_name
 from kudu_storage.rpc.large_frames import LargeFrames
 from kudu_storage.tablet.scheduler import Scheduler, default_budget_bytes, machine_bytes
 
@@ -39,7 +40,7 @@ _IDLE_INTERVAL_S: Final = 1.0
 _IDLE_AFTER_S: Final = 3.0              # without a change in size
 _TRIM_INTERVAL_S: Final = 0.25
 _TRIM_TIME_SHARE: Final = 0.005
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class MemoryLimit:

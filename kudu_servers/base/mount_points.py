@@ -11,13 +11,14 @@ import os
 from pathlib import Path
 from typing import Final
 
+from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.extension import has_data_directory
 from kudu_storage.fs.files.pb_container import replace_file
 from kudu_storage.fs.roots import ServerRoots
 
 FILE: Final = "mount-points"        # in the metadata root: a JSON object that maps data roots to mount points
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 def unmounted_roots(roots: ServerRoots) -> dict[Path, str]:

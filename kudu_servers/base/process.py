@@ -24,6 +24,7 @@ from kudu_servers.base.flags import Flags
 from kudu_servers.base.lifecycle import Server
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError
+from kudu_storage.former_names import logger_name
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 _LEVELS: Final = (logging.INFO, logging.WARNING, logging.ERROR, logging.CRITICAL)
@@ -35,7 +36,7 @@ _OPEN_FILES_WANTED: Final = 8192        # a tablet takes a few, and so does each
 _EXECUTOR_THREADS: Final = 16
 # Each RPC in flight has about ten objects. With Python's default, a burst of RPCs starts collections that free nothing.
 _YOUNG_OBJECTS_MAX: Final = 5000
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 def run_until_signal(server: Server, flags: Flags, name: str) -> None:

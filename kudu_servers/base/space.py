@@ -17,6 +17,7 @@ from typing import Final
 from kudu_servers.base.flags import Flags
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
+from kudu_storage.former_names import logger_name
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.files.space import DiskSpace, disk_space
 
@@ -26,7 +27,7 @@ _INTERVAL_MIN_S: Final = 0.05
 _INTERVAL_MAX_S: Final = 5.0
 _INTERVAL_WHEN_SHORT_S: Final = 0.5
 _NO_LIMIT: Final = 1 << 62
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class SpaceMonitor:

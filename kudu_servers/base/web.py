@@ -18,6 +18,7 @@ from consensus.transport.addresses import join_address
 from kudu_servers.base.common_flags import addresses_of
 from kudu_servers.base.flags import Flags
 from kudu_storage.errors import ConnectionLost, InvalidArgument, MissingExtra
+from kudu_storage.former_names import logger_name
 
 if TYPE_CHECKING:
     import ssl
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
 LIBRARIES: Final = ("jinja2", "prometheus_client", "starlette", "uvicorn")
 CONNECTIONS_MAX: Final = 256
 _GRACE_S: Final = 1
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 def _require_libraries() -> None:

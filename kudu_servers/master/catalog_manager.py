@@ -43,10 +43,11 @@ from kudu_servers.tablet_manager.replica import Host
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import TabletOptions
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.former_names import logger_name
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
 
 _TICK_S: Final = 1.0
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class CatalogManager:

@@ -34,6 +34,7 @@ from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, not_l
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.errors import InvalidArgument, RemoteError, RpcError, Timeout
+from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import CallOptions, Proxy, typed_method
@@ -45,7 +46,7 @@ _CALL_TIMEOUT_S: Final = 5.0
 _CHANGE_TIMEOUT_S: Final = 30.0
 _NETWORK_ERROR: Final = 8       # AppStatusPB.ErrorCode
 _SAME_LIST: Final = "the same --master_addresses for all masters"
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class MasterDescription(NamedTuple):

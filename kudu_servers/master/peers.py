@@ -19,9 +19,10 @@ from typing import Final
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.master.group import Group
 from kudu_storage.errors import InvalidArgument, RpcError
+from kudu_storage.former_names import logger_name
 
 _ASK_INTERVAL_S: Final = 0.5
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class PeerCheck:

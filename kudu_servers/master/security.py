@@ -23,6 +23,7 @@ from kudu_servers.master.state.sys_catalog import Change, Entry, SysCatalog, ent
 from kudu_servers.security.keyring import INSTALL, NO_KEYS_WANTED, Keyring
 from kudu_servers.security.secrets import password_from
 from kudu_storage.errors import AuthenticationRefused, BadFormat, Unsupported
+from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Peer, Request
@@ -36,7 +37,7 @@ _PASSWORD_FLAGS: Final = ("ipki_private_key_password_cmd", "tsk_private_key_pass
 _TOKEN_FLAGS: Final = ("authn_token_validity_seconds", "authz_token_validity_seconds", "tsk_rotation_seconds")
 _BEARER_CREDENTIALS: Final = ("token", "jwt")       # values of Identity.authentication (M3)
 _WAIT_S: Final = 3.0        # how long a caller waits for keys that are being generated
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class ClusterKeys:

@@ -22,9 +22,10 @@ from kudu_servers.master.rules.flags import FLAGS, PORT, check_flags
 from kudu_servers.master.service import MasterService
 from kudu_servers.master.state.load_history import History
 from kudu_storage.errors import Timeout
+from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class Master(Server):

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 from kudu_servers.security.options import SecurityOptions
 from kudu_servers.security.secrets import read_file
 from kudu_storage.errors import BadFormat, Unsupported
+from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, Keytab, ServerTerms
 from kudu_storage.rpc.options import ConnectionOptions, this_user
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 
 NO_KEYS_WANTED: Final = (1 << 63) - 1       # as a heartbeat's latest_tsk_seq_num
 INSTALL: Final = "pip install 'kudu-storage[security]'"
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class Keyring:

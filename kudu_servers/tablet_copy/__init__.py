@@ -9,8 +9,8 @@
     copier    runs the copies that others request (StartTabletCopy)
     command   `kudu-storage local_replica copy_from_remote` and `copy_from_local`
 
-kudu_storage.rpc owns the sockets, and kudu_storage.tablet_copy_files the files. Public names are imported on first use, because
-the command's help needs none of them.
+kudu_storage.rpc owns the sockets, and kudu_storage.tablet_copy_files the files. Public names are imported on first
+use, because the command's help needs none of them.
 """
 from __future__ import annotations
 

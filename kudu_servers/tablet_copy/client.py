@@ -27,6 +27,7 @@ from kudu_servers.tablet_copy.wire import PIECE_BYTES_MAX, Piece
 from kudu_storage.common.limits import MIB, PB_RECORD_BYTES_MAX
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
 from kudu_storage.errors import CopyRefused, CopySessionLost, InvalidArgument
+from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.files.pb_container import parse_container
@@ -35,7 +36,7 @@ from kudu_storage.fs.superblock import TYPE
 from kudu_storage.protos import pb
 from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 _T = TypeVar("_T")
 
 

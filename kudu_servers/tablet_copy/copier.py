@@ -17,11 +17,12 @@ from consensus.transport.ports import CopyRequest
 from kudu_servers.tablet_copy.client import CopyOptions, CopyReport, DiskThread, TabletCopy
 from kudu_servers.tablet_copy.remote import RemoteSource
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError, ReplicaNewer, ReplicaPresent
+from kudu_storage.former_names import logger_name
 from kudu_storage.fs.files.layout import is_tablet_id
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 OnEnd = Callable[[str, "CopyReport | KuduStorageError"], None]
 
 

@@ -1,4 +1,4 @@
-"""The protocols through which a tablet copy uses the disk. Implemented by kudu_storage.tablet_copy_files, and by fakes in tests.
+"""The protocols through which a tablet copy uses the disk. kudu_storage.tablet_copy_files implements them.
 
 All methods may block on the disk, so they are called in an executor.
 """

@@ -37,12 +37,13 @@ from kudu_servers.tablet_copy.wire import (
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.tablet_files import WRITE_RESULTS, FileId
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound
+from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Service, parse_message
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 _T = TypeVar("_T")
 _state_pb = pb.ConsensusStatePB
 # A larger superblock is fetched in pieces by clients that can, so that no message holds up the others.

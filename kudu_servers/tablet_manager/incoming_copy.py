@@ -22,6 +22,7 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.tablet_files import WRITE_RESULTS
 from kudu_storage.errors import KuduStorageError, RpcError
+from kudu_storage.former_names import logger_name
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.superblock import READY
 from kudu_storage.protos import pb
@@ -29,7 +30,7 @@ from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
 from kudu_storage.tablet_copy_files.rules import TOMBSTONED
 from kudu_storage.tablet_replica_files.results_file import write_results
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class IncomingCopy:

@@ -31,13 +31,14 @@ from kudu_servers.tablet_manager.replica import Host, Replica, State
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, ReplicaNewer, ReplicaPresent, TabletFailed
+from kudu_storage.former_names import logger_name
 from kudu_storage.fs.superblock import READY
 from kudu_storage.protos import pb
 from kudu_storage.tablet_copy_files.rules import DELETED, TOMBSTONED
 
 # The most concurrent creations, so that the first tablets of a burst run while the last ones wait.
 CREATIONS_MAX: Final = 4
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class TabletManager:

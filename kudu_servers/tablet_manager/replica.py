@@ -33,11 +33,12 @@ from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import KuduStorageError, NoSpace
+from kudu_storage.former_names import logger_name
 from kudu_storage.fs.superblock import READY
 
 # Bytes that a follower may still append on a nearly full disk: enough for writes in flight and schema changes.
 _ALLOWANCE_BYTES: Final = MIB
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 _T = TypeVar("_T")
 
 

@@ -20,6 +20,7 @@ from kudu_servers.base.generic import CLOCK_SERVICE
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import RemoteError, RpcError
+from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.core.framing import Method
@@ -29,7 +30,7 @@ _TIMEOUT_S: Final = 2.0
 _INTERVAL_S: Final = 1.0
 _MASTERS_START_S: Final = 5.0       # when a whole cluster starts, a master may listen this much later
 _RETRY_S: Final = 0.1
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class ClockCheck:

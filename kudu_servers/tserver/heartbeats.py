@@ -22,6 +22,7 @@ from kudu_servers.tserver.relocation import Relocation
 from kudu_servers.tserver.reports import Reports
 from kudu_servers.tserver.vitals import VitalsMonitor
 from kudu_storage.errors import KuduStorageError
+from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import CallOptions, Proxy
@@ -30,7 +31,7 @@ _SERVICE: Final = "kudu.master.MasterService"
 _REPLICA_MANAGEMENT: Final = 4      # of MasterFeatures
 _FULL_EVERY_S: Final = 1800.0
 _PAUSE_S: Final = 0.02              # minimum between heartbeats; doubles with each failure, up to the interval
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class Heartbeater:

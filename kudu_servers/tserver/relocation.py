@@ -19,12 +19,13 @@ from consensus.transport.extras import announced_of, cursor_of
 from kudu_servers.base.server import ServerBase
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_storage.errors import DiskError, InvalidArgument
+from kudu_storage.former_names import logger_name
 from kudu_storage.fs.files.pb_container import replace_file
 from kudu_storage.fs.superblock import READY
 from kudu_storage.protos import pb
 
 DUPLICATE_FILE: Final = "duplicate-uuid"        # in the WAL root
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 def check_not_duplicate(wal_root: Path) -> None:

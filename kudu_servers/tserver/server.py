@@ -43,12 +43,13 @@ from kudu_servers.tserver.services import TabletServices
 from kudu_servers.tserver.vitals import VitalsMonitor
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import InvalidArgument, Timeout, Unsupported
+from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 
 # Ten for each of 1,000 servers. Kudu has no limit, and its servers abandon a tablet copy that is refused for long.
 _SESSIONS_MAX: Final = 10_000
 _ACCESS_FLAGS: Final = ("tserver_enforce_access_control", "tserver_inject_invalid_authz_token_ratio")
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class TabletServer(Server):

@@ -11,6 +11,7 @@ from kudu_storage.common.hybrid_clock import system_us
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Unsupported
+from kudu_storage.former_names import logger_name
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.protos import pb
 from kudu_storage.replay.recovered_rows import PendingOperation, RecoveredRows
@@ -31,7 +32,7 @@ from kudu_storage.tablet.stores.view import MemStore, View
 from kudu_storage.tablet.writes.log_messages import alter_commit, no_op_commit, outdated_alter_commit
 
 NO_OP, WRITE_OP, ALTER_SCHEMA_OP, CHANGE_CONFIG_OP = 1, 3, 4, 5
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, first_index: int, *,

@@ -5,6 +5,7 @@ import os
 import select
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from support.real_kudu import oracle
@@ -42,7 +43,8 @@ def test_a_run_ends_with_the_process_that_asked_for_it(tmp_path):
     if oracle.FORK_SERVER._library is None:
         pytest.skip("the fork server cannot be built")
     os.mkfifo(tmp_path / "pipe")
-    script = "import os; from support.real_kudu import fork_server; fork_server.ForkServer().run(['cat', 'pipe'], {'PATH': os.environ['PATH']}, None)"
+    script = ("import os; from support.real_kudu.fork_server import ForkServer; "
+              "ForkServer().run(['cat', 'pipe'], {'PATH': os.environ['PATH']}, None)")
     environment = {**os.environ, "PYTHONPATH": str(Path(oracle.__file__).parents[2]), "TMPDIR": str(tmp_path)}
     with subprocess.Popen([sys.executable, "-c", script], cwd=tmp_path, env=environment) as asker, \
             open(tmp_path / "pipe", "wb") as pipe:

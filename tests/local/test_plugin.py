@@ -34,7 +34,7 @@ import sys
 
 def test_nothing_is_loaded_or_rewritten(pytestconfig):
     assert pytestconfig.pluginmanager.has_plugin("kudu_storage")
-    assert not {"kudu_storage", "consensus"} & sys.modules.keys()
+    assert not {"kudu_storage", "consensus", "kudu_servers"} & sys.modules.keys()
     import kudu_storage.errors
     assert type(kudu_storage.errors.__loader__).__name__ == "SourceFileLoader"
 """

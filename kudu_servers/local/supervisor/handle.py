@@ -27,7 +27,7 @@ _POLL_S: Final = 0.005
 # `consensus` is imported from where the owner has it: by now the owner's path may lead to another package of that name.
 _PROGRAM: Final = ("import json, sys; root, path, *given = json.loads(sys.argv[1]); "
                    "sys.path[:] = [*path, root]; import kudu_storage.errors; sys.path[:] = [root, *path]; "
-                   "import consensus; sys.path[:] = path; "
+                   "import consensus, kudu_servers; sys.path[:] = path; "
                    "from kudu_servers.local.supervisor.process import main; main(*given)")
 
 

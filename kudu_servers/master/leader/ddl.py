@@ -27,11 +27,12 @@ from kudu_servers.master.rules.entries import (
 from kudu_servers.master.rules.flags import limits_of
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, table_not_found
 from kudu_servers.master.state.sys_catalog import Change, Entry, entry_class
+from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.services import CallRefused
 from kudu_storage.schema.rules import NAME_BYTES_MAX
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 async def create_table(leader: Leader, message: pb.CreateTableRequestPB, response: pb.CreateTableResponsePB,

@@ -22,13 +22,14 @@ from kudu_servers.master.rules import replication, reports
 from kudu_servers.master.rules.entries import TabletState
 from kudu_servers.master.rules.placement import Candidate, Placer, shares_of
 from kudu_servers.master.state.tservers import TServers
+from kudu_storage.former_names import logger_name
 from kudu_storage.rpc.services import CallRefused
 from kudu_storage.tablet_copy_files.rules import DELETED, TOMBSTONED
 
 _ADMIN: Final = "kudu.tserver.TabletServerAdminService"
 # From about this age on, new replicas start elections by themselves. Requesting one later could depose their leader.
 _FIRST_ELECTION_S: Final = 0.08
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class ReplicaTasks:

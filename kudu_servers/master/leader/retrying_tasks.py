@@ -19,6 +19,7 @@ from kudu_servers.base.server import ServerBase
 from kudu_servers.master.leader.signal import Signal
 from kudu_servers.master.state.tservers import TServer, TServers
 from kudu_storage.errors import ConnectionLost, KuduStorageError
+from kudu_storage.former_names import logger_name
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import CallOptions, Proxy, typed_method
 from kudu_storage.rpc.services import CallRefused
@@ -29,7 +30,7 @@ _CALLS_MAX: Final = 16      # RPCs in flight to one server; a Kudu server queues
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.02, 10.0
 _PAUSE_S_MAX_WHEN_ASKED: Final = 1.0
 _QUIET_FAILURES: Final = 6
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class RetryingTasks:

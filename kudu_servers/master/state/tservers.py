@@ -27,6 +27,7 @@ from kudu_servers.master.rules.entries import copy_of
 from kudu_servers.master.rules.placement import Candidate
 from kudu_servers.master.rules.refusals import MasterRefusal, quoted
 from kudu_storage.errors import InvalidArgument, KuduStorageError
+from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import Proxy
@@ -41,7 +42,7 @@ UNRESPONSIVE_AFTER_S: Final = 10.0
 _MAPPING_TIMEOUT_S: Final = 10.0
 _PROBE_S: Final = 2.0       # less than a connection's own timeout, whose error would look like a refusal
 _LOCATION: Final = re.compile(r"/[A-Za-z0-9_./-]{0,255}")
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
 class Occupant(Enum):

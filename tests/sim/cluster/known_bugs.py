@@ -27,7 +27,8 @@ _bug("early_read_latest", "A restarted replica serves READ_LATEST before its pen
 _bug("stale_read_your_writes", "READ_YOUR_WRITES on a restarted replica reads 10 s before its last write.",
      ("kudu_servers/tserver/scans/new_scan.py", "in (READ_LATEST, READ_YOUR_WRITES) and not", "== READ_LATEST and not"),
      ("kudu_servers/tserver/scans/new_scan.py", "self.tablet.oldest_read_time, ", ""),
-     ("kudu_storage/tablet_replica_files/recovery.py", "recovered.clean_timestamp + 1 if recovered.clean_timestamp else 0",
+     ("kudu_storage/tablet_replica_files/recovery.py",
+      "recovered.clean_timestamp + 1 if recovered.clean_timestamp else 0",
       "max(recovered.applied_timestamp - (10_000_000 << 12), 0)"))
 _bug("forgotten_clock", "A restarted server forgets how far its hybrid clock was ahead, so a snapshot can change.",
      ("kudu_servers/base/clock_bound.py", "keep_bound(self._file.forget(), self._raise)", "keep_bound(0, None)"),
@@ -57,7 +58,8 @@ _bug("stale_address", "A host name is not resolved again.",
       "found = self._first if self.addresses else await asyncio.shield(self._start_lookup())\n"
       "        self._first = found"))
 _bug("failed_for_ever", "A replica that failed for lack of space or descriptors is never reopened.",
-     ("kudu_servers/tablet_manager/backoff.py", "return isinstance(error, OSError) or is_shortage(error)", "return False"))
+     ("kudu_servers/tablet_manager/backoff.py", "return isinstance(error, OSError) or is_shortage(error)",
+      "return False"))
 _bug("no_reserve", "The flags for reserved disk space have no effect.",
      ("kudu_servers/base/space.py", "in disks if left_bytes <= 0)", "in disks if False)"),
      ("kudu_servers/base/space.py", 'directory.reserved_bytes = self._flags["fs_data_dirs_reserved_bytes"]', "pass"))

@@ -61,7 +61,7 @@ class Runner:
     """A worker process. All threads of its simulations share one CPU, since only one of them runs at a time."""
 
     def __init__(self, cpu: int | None = None, product: Path | None = None, *, measures_coverage: bool = False) -> None:
-        """product: a directory whose `kudu_storage` or `consensus` is run instead of the installed one."""
+        """product: a directory whose top-level packages are run instead of the installed ones."""
         command = [sys.executable, "-m", "sim.cluster.worker", *(["--coverage"] if measures_coverage else [])]
         environment = worker_environment(product)
         self._cpu = cpu

@@ -36,7 +36,8 @@ def test_a_seed_finds_no_violation(seed: int, runner: Runner) -> None:
 def test_a_plan_takes_the_same_course_in_another_worker_with_the_product_elsewhere(runner: Runner, tmp_path) -> None:
     plan = draw_plan(1)
     plan = replace(plan, settings=replace(plan.settings, preempt_one_in=50))        # then each system call counts
-    shutil.copytree(BUILT / "consensus", tmp_path / "consensus", ignore=shutil.ignore_patterns("__pycache__"))
+    for package in ("consensus", "kudu_servers"):
+        shutil.copytree(BUILT / package, tmp_path / package, ignore=shutil.ignore_patterns("__pycache__"))
     handler = signal.signal(signal.SIGINT, signal.SIG_IGN)      # as in a shell's background job
     other = Runner(product=tmp_path)
     signal.signal(signal.SIGINT, handler)
