@@ -1,7 +1,7 @@
 """The pytest plugin of kudu-storage: the fixtures `kudu_cluster` and `kudu_table` (docs/testing.md).
 
-pytest loads it in every run of every project beside it. So it stands outside the three packages, imports nothing of them
-before a fixture is used, and has no hook that runs for each test. PYTEST_DONT_REWRITE
+pytest loads it in every run of every project beside it. So it stands outside the three packages, imports nothing of
+them before a fixture is used, and has no hook that runs for each test. PYTEST_DONT_REWRITE
 """
 from __future__ import annotations
 

@@ -12,7 +12,8 @@ from support.real_kudu.fork_server import ForkServer
 
 import kudu_storage
 
-pytest_plugins = ["support.plugins.crash_counts", "support.plugins.late", "support.plugins.parallel"]
+pytest_plugins = [f"support.plugins.{name}"
+                  for name in ("crash_counts", "durations", "late", "timeouts", "tiers", "forked", "parallel")]
 
 os.environ["PYTHONPATH"] = str(Path(kudu_storage.__file__).parents[1])
 os.environ["PYTHONSAFEPATH"] = "1"

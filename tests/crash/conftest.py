@@ -10,9 +10,10 @@ from support.files.crash_disk import scratch_root
 from support.plugins.crash_counts import COUNTS, Counts
 
 
-@pytest.fixture(scope="session")
-def counts(pytestconfig: pytest.Config) -> Counts:
-    return pytestconfig.stash.setdefault(COUNTS, Counts())
+@pytest.fixture(scope="module")
+def counts(pytestconfig: pytest.Config) -> Iterator[Counts]:
+    yield (counts := Counts())
+    pytestconfig.stash[COUNTS] = counts
 
 
 @pytest.fixture

@@ -72,9 +72,10 @@ def mutated(bug: Mutation | list[Mutation], into: Path) -> None:
     mutations = [bug] if isinstance(bug, Mutation) else bug
     texts = mutated_sources(mutations)
     unneeded = shutil.ignore_patterns("*.pyx", "*.proto")       # cached bytecode stays valid for unchanged files
-    shutil.copytree(BUILT / "consensus", into / "consensus", ignore=unneeded)
-    if any(path.startswith("kudu_storage/") or path.endswith(".pyx") for path in texts):
-        shutil.copytree(BUILT / "kudu_storage", into / "kudu_storage", ignore=unneeded)
+    needs_build = any(path.endswith(".pyx") for path in texts)
+    for package in ("kudu_storage", "consensus", "kudu_servers"):
+        if needs_build or package == "consensus" or any(path.startswith(f"{package}/") for path in texts):
+            shutil.copytree(BUILT / package, into / package, ignore=unneeded)
     for path, text in texts.items():
         (into / path).write_text(text)
         Path(cache_from_source(into / path)).unlink(missing_ok=True)
@@ -87,7 +88,7 @@ def _build(mutation: Mutation, into: Path) -> None:
     """The one module whose source is there."""
     for name in ("setup.py", "pyproject.toml", "README.md", "LICENSE", "NOTICE"):
         shutil.copy(ROOT / name, into / name)
-    for pattern in ("kudu_storage/**/*.pxd", "kudu_storage/**/*.h", "consensus/**/*.pxd"):
+    for pattern in ("kudu_storage/**/*.pxd", "kudu_storage/**/*.h", "consensus/**/*.pxd", "kudu_servers/**/*.pxd"):
         for source in ROOT.glob(pattern):
             shutil.copy(source, into / source.relative_to(ROOT))
     for built in (into / mutation.path).parent.glob(Path(mutation.path).stem + ".*.so"):

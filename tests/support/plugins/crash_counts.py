@@ -1,15 +1,15 @@
 """A plugin of pytest: counts of what the crash and fault tests went through, printed at the end of the run."""
 from __future__ import annotations
 
+from collections.abc import Generator
 from dataclasses import dataclass, field
-from typing import Any
 
 import pytest
 
 
 @dataclass
 class Counts:
-    """states: digests of the folders that a crash left. faults: calls that were made to fail. runs: scripts."""
+    """states: digests of the directories that a crash left. faults: calls that were made to fail. runs: scripts."""
 
     tried: int = 0
     states: set[bytes] = field(default_factory=set)
@@ -17,27 +17,28 @@ class Counts:
     runs: set[str] = field(default_factory=set)
 
 
-COUNTS = pytest.StashKey[Counts]()
+COUNTS = pytest.StashKey[Counts]()       # of a file whose tests have ended
+_total = Counts()
 
 
-def pytest_sessionfinish(session: pytest.Session) -> None:
-    counts = session.config.stash.get(COUNTS, None)
-    if counts is not None and hasattr(session.config, "workeroutput"):
-        session.config.workeroutput["crash_counts"] = counts.tried, counts.states, counts.faults
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo) -> Generator[None, pytest.TestReport, object]:
+    """A file's counts travel with its last report, because another process prints them."""
+    report = yield
+    if call.when == "teardown" and (counts := item.config.stash.get(COUNTS, None)):
+        report.crash_counts = counts.tried, [state.hex() for state in counts.states], counts.faults
+        del item.config.stash[COUNTS]
+    return report
 
 
-@pytest.hookimpl(optionalhook=True)
-def pytest_testnodedown(node: Any) -> None:
-    if told := getattr(node, "workeroutput", {}).get("crash_counts"):
-        tried, states, faults = told
-        counts = node.config.stash.setdefault(COUNTS, Counts())
-        counts.tried += tried
-        counts.states |= states
-        counts.faults += faults
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    tried, states, faults = getattr(report, "crash_counts", (0, (), 0))
+    _total.tried += tried
+    _total.states.update(map(bytes.fromhex, states))
+    _total.faults += faults
 
 
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    counts = config.stash.get(COUNTS, None)
-    if counts is not None:
-        terminalreporter.write_line(f"crash states tried: {counts.tried} ({len(counts.states)} distinct), "
-                                    f"faults injected: {counts.faults}")
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    if _total.tried or _total.faults:
+        terminalreporter.write_line(f"crash states tried: {_total.tried} ({len(_total.states)} distinct), "
+                                    f"faults injected: {_total.faults}")

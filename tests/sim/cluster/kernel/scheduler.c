@@ -21,6 +21,9 @@ static int thread_of_next_fork = NONE;
 
 void panic(const char *message) {
     dprintf(STDERR_FILENO, "the simulated kernel cannot go on: %s\n", message);
+    struct sigaction action;
+    if (sigaction(SIGRTMIN, NULL, &action) == 0 && action.sa_handler != SIG_DFL)
+        raise(SIGRTMIN);    /* pytest then prints the stacks of all threads (support/plugins/timeouts.py) */
     kill(0, SIGKILL);       /* the simulation has a process group of its own */
     _exit(PANIC_STATUS);
 }

@@ -1,0 +1,129 @@
+"""A plugin of pytest: the two tiers of tests. docs/contributing.md describes them and the markers.
+
+`pytest` runs the first tier, whose results do not depend on elapsed time. Its tests run on the simulated kernel
+(forked.py). One that needs Linux itself has the marker `real_kernel`, and then fails if it uses a timer or the network.
+`pytest --full` runs all tests on Linux (parallel.py), except those that have the marker `simulated`.
+"""
+from __future__ import annotations
+
+import re
+import socket
+import sys
+import time
+from collections.abc import Generator, Iterator
+from pathlib import Path
+
+import pytest
+
+TESTS = Path(__file__).parents[2]
+MARKERS = {
+    "real_kernel": "first tier, but on Linux: starts a process, sends a signal or reads /proc, and uses no timer",
+    "real_time": "full tier only: depends on real timers, servers or sockets",
+    "slow": "full tier only: a search, or a test that needs more than a few seconds of CPU time",
+    "simulated": "first tier only: depends on timers that a stall of a real machine would fire",
+}
+# All tests in these directories have the marker real_time.
+REAL_TIME_DIRECTORIES = ("cluster", "cluster_soak", "differential", "interop", "local", "soak")
+_PROCESS_EVENTS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.posix_spawn", "os.system"}
+_LEFT_OUT_COUNT = pytest.StashKey[int]()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--full", action="store_true", help="run the full tier: all tests, on the real kernel")
+    parser.addoption("--no-skips", action="store_true", help="fail tests that skip, unless tests/skips.txt has the reason")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    for name, meaning in MARKERS.items():
+        config.addinivalue_line("markers", f"{name}: {meaning}")
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if item.path.is_relative_to(TESTS) and item.path.relative_to(TESTS).parts[0] in REAL_TIME_DIRECTORIES:
+        item.add_marker("real_time")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    others = {"simulated"} if config.option.full else {"real_time", "slow"}
+    kept, left_out = [], []
+    for item in items:
+        (left_out if any(mark.name in others for mark in item.iter_markers()) else kept).append(item)
+    items[:] = kept
+    config.hook.pytest_deselected(items=left_out)
+    config.stash[_LEFT_OUT_COUNT] = len(left_out)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    if count := config.stash.get(_LEFT_OUT_COUNT, 0):
+        how = "without" if config.option.full else "with"
+        terminalreporter.write_line(f"{count} deselected tests run only {how} --full")
+
+
+# -- what a test of the first tier may not do ---------------------------------------------------------------------------
+class Guard:
+    """A plugin for one process of the first tier. It fails a test that needs another marker than it has."""
+
+    def __init__(self, *, is_simulated: bool) -> None:
+        self._violations: list[str] = []
+        if is_simulated:
+            sys.addaudithook(self._refuse_processes)
+        else:
+            sys.addaudithook(self._note_sockets)
+            self._note_timers()
+
+    def _refuse_processes(self, event: str, _: tuple[object, ...]) -> None:
+        if event in _PROCESS_EVENTS:
+            pytest.fail("a test on the simulated kernel cannot start a process: mark it real_kernel or real_time")
+
+    def _note_sockets(self, event: str, arguments: tuple[socket.socket, ...]) -> None:
+        if event in ("socket.bind", "socket.connect") and arguments[0].family != socket.AF_UNIX:
+            self._violations.append("uses the network")
+
+    def _note_timers(self) -> None:
+        import asyncio
+
+        def sleep(seconds: float, real_sleep=time.sleep) -> None:
+            if seconds and sys._getframe(1).f_globals["__name__"] != "subprocess":     # which polls for a child's end
+                self._violations.append("sleeps")
+            real_sleep(seconds)
+
+        def call_at(loop, *arguments, real_call_at=asyncio.BaseEventLoop.call_at, **options):
+            self._violations.append("sets a timer of an event loop")
+            return real_call_at(loop, *arguments, **options)
+
+        time.sleep, asyncio.BaseEventLoop.call_at = sleep, call_at
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_call(self) -> Generator[None, None, None]:
+        try:
+            yield
+            if self._violations:
+                pytest.fail(f"this test {self._violations[0]} on the real kernel: mark it real_time", pytrace=False)
+        finally:
+            self._violations.clear()
+
+
+# -- skips ---------------------------------------------------------------------------------------------------------------
+def _expected_skips() -> Iterator[str]:
+    return (line for line in (TESTS / "skips.txt").read_text().splitlines() if line and not line.startswith("#"))
+
+
+def _fail_unexpected_skip(report: pytest.TestReport | pytest.CollectReport, config: pytest.Config) -> None:
+    if config.option.no_skips and report.skipped and not hasattr(report, "wasxfail"):
+        reason = report.longrepr[2]
+        if not any(re.search(pattern, reason) for pattern in _expected_skips()):
+            report.outcome, report.longrepr = "failed", f"--no-skips: {reason}"
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    _fail_unexpected_skip(report, item.config)
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, pytest.CollectReport, object]:
+    report = yield
+    _fail_unexpected_skip(report, collector.config)
+    return report
