@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from kudu_storage.embedded_tablet.tablet import Tablet
     from kudu_storage.wal.log import Log
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 __all__ = ["Log", "LogCache", "Tablet", "__version__"]
 
 _MODULES = ("client", "errors")
