@@ -7,7 +7,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from tidy.sources import ROOT
+
+from kudu_storage.protos import pb
 
 SAMPLE = '''
 from kudu_storage.protos import pb
@@ -31,10 +32,10 @@ def use(request: pb.CreateTableRequestPB, response: pb.ListTablesResponsePB) -> 
 '''
 
 
+@pytest.mark.slow
 def test_mypy_finds_exactly_the_wrong_uses_of_messages(tmp_path: Path) -> None:
     pytest.importorskip("mypy", reason="needs the extra `check`")
-    stub = ROOT / "kudu_storage/protos/pb.pyi"
-    assert stub.exists(), "run: python setup.py build_descriptors --inplace"
+    stub = Path(pb.__file__).with_suffix(".pyi")
     package = tmp_path / "kudu_storage/protos"
     package.mkdir(parents=True)
     for directory in (package, package.parent):

@@ -60,8 +60,9 @@ def pytest_cmdline_main(config: pytest.Config) -> Any:
 
 
 def _restart_with_kernel(config: pytest.Config) -> NoReturn:
-    environment = {**os.environ, _RESTARTED: os.environ.get("LD_PRELOAD", ""), "LD_PRELOAD": str(library()),
-                   "PYTHONHASHSEED": "0"}
+    at_start = os.fsdecode(Path("/proc/self/environ").read_bytes())     # conftest.py has changed os.environ since.
+    environment = dict(entry.split("=", 1) for entry in at_start.split("\0") if "=" in entry)
+    environment |= {_RESTARTED: environment.get("LD_PRELOAD", ""), "LD_PRELOAD": str(library()), "PYTHONHASHSEED": "0"}
     config.pluginmanager.getplugin("capturemanager").stop_global_capturing()
     ctypes.CDLL(None).personality(_ADDR_NO_RANDOMIZE)       # Sets of objects are ordered by their addresses.
     os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)

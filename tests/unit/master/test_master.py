@@ -256,7 +256,9 @@ async def test_the_largest_table_that_is_taken_can_be_deleted(tmp_path: Path) ->
             columns = [*COLUMNS, {"name": "w", "type": "STRING", "read_default_value": bytes(size)}]
             if not (await caller.call("CreateTable", name="t", schema={"columns": columns})).HasField("error"):
                 break
+        assert await caller.names() == ["t"]
         await caller.done("DeleteTable", table={"table_name": "t"})
+        assert await caller.names() == []
 
 
 @in_loop

@@ -166,6 +166,7 @@ async def test_a_proposal_that_finds_the_log_failed_is_told(tmp_path, express_la
         assert isinstance(waiting.exception(), ReplicaClosed)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("durability", ["fsync", "os"])
 def test_a_group_runs_on_uvloop_through_the_loss_of_its_leader(tmp_path, durability):
     async def main():

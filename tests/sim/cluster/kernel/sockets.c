@@ -56,6 +56,8 @@ void socket_close(int fd) {
 EXPORT int socket(int family, int type, int protocol) {
     if (!IS_SIMULATED || family == AF_UNIX)
         return REAL(socket)(family, type, protocol);
+    if (family == AF_INET && (type & ~(SOCK_CLOEXEC | SOCK_NONBLOCK)) == SOCK_DGRAM)
+        return new_descriptor(OTHER);       /* Every call on it fails, also those that ask for the machine's interfaces. */
     if (family != AF_INET || (type & ~(SOCK_CLOEXEC | SOCK_NONBLOCK)) != SOCK_STREAM)
         return FAIL(EAFNOSUPPORT);
     return new_descriptor(NEW_SOCKET);
@@ -74,6 +76,8 @@ EXPORT int bind(int fd, __CONST_SOCKADDR_ARG address, socklen_t size) {
 EXPORT int listen(int fd, int backlog) {
     if (!is_socket(fd))
         return REAL(listen)(fd, backlog);
+    if (kind_of(fd) == LISTENER)
+        return 0;
     if ((descriptors[fd].index = tcp_listen(descriptors[fd].bound)) < 0)
         return -1;
     descriptors[fd].kind = LISTENER;
