@@ -1,6 +1,6 @@
 """The log, a tablet, a replay and a group in several built checkouts, side by side.
 
-    python bench/versions.py OLD_CHECKOUT NEW_CHECKOUT... [--rounds 15] [--dir DIR] [--only log,writes,rows,group]
+    python bench versions OLD_CHECKOUT NEW_CHECKOUT... [--rounds 15] [--dir DIR] [--only log,writes,rows,group]
 
 Each checkout has a process, and the processes take turns. Nothing is synced, and no maintenance runs by itself. Prints
 CPU time of all threads, and its ratio to the first checkout's in the same round. Uses only what 0.1.0 had.
@@ -25,7 +25,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from rounds import Figures, print_rounds
+from bench import command_of
+from bench.shared.rounds import Figures, print_rounds
 
 ROW_COUNT = 200_000
 # How rows are given, rows a write, writes a turn.
@@ -39,7 +40,7 @@ def timed(figures: Figures, name: str, count: int) -> Iterator[None]:
     figures[f"{name}, ns"] = (time.process_time() - began) / count * 1e9
 
 
-def create_tablet(folder: Path) -> Any:
+def create_tablet(directory: Path) -> Any:
     import kudu_storage.client as kudu
     from kudu_storage import Tablet
 
@@ -49,7 +50,7 @@ def create_tablet(folder: Path) -> Any:
     builder.add_column("text", kudu.string)
     builder.add_column("flag", kudu.bool)
     builder.add_column("real", kudu.double)
-    return Tablet.create(folder, builder.build(), durability="os", maintenance="manual")
+    return Tablet.create(directory, builder.build(), durability="os", maintenance="manual")
 
 
 def row_of(key: int) -> dict[str, object]:
@@ -64,12 +65,12 @@ def shuffled_rows(seed: int) -> Any:
     return pyarrow.Table.from_pylist([row_of(key) for key in random.Random(seed).sample(range(ROW_COUNT), ROW_COUNT)])
 
 
-def log_turn(folder: Path) -> Figures:
+def log_turn(directory: Path) -> Figures:
     from kudu_storage import Log
 
     figures: Figures = {}
     payloads = [random.Random(seed).randbytes(128) for seed in range(128)]
-    with Log.open(folder / "log", create=True, durability="os", cache_size=0) as log:
+    with Log.open(directory / "log", create=True, durability="os", cache_size=0) as log:
         with timed(figures, "append of 128 bytes, waited for", 20_000):
             for _ in range(20_000):
                 log.append(payloads[0]).wait()
@@ -86,13 +87,13 @@ def log_turn(folder: Path) -> Figures:
     return figures
 
 
-def writes_turn(folder: Path) -> Figures:
+def writes_turn(directory: Path) -> Figures:
     import pyarrow
 
     figures: Figures = {}
     for way, rows, writes in WRITES:
         batches = [list(map(row_of, range(first, first + rows))) for first in range(0, rows * (writes + 1), rows)]
-        with create_tablet(folder / f"{way} {rows}") as tablet:
+        with create_tablet(directory / f"{way} {rows}") as tablet:
             if way == "Arrow":
                 write, batches = tablet.insert_arrow, [pyarrow.Table.from_pylist(batch) for batch in batches]
             else:
@@ -110,7 +111,7 @@ def write_by_session(tablet: Any, session: Any, batch: list[dict[str, object]]) 
     session.flush()
 
 
-def rows_turn(folder: Path) -> Figures:
+def rows_turn(directory: Path) -> Figures:
     """The life of a table's rows. Figures are for one row."""
     from kudu_storage import Tablet
     from kudu_storage.bootstrap import replay
@@ -124,12 +125,12 @@ def rows_turn(folder: Path) -> Figures:
             for _ in range(times):
                 tablet.scanner().add_predicates(predicates).to_arrow()
 
-    with create_tablet(folder / "t") as tablet, step("insert in random order"):
+    with create_tablet(directory / "t") as tablet, step("insert in random order"):
         tablet.insert_arrow(first)
     with step("replay"):
-        replay(folder / "t")
+        replay(directory / "t")
     with step("opening"):
-        tablet = Tablet.open(folder / "t", durability="os", maintenance="manual")
+        tablet = Tablet.open(directory / "t", durability="os", maintenance="manual")
     with tablet:
         scans("scan in memory", 2)
         with step("flush"):
@@ -148,11 +149,11 @@ def rows_turn(folder: Path) -> Figures:
     return figures
 
 
-def group_turn(folder: Path) -> Figures:
-    return asyncio.run(_group_turn(folder))
+def group_turn(directory: Path) -> Figures:
+    return asyncio.run(_group_turn(directory))
 
 
-async def _group_turn(folder: Path) -> Figures:
+async def _group_turn(directory: Path) -> Figures:
     """Three replicas in this process, over the loopback."""
     from consensus import RaftReplica, StateMachine
 
@@ -168,15 +169,15 @@ async def _group_turn(folder: Path) -> Figures:
     with contextlib.ExitStack() as stack:
         ports = [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(3)]
     peers = {f"r{port}": f"127.0.0.1:{port}" for port in ports}
-    replicas = [RaftReplica(folder / name, me=name, peers=peers, sm=Nothing(), durability="os") for name in peers]
+    replicas = [RaftReplica(directory / name, me=name, peers=peers, sm=Nothing(), durability="os") for name in peers]
     await asyncio.gather(*(replica.start() for replica in replicas))
     try:
         while (leader := next((replica for replica in replicas if replica.is_leader), None)) is None:
             await asyncio.sleep(0.01)
         await propose(10)
-        for under_way, each in ((1, 500), (64, 100)):
-            with timed(figures, f"proposal, {under_way} in flight", under_way * each):
-                await asyncio.gather(*(propose(each) for _ in range(under_way)))
+        for in_flight, each in ((1, 500), (64, 100)):
+            with timed(figures, f"proposal, {in_flight} in flight", in_flight * each):
+                await asyncio.gather(*(propose(each) for _ in range(in_flight)))
     finally:
         await asyncio.gather(*(replica.close() for replica in replicas))
     return figures
@@ -188,8 +189,8 @@ TURNS = {"log": log_turn, "writes": writes_turn, "rows": rows_turn, "group": gro
 def serve(place: str) -> None:
     logging.disable(logging.WARNING)        # replicas that start one after the other miss their peers at first
     for line in sys.stdin:
-        with tempfile.TemporaryDirectory(dir=place) as folder:
-            print(json.dumps(TURNS[line.strip()](Path(folder))), flush=True)
+        with tempfile.TemporaryDirectory(dir=place) as directory:
+            print(json.dumps(TURNS[line.strip()](Path(directory))), flush=True)
 
 
 def ask(process: subprocess.Popen[str], part: str) -> Figures:
@@ -217,7 +218,7 @@ def main() -> None:
             parser.error(f"{checkout} is not built: python setup.py build_ext --inplace build_descriptors --inplace")
     with contextlib.ExitStack() as stack:
         processes = {str(checkout): stack.enter_context(subprocess.Popen(
-            [sys.executable, __file__, "--serve", "--dir", given.dir], env={**os.environ, "PYTHONPATH": str(checkout)},
+            [*command_of("versions"), "--serve", "--dir", given.dir], env={**os.environ, "PYTHONPATH": str(checkout)},
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)) for checkout in given.checkouts}
         for part in given.only.split(","):
             rounds: dict[str, list[Figures]] = {checkout: [] for checkout in processes}

@@ -85,7 +85,7 @@ static inline struct usage usage_now(void) {
                           raw.ru_stime.tv_sec + raw.ru_stime.tv_usec / 1e6};
 }
 
-/* The fields that each program's answer has; the caller prints the braces. */
+/* The fields that each program's result has; the caller prints the braces. */
 static inline void print_usage(struct usage from, uint64_t entries, uint64_t bytes) {
     struct usage to = usage_now();
     double wall = to.wall - from.wall, user = to.user - from.user, sys = to.sys - from.sys;

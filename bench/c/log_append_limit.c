@@ -13,7 +13,7 @@
  *
  * POOL holds payloads of entry-bytes, a power of two of them; an entry is an 8-byte counter and the payload of counter
  * modulo their number, without its first 8 bytes. The lz4 wheel's shared object needs an interpreter around it: the runner builds this text as a shared object too
- * and calls main() from Python, so that both sides compress with the same code. Answers one JSON object. CPU is user +
+ * and calls main() from Python, so that both sides compress with the same code. Prints one JSON object. CPU is user +
  * system of the loop, from the first append to the last file closed.
  */
 #define _GNU_SOURCE

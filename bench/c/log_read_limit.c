@@ -10,7 +10,7 @@
  *
  * FILE is a segment of Kudu's log (a header from "kudulogf" on, entries, maybe a footer) or entries alone, as
  * log_append_limit writes them. A file ends where no entry header is intact, and with a body that is not, the program
- * fails. Answers one JSON object; "sum" adds all body checksums, so that nothing can be left out.
+ * fails. Prints one JSON object; "sum" adds all body checksums, so that nothing can be left out.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>

@@ -6,7 +6,7 @@
  * `outstanding` calls of `batch` values in flight. The leader takes all that is ready, sends it to both followers, writes it
  * and (--sync) fdatasyncs it while they do the same, waits for one of them, and tells the client how much is safe. No
  * terms, no checksums, no log that could be read again. Files are allocated ahead in steps, as a log's segments are.
- * Answers one JSON object: calls, seconds, latencies in microseconds.
+ * Prints one JSON object: calls, seconds, latencies in microseconds.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>

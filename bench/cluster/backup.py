@@ -1,6 +1,6 @@
 """A backup beside a scan of the same table, and a restore beside a write of the same rows, in alternating rounds.
 
-    python bench/backup.py --rows 20000000 --rounds 3
+    python bench cluster.backup --rows 20000000 --rounds 3
 
 The scan reads a snapshot into Arrow and discards it. The write upserts batches that are already in memory into a new
 table. The peak memory is that of the commands, each run once for the table and once for a tenth of it.
@@ -18,9 +18,9 @@ from pathlib import Path
 
 import pyarrow
 from pyarrow import compute
-from rounds import Figures, print_rounds
 
 import kudu_storage.client as kudu
+from bench.shared.rounds import Figures, print_rounds
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
 from kudu_storage.backup import backup_table, restore_table

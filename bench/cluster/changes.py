@@ -1,6 +1,6 @@
 """A change stream on our servers: its latency, its time in a large and a small table, and its cost when idle.
 
-    python bench/changes.py [--rows 20000000] [--writes 500] [--idle 20] [--rounds 9] [--only latency|size|idle]
+    python bench cluster.changes [--rows 20000000] [--writes 500] [--idle 20] [--rounds 9] [--only latency|size|idle]
 
 Latency runs from a write's acknowledgement to the event with its row, in another client. The cost of an idle stream is
 the CPU time with it minus the CPU time without it.
@@ -15,10 +15,10 @@ import time
 
 import pyarrow
 import pyarrow.compute
-from real_kudu import processor_seconds
-from rounds import Figures, print_rounds
 
 import kudu_storage.client as kudu
+from bench.shared.real_kudu import process_cpu_seconds
+from bench.shared.rounds import Figures, print_rounds
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
 from kudu_storage.changes import Checkpoint, Upserted
@@ -61,7 +61,7 @@ def latency(cluster: LocalCluster, table: kudu.Table, write_count: int) -> Figur
 
 def idle_cost(cluster: LocalCluster, table: kudu.Table, seconds: float) -> Figures:
     def used() -> list[float]:
-        return [time.process_time(), *(processor_seconds(server.pid) for server in cluster.servers)]
+        return [time.process_time(), *(process_cpu_seconds(server.pid) for server in cluster.servers)]
 
     def shares() -> list[float]:
         before = used()

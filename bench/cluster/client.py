@@ -1,6 +1,6 @@
 """The client beside Kudu's own C++ client, on one real cluster, in turn.
 
-    python bench/client.py --rounds 5 --rows 2000000 --threads 1
+    python bench cluster.client --rounds 5 --rows 2000000 --threads 1
 
 What is compared, each within a round, and printed as the median of the rounds' ratios with the least and the greatest:
 
@@ -21,8 +21,6 @@ import asyncio
 import random
 import re
 import signal
-import statistics
-import sys
 import tempfile
 import threading
 import time
@@ -30,12 +28,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
-
 import polars
 from support.real_kudu import oracle
 
 import kudu_storage.client as kudu
+from bench.shared.rounds import spread
 from kudu_storage.client import aio
 
 BUCKETS = 8
@@ -49,30 +46,26 @@ def main() -> None:
     parser.add_argument("--threads", type=int, default=1)
     parser.add_argument("--only", choices=("write", "read", "row", "tasks", "killed", "hangs"))
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, \
-            oracle.MiniCluster(oracle.require_kudu(), Path(folder), tservers=3) as cluster:
+    with tempfile.TemporaryDirectory() as directory, \
+            oracle.MiniCluster(oracle.require_kudu(), Path(directory), tservers=3) as cluster:
         for name, run in (("write", write), ("read", read), ("row", row)):
             if arguments.only in (None, name):
                 show(name, [run(cluster, arguments, number) for number in range(arguments.rounds)])
         if arguments.only in (None, "tasks"):
             costs = [tasks(cluster, number) for number in range(arguments.rounds)]
-            print(f"tasks: {told([c[0] for c in costs])} us a row in batches, {told([c[1] for c in costs])} us by "
-                  f"asyncio; ratio {told([task / batch for batch, task in costs])}", flush=True)
+            print(f"tasks: {spread([c[0] for c in costs])} us a row in batches, {spread([c[1] for c in costs])} us by "
+                  f"asyncio; ratio {spread([task / batch for batch, task in costs])}", flush=True)
         for name, number in (("killed", signal.SIGKILL), ("hangs", signal.SIGSTOP)):
             if arguments.only in (None, name):
                 gaps = [failover(cluster, number, f"{name}{i}") for i in range(arguments.rounds)]
-                print(f"{name}: a new leader after {told([g[0] for g in gaps])} s, the writer went on "
-                      f"{told([g[1] - g[0] for g in gaps])} s after that")
+                print(f"{name}: a new leader after {spread([g[0] for g in gaps])} s, the writer went on "
+                      f"{spread([g[1] - g[0] for g in gaps])} s after that")
 
 
 def show(name: str, rounds: list[tuple[float, float]]) -> None:
     """(Kudu's, ours) of each round, both as speeds."""
-    print(f"{name}: Kudu {told([k for k, _ in rounds])}, this client {told([o for _, o in rounds])} rows a second; "
-          f"ratio {told([o / k for k, o in rounds])}", flush=True)
-
-
-def told(values: list[float]) -> str:
-    return f"{statistics.median(values):,.2f} ({min(values):,.2f} to {max(values):,.2f})"
+    print(f"{name}: Kudu {spread([k for k, _ in rounds])}, this client {spread([o for _, o in rounds])} rows a second; "
+          f"ratio {spread([o / k for k, o in rounds])}", flush=True)
 
 
 def in_turn(number: int, kudus: Callable[[], float], ours: Callable[[], float]) -> tuple[float, float]:
@@ -105,10 +98,10 @@ def write(cluster: oracle.MiniCluster, arguments: Any, number: int) -> tuple[flo
     each = arguments.rows // arguments.threads
 
     def kudus() -> float:
-        told = cluster.loadgen(f"--num_threads={arguments.threads}", f"--num_rows_per_thread={each}",
+        output = cluster.loadgen(f"--num_threads={arguments.threads}", f"--num_rows_per_thread={each}",
                                f"--string_len={TEXT_BYTES}", f"--table_num_hash_partitions={BUCKETS}",
                                "--table_num_replicas=1")
-        return arguments.rows / (float(re.search(r"time total: ([\d.]+) ms", told)[1]) / 1000)
+        return arguments.rows / (float(re.search(r"time total: ([\d.]+) ms", output)[1]) / 1000)
 
     def ours() -> float:
         client = kudu.connect(cluster.master_address)
@@ -135,9 +128,9 @@ def read(cluster: oracle.MiniCluster, arguments: Any, number: int) -> tuple[floa
     table.upsert_arrow(frame_of(arguments.rows, 0))
 
     def kudus() -> float:
-        told = cluster.binaries.run("perf", "table_scan", cluster.master_address, table.name,
+        output = cluster.binaries.run("perf", "table_scan", cluster.master_address, table.name,
                                     f"--num_threads={arguments.threads}", check=True)
-        count, seconds = re.search(r"Total count (\d+) cost ([\d.]+) seconds", told.stdout + told.stderr).groups()
+        count, seconds = re.search(r"Total count (\d+) cost ([\d.]+) seconds", output.stdout + output.stderr).groups()
         assert int(count) == arguments.rows
         return arguments.rows / float(seconds)
 
@@ -156,9 +149,9 @@ def read(cluster: oracle.MiniCluster, arguments: Any, number: int) -> tuple[floa
 
 def row(cluster: oracle.MiniCluster, _: Any, number: int, rows: int = 3000) -> tuple[float, float]:
     def kudus() -> float:
-        told = cluster.loadgen("--num_threads=1", f"--num_rows_per_thread={rows}", "--flush_per_n_rows=1",
+        output = cluster.loadgen("--num_threads=1", f"--num_rows_per_thread={rows}", "--flush_per_n_rows=1",
                                f"--string_len={TEXT_BYTES}", "--table_num_replicas=1")
-        return rows / (float(re.search(r"time total: ([\d.]+) ms", told)[1]) / 1000)
+        return rows / (float(re.search(r"time total: ([\d.]+) ms", output)[1]) / 1000)
 
     def ours() -> float:
         client = kudu.connect(cluster.master_address)

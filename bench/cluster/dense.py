@@ -1,8 +1,8 @@
 """A table that is much larger than its server's memory limit: our tablet server beside Kudu's, in turn.
 
-    python bench/dense.py [--seconds 90 | --rows 25] [--limit 512] [--rounds 3] [--table random|ordered|lineitem]
+    python bench cluster.dense [--seconds 90 | --rows 25] [--limit 512] [--rounds 3] [--table random|ordered|lineitem]
                           [--replicas 1] [--cold] [--skip upserts reads restart] [--engines ours real]
-    python bench/dense.py --growth 250 --engines ours --rounds 1
+    python bench cluster.dense --growth 250 --engines ours --rounds 1
 
 One client inserts batches of 50,000 rows into eight hash partitions for a fixed time, and waits for each batch. Then
 come upserts, scans, reads by key, and a restart after SIGKILL, while the server goes on compacting. --cold evicts the
@@ -26,10 +26,10 @@ import numpy
 import pyarrow
 import pyarrow.compute
 import pyarrow.parquet
-from real_kudu import processor_seconds, programs
-from rounds import Figures, print_rounds
 
 import kudu_storage.client as kudu
+from bench.shared.real_kudu import process_cpu_seconds, programs
+from bench.shared.rounds import Figures, print_rounds
 from kudu_servers.local import LocalCluster
 
 BATCH_ROWS = 50_000
@@ -71,10 +71,10 @@ class LineItems:
     projected = "l_extendedprice"
 
     def __init__(self) -> None:
-        with tempfile.TemporaryDirectory() as folder:
+        with tempfile.TemporaryDirectory() as directory:
             subprocess.run(["tpchgen-cli", "parquet", "-s", "1", "--tables=lineitem"],
-                           cwd=folder, check=True, capture_output=True)
-            items = pyarrow.parquet.read_table(f"{folder}/lineitem.parquet")
+                           cwd=directory, check=True, capture_output=True)
+            items = pyarrow.parquet.read_table(f"{directory}/lineitem.parquet")
         self.items = items.select(list(dict.fromkeys([*self.key, *items.column_names])))
         self.period = len(items) // BATCH_ROWS * BATCH_ROWS
 
@@ -162,7 +162,7 @@ class Run:
                 "open files": max(len(os.listdir(f"/proc/{server.pid}/fd")) for server in servers)}
 
     def _cpu(self) -> float:
-        return sum(processor_seconds(server.pid) for server in self.cluster.tservers)
+        return sum(process_cpu_seconds(server.pid) for server in self.cluster.tservers)
 
     def _time(self, work: Callable[[], None]) -> float:
         if self.options.cold:
@@ -173,9 +173,9 @@ class Run:
         return time.perf_counter() - began
 
 
-def evict(folder: Path) -> None:
-    """Drop the files below `folder` from the page cache."""
-    for parent, _, names in os.walk(folder):
+def evict(directory: Path) -> None:
+    """Drop the files below `directory` from the page cache."""
+    for parent, _, names in os.walk(directory):
         for name in names:
             with contextlib.suppress(FileNotFoundError), open(Path(parent, name), "rb") as file:
                 os.fdatasync(file.fileno())

@@ -1,7 +1,7 @@
 """A master's first page: how soon it shows a lost tablet server, and how long it takes with a large catalog.
 
-    python bench/first_page.py failures [--rounds 3]
-    python bench/first_page.py scale [--tablets 10000] [--servers 100] [--rounds 3]
+    python bench cluster.first_page failures [--rounds 3]
+    python bench cluster.first_page scale [--tablets 10000] [--servers 100] [--rounds 3]
 
 `failures`: three tablet servers at their default flags; the page is polled ten times a second. An open page refreshes
 itself every 2 s, which adds to these times. `scale`: the tablet servers are simulated, as in master.py. The first
@@ -16,9 +16,8 @@ import json
 import time
 import urllib.request
 
-from real_kudu import processor_seconds
-from rounds import Figures, print_rounds
-
+from bench.shared.real_kudu import process_cpu_seconds
+from bench.shared.rounds import Figures, print_rounds
 from kudu_servers.local import LocalCluster, LocalServer
 from kudu_servers.local.tables import create_table
 
@@ -58,10 +57,10 @@ async def load_pages(master: LocalServer, options: argparse.Namespace) -> Figure
 
     async def load(name: str, state: str) -> None:
         await asyncio.gather(*(server.beat([]) for server in servers))
-        began, cpu_s = time.monotonic(), processor_seconds(master.pid)
+        began, cpu_s = time.monotonic(), process_cpu_seconds(master.pid)
         page = await asyncio.to_thread(get, master, "")
         figures[f"{name}, s"] = time.monotonic() - began
-        figures[f"{name}, CPU s"] = processor_seconds(master.pid) - cpu_s
+        figures[f"{name}, CPU s"] = process_cpu_seconds(master.pid) - cpu_s
         assert f"The cluster is {state}".encode() in page
 
     async with contextlib.AsyncExitStack() as stack:

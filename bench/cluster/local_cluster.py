@@ -1,6 +1,6 @@
 """How long a local cluster takes to start and how much memory it holds, with our servers and with real ones.
 
-    KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench/local_cluster.py [--runs 5] [--masters 1]
+    KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench cluster.local_cluster [--runs 5] [--masters 1]
 
 `up` counts from the command's start to its line "ready". The fixture counts from its first import in a new process to a
 cluster that takes tables. Memory is the proportional set size of the servers and their keeper, with one table.
@@ -17,7 +17,8 @@ import sys
 import time
 from pathlib import Path
 
-from rounds import print_rounds
+from bench import command_of
+from bench.shared.rounds import print_rounds
 
 FLAGS = {"ours": [], "real": ["heartbeat_interval_ms=50"]}
 
@@ -69,8 +70,9 @@ def main() -> None:
     runs = {engine: [] for engine in (FLAGS if "KUDU_BIN_DIR" in os.environ else ["ours"])}
     for _ in range(options.runs + 1):       # the first run warms the caches
         for engine, figures in runs.items():
-            told = subprocess.check_output([sys.executable, *sys.argv, f"--fixture-of={engine}"])
-            figures.append(measure_up(engine, options.masters) | json.loads(told))
+            output = subprocess.check_output([*command_of("cluster.local_cluster"), *sys.argv[1:],
+                                              f"--fixture-of={engine}"])
+            figures.append(measure_up(engine, options.masters) | json.loads(output))
     print_rounds("a local cluster", {engine: figures[1:] for engine, figures in runs.items()})
 
 

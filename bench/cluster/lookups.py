@@ -1,6 +1,6 @@
 """Lookups by key and short scans: our tablet server beside Kudu's, through this package's client, in turn.
 
-    python bench/lookups.py [--rows 1000000] [--rounds 5] [--only lookups ranges uncached] [--engines ours real]
+    python bench cluster.lookups [--rows 1000000] [--rounds 5] [--only lookups ranges uncached] [--engines ours real]
 
     lookups    get_many() of 1,000 random keys, against 1,000 get() and against 1,000 scans by key
     ranges     scans of 1 to 100 rows from a random key on, with the table and the requests of YCSB's workload E
@@ -20,10 +20,10 @@ from collections.abc import Callable
 from functools import partial
 
 import pyarrow
-from real_kudu import oracle, processor_seconds, programs
-from rounds import Figures, print_rounds
 
 import kudu_storage.client as kudu
+from bench.shared.real_kudu import oracle, process_cpu_seconds, programs
+from bench.shared.rounds import Figures, print_rounds
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
 
@@ -65,7 +65,7 @@ class Side:
     def cost(self, work: Callable[[], object], count: int = 1) -> tuple[float, float, float]:
         """Microseconds for each of `count` operations: elapsed, and the CPU time of the client and of the server."""
         def clocks() -> tuple[float, float, float]:
-            return time.perf_counter(), time.process_time(), processor_seconds(self.cluster.tservers[0].pid)
+            return time.perf_counter(), time.process_time(), process_cpu_seconds(self.cluster.tservers[0].pid)
 
         before = clocks()
         work()

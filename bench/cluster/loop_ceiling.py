@@ -1,6 +1,6 @@
 """What the event loop of one tablet server can serve, and how much of the server's CPU time it takes.
 
-    python bench/loop_ceiling.py [--before OTHER/bin/python] [--rounds 5] [--seconds 1.5] [--flushed]
+    python bench cluster.loop_ceiling [--before OTHER/bin/python] [--rounds 5] [--seconds 1.5] [--flushed]
 
 Three servers hold all tablets, and the first one leads them. Each connection keeps one RPC in flight, for a random
 tablet and key. The load comes from one thread that only fills in prepared frames and checks the responses; its own CPU
@@ -26,11 +26,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from real_kudu import oracle, processor_seconds
-from rounds import Figures, print_rounds
 from support.servers.tablet_calls import COLUMNS, Caller, code, tablet_id
 from support.waiting import until
 
+from bench.shared.real_kudu import oracle, process_cpu_seconds
+from bench.shared.rounds import Figures, print_rounds
 from kudu_storage.protos import pb
 from kudu_storage.rpc.core.framing import encode_varint
 
@@ -50,27 +50,27 @@ class Server:
     pid: int
     port: int
     uuid: str
-    folder: Path
+    directory: Path
 
     def cpu_seconds(self) -> tuple[float, float]:
         """Return the CPU time of the main thread, which runs the loop, and that of the whole process."""
         loop_ns = Path(f"/proc/{self.pid}/task/{self.pid}/schedstat").read_text().split()[0]
-        return int(loop_ns) / 1e9, processor_seconds(self.pid)
+        return int(loop_ns) / 1e9, process_cpu_seconds(self.pid)
 
 
 @contextlib.contextmanager
-def running_server(python: str, folder: Path) -> Iterator[Server]:
-    folder.mkdir(parents=True)
-    info = folder / "info.json"
+def running_server(python: str, directory: Path) -> Iterator[Server]:
+    directory.mkdir(parents=True)
+    info = directory / "info.json"
     process = subprocess.Popen(
         [python, "-m", "kudu_storage", "tserver", "run", "--fs_wal_dir=wal", "--tserver_master_addrs=",
          "--rpc_bind_addresses=127.0.0.1:0", "--webserver_enabled=false", f"--flush_threshold_secs={NEVER_S}",
-         "--minloglevel=2", f"--server_dump_info_path={info}"], cwd=folder)
+         "--minloglevel=2", f"--server_dump_info_path={info}"], cwd=directory)
     try:
         oracle.wait_for("the server's address", lambda: info.exists() or process.poll())
         found = json.loads(info.read_text())
         yield Server(process.pid, found["bound_rpc_addresses"][0]["port"], found["node_instance"]["permanent_uuid"],
-                     folder)
+                     directory)
     finally:
         process.kill()
         process.wait()
@@ -254,10 +254,10 @@ def main() -> None:
     parser.add_argument("--flushed", action="store_true", help="flush the tablets' rows to disk first")
     given = parser.parse_args()
     pythons = {"now": sys.executable} | ({"before": str(given.before.absolute())} if given.before else {})
-    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
         sides = {}
         for side, python in pythons.items():
-            servers = [stack.enter_context(running_server(python, Path(folder, side, str(number))))
+            servers = [stack.enter_context(running_server(python, Path(directory, side, str(number))))
                        for number in range(given.replicas)]
             asyncio.run(create_tablets(servers, given.tablets, given.flushed))
             sides[side] = servers, [Connection(servers[0].port) for _ in range(given.connections)]

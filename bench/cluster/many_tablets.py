@@ -1,6 +1,6 @@
 """A tablet server with many tablets, ours beside a real one: creating them, idling, and starting again.
 
-    python bench/many_tablets.py [--tablets 1000] [--large 10] [--rows 500000] [--replicas 1] [--only ours|kudu]
+    python bench cluster.many_tablets [--tablets 1000] [--large 10] [--rows 500000] [--replicas 1] [--only ours|kudu]
 
 The servers report to a real master. Tablets are created by direct calls, one after the other, so that each has a time
 of its own. With --replicas 3 three servers of a kind hold all tablets; figures are of the first. The large tablets have
@@ -17,8 +17,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from real_kudu import load, oracle, processor_seconds, programs
 from support.servers.tablet_calls import Caller, code
+
+from bench.shared.real_kudu import load, oracle, process_cpu_seconds, programs
 
 BATCH_ROWS = 10_000
 FLAGS = ("--flush_threshold_secs=100000", "--log_preallocate_segments=false")       # else Kudu takes 8 MiB a tablet
@@ -30,12 +31,12 @@ def caller_of(server: oracle.Server) -> Caller:
 
 
 async def create(server: oracle.Server, group: list[Caller], count: int) -> dict[str, float]:
-    took: dict[str, list[float]] = {"ms": [], "processor ms": []}
+    took: dict[str, list[float]] = {"ms": [], "CPU ms": []}
     for number in range(1, count + 1):
-        began, used = time.perf_counter(), processor_seconds(server.pid)
+        began, used = time.perf_counter(), process_cpu_seconds(server.pid)
         assert not any(await asyncio.gather(*(one.create(number, group) for one in group)))
         took["ms"].append((time.perf_counter() - began) * 1000)
-        took["processor ms"].append((processor_seconds(server.pid) - used) * 1000)
+        took["CPU ms"].append((process_cpu_seconds(server.pid) - used) * 1000)
     return {f"create, {unit}: {which} 20": statistics.median(part) for unit, times in took.items()
             for which, part in (("first", times[:20]), ("last", times[-20:]))}
 
@@ -52,9 +53,9 @@ async def write(group: list[Caller], number: int, keys: range) -> None:
 
 async def idle(server: oracle.Server, seconds: float) -> dict[str, float]:
     await asyncio.sleep(seconds)
-    before = processor_seconds(server.pid)
+    before = process_cpu_seconds(server.pid)
     await asyncio.sleep(seconds)
-    share = (processor_seconds(server.pid) - before) / seconds
+    share = (process_cpu_seconds(server.pid) - before) / seconds
     status = dict(re.findall(r"^(\w+):\s+(\d+)", Path(f"/proc/{server.pid}/status").read_text(), re.MULTILINE))
     return {"idle, % of a core": 100 * share, "idle, MiB resident": int(status["VmRSS"]) / 1024,
             "idle, threads": int(status["Threads"]), "idle, open files": len(os.listdir(f"/proc/{server.pid}/fd"))}
@@ -75,13 +76,13 @@ async def restart(server: oracle.Server, master: str, count: int) -> dict[str, f
             await asyncio.sleep(0.05)
         while code(await caller.try_count(numbers[-1])):
             await asyncio.sleep(0.01)
-        figures["start, s: a tablet answers a scan"] = time.perf_counter() - began
-        figures["start, processor s until then"] = processor_seconds(server.pid)
+        figures["start, s: a tablet serves a scan"] = time.perf_counter() - began
+        figures["start, CPU s until then"] = process_cpu_seconds(server.pid)
         while len(await running()) < count:
             await asyncio.sleep(0.5)
     await caller.channel.close()
     return {**figures, "start, s: all run": time.perf_counter() - began,
-            "start, processor s in all": processor_seconds(server.pid)}
+            "start, CPU s in all": process_cpu_seconds(server.pid)}
 
 
 async def measure(cluster: oracle.MiniCluster, given: argparse.Namespace) -> dict[str, float]:
@@ -108,8 +109,8 @@ def main() -> None:
     results = {}
     for kind in [given.only] if given.only else ["ours", "kudu"]:
         ours = given.replicas if kind == "ours" else 0
-        with tempfile.TemporaryDirectory(dir=given.dir) as folder, oracle.MiniCluster(
-                programs(), Path(folder), given.replicas - ours, ours=ours, tserver_flags=FLAGS) as cluster:
+        with tempfile.TemporaryDirectory(dir=given.dir) as directory, oracle.MiniCluster(
+                programs(), Path(directory), given.replicas - ours, ours=ours, tserver_flags=FLAGS) as cluster:
             results[kind] = asyncio.run(measure(cluster, given))
     print(f"{load():40}" + "".join(f"{kind:>10}" for kind in results))
     for name in next(iter(results.values())):

@@ -1,7 +1,7 @@
 """A master, ours beside a real one: creating tables, and a large catalog under many tablet servers.
 
-    python bench/master.py create [--tables 20] [--rounds 3]
-    python bench/master.py scale [--tablets 10000] [--servers 100] [--seconds 10] [--rounds 3]
+    python bench cluster.master create [--tables 20] [--rounds 3]
+    python bench cluster.master scale [--tablets 10000] [--servers 100] [--seconds 10] [--rounds 3]
 
 `create`: a master and three tablet servers of one kind; our client's create_table(), until the tablets have leaders.
 `scale`: the tablet servers are simulated in this process by their heartbeats, one a second each. While they are "busy"
@@ -18,9 +18,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from real_kudu import MIB, oracle, processor_seconds, programs
-from rounds import print_rounds
-
+from bench.shared.real_kudu import MIB, oracle, process_cpu_seconds, programs
+from bench.shared.rounds import print_rounds
 from kudu_storage import client as kudu
 
 # isort: split
@@ -65,12 +64,12 @@ async def scale(master: oracle.Server, options: argparse.Namespace) -> dict[str,
 
     @contextlib.contextmanager
     def measured(name: str, factor: float = 1.0) -> Iterator[None]:
-        before = processor_seconds(master.pid)
+        before = process_cpu_seconds(master.pid)
         yield
-        figures[name] = (processor_seconds(master.pid) - before) * factor
+        figures[name] = (process_cpu_seconds(master.pid) - before) * factor
 
     async def serving() -> None:
-        await until_answer(lambda: caller.call("ListTables"), lambda answer: not answer.HasField("error"))
+        await until_answer(lambda: caller.call("ListTables"), lambda response: not response.HasField("error"))
 
     async with contextlib.AsyncExitStack() as stack:
         await serving()
@@ -104,7 +103,7 @@ async def scale(master: oracle.Server, options: argparse.Namespace) -> dict[str,
     await asyncio.to_thread(master.kill)
     await asyncio.to_thread(master.start)
     await serving()
-    figures["start after a kill until it serves, CPU s"] = processor_seconds(master.pid)
+    figures["start after a kill until it serves, CPU s"] = process_cpu_seconds(master.pid)
     await caller.channel.close()
     return figures
 
@@ -121,8 +120,8 @@ def main() -> None:
     rounds = {kind: [] for kind in ([options.only] if options.only else ["ours", "kudu"])}
     for kind in [*rounds] * options.rounds:
         ours = kind == "ours"
-        with tempfile.TemporaryDirectory() as folder, oracle.MiniCluster(
-                programs(), Path(folder), 0 if ours else count, ours=count if ours else 0, our_master=ours,
+        with tempfile.TemporaryDirectory() as directory, oracle.MiniCluster(
+                programs(), Path(directory), 0 if ours else count, ours=count if ours else 0, our_master=ours,
                 master_flags=patient) as cluster:
             figures = create(cluster, options.tables) if count else asyncio.run(scale(cluster.master, options))
         rounds[kind].append(figures)

@@ -1,7 +1,7 @@
 """Rebalancing, a rolling restart and a decommission, each under a writer that must not fail.
 
-    KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench/operations.py rebalance [--engine real] [--tablets 300] [--rounds 3]
-    python bench/operations.py restart decommission
+    KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench cluster.operations rebalance [--engine real] [--tablets 300]
+    python bench cluster.operations restart decommission
 
 `rebalance`: three tablet servers hold the tablets, with three replicas each, and a fourth is empty. Our command and
 Kudu's take turns, each on a fresh cluster, with their default flags. The time is that of the whole process.
@@ -19,16 +19,13 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 
-from rounds import Figures, print_rounds
-
-from kudu_servers.local import LocalCluster
-from kudu_servers.local.tables import create_table
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 from support.real_kudu.oracle import require_kudu, wait_for
 from support.servers.steady_writer import SteadyWriter
+
+from bench.shared.rounds import Figures, print_rounds
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
 
 
 def ours(*arguments: str, check: bool = True) -> subprocess.CompletedProcess[str]:

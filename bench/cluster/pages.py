@@ -1,6 +1,6 @@
 """What pages cost a tablet server.
 
-    python bench/pages.py [--tablets 1000]
+    python bench cluster.pages [--tablets 1000]
 
 Gaps are in CPU time, so that other work on the machine does not count.
 """
@@ -12,12 +12,9 @@ import contextlib
 import gc
 import resource
 import statistics
-import sys
 import tempfile
 import time
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
 from support.servers.tablet_calls import Caller
 
@@ -57,8 +54,8 @@ async def measure(port: int, path: str) -> None:
           f"{resident_mib() - memory:+5.1f} MiB, {gc.get_stats()[2]['collections'] - full_collections} full GC")
 
 
-async def main(folder: str, tablets: int) -> None:
-    async with TabletServer(fs_wal_dir=folder, tserver_master_addrs="", rpc_bind_addresses="127.0.0.1:0") as server:
+async def main(directory: str, tablets: int) -> None:
+    async with TabletServer(fs_wal_dir=directory, tserver_master_addrs="", rpc_bind_addresses="127.0.0.1:0") as server:
         caller = Caller(server.address, server.uuid)
         port = (await caller.call("GetStatus")).status.bound_http_addresses[0].port
         print("The first request:")

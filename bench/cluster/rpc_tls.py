@@ -1,6 +1,6 @@
 """Rows of a real tablet server received inside of TLS and in plain, beside what decrypting alone takes.
 
-    python bench/rpc_tls.py [--rounds N] [--rows N]
+    python bench cluster.rpc_tls [--rounds N] [--rows N]
 
 MB/s, and CPU milliseconds of this process a GB, for scans into columnar sidecars of up to 8 MiB. The floor decrypts as
 many bytes from memory into one buffer, by the same cipher: no socket, no frames. Rounds alternate; medians are shown
@@ -12,22 +12,17 @@ import argparse
 import asyncio
 import ssl
 import statistics
-import sys
 import tempfile
 import time
 from pathlib import Path
 from typing import Any
 
-from rounds import spread
+from support.rpc.authority import Authority
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from real_kudu import MIB, NO_MAINTENANCE, oracle, programs
-
+from bench.shared.real_kudu import MIB, NO_MAINTENANCE, oracle, programs
+from bench.shared.rounds import spread
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import ClientConnection, ConnectionOptions, EncryptionPolicy, Proxy, connect
-
-sys.path.insert(0, str(Path(oracle.__file__).parent))
-from support.rpc.authority import Authority
 
 BATCH_BYTES = 8 * MIB
 COLUMNS = 2         # kudu.tserver.ScanRequestPB.new_scan_request.row_format_flags
@@ -46,23 +41,23 @@ async def scan(connection: ClientConnection) -> int:
         request.new_scan_request.projected_columns[-1].ClearField("id")
     size = 0
     while True:
-        answer = await proxy.call("Scan", request)
-        size += sum(map(len, answer.sidecars))
-        if not answer.message.has_more_results:
+        response = await proxy.call("Scan", request)
+        size += sum(map(len, response.sidecars))
+        if not response.message.has_more_results:
             return size
-        request = type(request)(scanner_id=answer.message.scanner_id or request.scanner_id,
+        request = type(request)(scanner_id=response.message.scanner_id or request.scanner_id,
                                 call_seq_id=request.call_seq_id + 1, batch_size_bytes=BATCH_BYTES)
 
 
 class Floor:
     """Two ends of a TLS session in memory."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
         self.client = context.wrap_bio(back, there)
-        self.server = Authority(folder).context().wrap_bio(there, back, server_side=True)
+        self.server = Authority(directory).context().wrap_bio(there, back, server_side=True)
         for end in (self.client, self.server, self.client, self.server):
             try:
                 end.do_handshake()
@@ -119,12 +114,12 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=200_000)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        with oracle.MiniCluster(programs(), folder / "cluster", tserver_flags=NO_MAINTENANCE) as cluster:
+        directory = Path(name)
+        with oracle.MiniCluster(programs(), directory / "cluster", tserver_flags=NO_MAINTENANCE) as cluster:
             cluster.loadgen("--keep_auto_table", f"--num_rows_per_thread={options.rows}", "--num_threads=1",
                             "--string_len=1000", "--table_num_replicas=1", "--table_num_hash_partitions=1",
                             "--table_num_range_partitions=1")
-            asyncio.run(measure(cluster.tservers[0], Floor(folder / "authority"), options.rounds))
+            asyncio.run(measure(cluster.tservers[0], Floor(directory / "authority"), options.rounds))
 
 
 if __name__ == "__main__":

@@ -1,12 +1,13 @@
 """Start-up of the command against an empty click program: interleaved runs, medians, their ratio.
 
-    python bench/startup.py [RUNS]
+    python bench cluster.startup [RUNS]
 
 Each run is a new process from fork to exit, with compiled byte code in place. The figure to hold is a ratio under 2 for
 `kudu-storage --help`. `import click` is most of both.
 """
 from __future__ import annotations
 
+import argparse
 import statistics
 import subprocess
 import sys
@@ -28,7 +29,10 @@ def run_ms(arguments: list[str]) -> float:
     return (time.perf_counter() - started) * 1000
 
 
-def main(runs: int) -> None:
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("runs", type=int, nargs="?", default=31, metavar="RUNS")
+    runs = parser.parse_args().runs
     times: dict[str, list[float]] = {name: [] for name in PROGRAMS}
     for arguments in PROGRAMS.values():
         run_ms(arguments)       # byte code and file cache
@@ -44,4 +48,4 @@ def main(runs: int) -> None:
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]) if len(sys.argv) > 1 else 31)
+    main()

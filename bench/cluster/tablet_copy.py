@@ -1,9 +1,9 @@
 """Copying a tablet over the loopback: our client and the real `kudu` tool, each from our source and from a real server.
 
-    python bench/tablet_copy.py [--mib 256] [--rounds 5] [--dir DIR]
+    python bench cluster.tablet_copy [--mib 256] [--rounds 5] [--dir DIR]
 
 All four take turns on the same tablet, whose blocks hold random bytes. Each copy is a process of its own, timed from
-its start to its end; each syncs what it syncs. Prints MiB a second and processor seconds of the copying process.
+its start to its end; each syncs what it syncs. Prints MiB a second and CPU seconds of the copying process.
 """
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from real_kudu import MIB, NO_MAINTENANCE, Took, load, oracle, programs
-from rounds import spread
-
+from bench import command_of
+from bench.shared.real_kudu import MIB, NO_MAINTENANCE, Took, load, oracle, programs
+from bench.shared.rounds import spread
 from kudu_servers.tablet_copy import TabletCopyService
 from kudu_storage import Tablet
 from kudu_storage import client as kudu_client
@@ -104,7 +104,7 @@ def main() -> None:
         size_mib = sum(path.stat().st_blocks * 512 for path in (base / "ours").rglob("*") if path.is_file()) / MIB
         server = oracle.Server(kudu, "kudu-tserver", base / "theirs",
                                ["--tserver_master_addrs=127.0.0.1:1", *NO_MAINTENANCE])
-        source = subprocess.Popen([sys.executable, __file__, "--serve", str(base / "ours"), tablet_id],
+        source = subprocess.Popen([*command_of("cluster.tablet_copy"), "--serve", str(base / "ours"), tablet_id],
                                   stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         try:
             server.start()

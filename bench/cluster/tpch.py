@@ -1,9 +1,9 @@
 """TPC-H through DuckDB: on a tablet server and on its directory, beside the same queries on Parquet files.
 
     pip install duckdb pyarrow tpchgen-cli
-    python bench/tpch.py [--scale 1] [--rounds 3] [--folder DIR]
+    python bench cluster.tpch [--scale 1] [--rounds 3] [--dir DIR]
 
-With --folder, the Parquet files and the loaded cluster are kept for the next run. Exits with 1 if a result differs.
+With --dir, the Parquet files and the loaded cluster are kept for the next run. Exits with 1 if a result differs.
 """
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from typing import Any
 
 import duckdb
 import pyarrow.parquet
-from rounds import Figures, print_rounds
 
 import kudu_storage.client as kudu
+from bench.shared.rounds import Figures, print_rounds
 from kudu_servers.local import LocalCluster
 from kudu_storage.directories import Directories
 
@@ -94,19 +94,20 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--scale", default="1")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--folder", type=Path)
+    parser.add_argument("--dir", type=Path)
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
-        folder = options.folder or Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        files = folder / "parquet"
+        directory = options.dir or Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        files = directory / "parquet"
         if not files.exists():
             subprocess.run(["tpchgen-cli", "parquet", "-s", options.scale, "--output-dir", files], check=True)
-        cluster = stack.enter_context(LocalCluster(1, folder=folder / "cluster", tserver_flags=FLUSH_SOON, timeout=600))
+        cluster = stack.enter_context(LocalCluster(1, folder=directory / "cluster", tserver_flags=FLUSH_SOON,
+                                                   timeout=600))
         client = stack.enter_context(cluster.connect())
         if not client.list_tables():
             load(client, files)
         wait_until_at_rest(cluster.tservers[0].pid)
-        directories = stack.enter_context(Directories(folder / "cluster"))
+        directories = stack.enter_context(Directories(directory / "cluster"))
         rounds, different = measure({"Parquet": on_parquet(files), "server": lambda text: client.sql(text).fetchall(),
                                      "directory": lambda text: directories.sql(text).fetchall()}, options.rounds)
     for side in ("server", "directory"):

@@ -1,6 +1,6 @@
 """Three tablet servers of ours beside three real ones, each three under a real master, measured in turn.
 
-    python bench/tserver.py [--only load scan ...] [--rounds 5] [--rows 1000000] [--threads 2]
+    python bench cluster.tserver [--only load scan ...] [--rounds 5] [--rows 1000000] [--threads 2]
 
 All tables have three replicas, and all servers their default flags.
 
@@ -28,10 +28,9 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from real_kudu import load, oracle, processor_seconds, programs
-from rounds import spread
-
 import kudu_storage.client as kudu
+from bench.shared.real_kudu import load, oracle, process_cpu_seconds, programs
+from bench.shared.rounds import spread
 from kudu_storage.admin.membership import Membership
 from kudu_storage.admin.single_server import CONSENSUS, SingleServer
 from kudu_storage.client.cluster.addresses import parse_addresses
@@ -73,9 +72,9 @@ class Side:
     def fill(self, table: kudu.Table) -> tuple[int, float]:
         """Rows, and loadgen's own measure of their seconds."""
         threads, each = self.options.threads, self.options.rows // self.options.threads
-        told = self.cluster.loadgen(f"--table_name={table.name}", f"--num_threads={threads}",
+        output = self.cluster.loadgen(f"--table_name={table.name}", f"--num_threads={threads}",
                                     f"--num_rows_per_thread={each}", *self.options.loadgen_flag)
-        return threads * each, number_in(told, r"time total\s*: (\S+) ms") / 1000
+        return threads * each, number_in(output, r"time total\s*: (\S+) ms") / 1000
 
     def leader(self, tablet_id: str) -> oracle.Server:
         found = self.client.run(Membership(self.client.cluster, tablet_id, CALL_SECONDS).leader())
@@ -95,7 +94,7 @@ class Side:
         return oracle.wait_for("the followers to catch up", agreed)
 
     def cpu_seconds(self) -> float:
-        return sum(processor_seconds(server.pid) for server in self.cluster.tservers)
+        return sum(process_cpu_seconds(server.pid) for server in self.cluster.tservers)
 
 
 def loop_seconds(*servers: oracle.Server) -> float:
@@ -162,11 +161,11 @@ def scanning(side: Side) -> Iterator[Round]:
         side.cluster.checksums()        # all replicas have applied all rows
 
         def scan_seconds() -> float:
-            told = side.cluster.binaries.run("perf", "table_scan", side.cluster.master_address, table.name,
+            output = side.cluster.binaries.run("perf", "table_scan", side.cluster.master_address, table.name,
                                              f"--num_threads={side.options.threads}", check=True).stdout
-            if number_in(told, r"Total count (\d+)") != rows:
-                raise AssertionError(f"{rows} rows were written:\n{told}")
-            return number_in(told, r"Total count \d+ cost (\S+) seconds")
+            if number_in(output, r"Total count (\d+)") != rows:
+                raise AssertionError(f"{rows} rows were written:\n{output}")
+            return number_in(output, r"Total count \d+ cost (\S+) seconds")
 
         def measure() -> Figures:
             cpu = side.cpu_seconds()
@@ -217,9 +216,9 @@ def compare(name: str, options: argparse.Namespace) -> None:
     with contextlib.ExitStack() as stack:
         sides = []
         for rounds, our_count in ((real, 0), (ours, 3)):
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir)))
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir)))
             cluster = stack.enter_context(
-                oracle.MiniCluster(programs(), folder, 3 - our_count, ours=our_count, tserver_flags=flags))
+                oracle.MiniCluster(programs(), directory, 3 - our_count, ours=our_count, tserver_flags=flags))
             client = stack.enter_context(kudu.connect(cluster.master_address))
             sides.append((rounds, stack.enter_context(part(Side(cluster, client, options)))))
         for _ in range(options.rounds):

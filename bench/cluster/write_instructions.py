@@ -1,6 +1,6 @@
 """The instructions that a tablet server executes for one write, counted with Valgrind's callgrind.
 
-    python bench/write_instructions.py [--python OTHER/bin/python] [--writes 1000] [--rows 1]
+    python bench cluster.write_instructions [--python OTHER/bin/python] [--writes 1000] [--rows 1]
 
 The counts of native modules repeat to the instruction. Those of the interpreter and libc include the server's timers,
 so they grow when the machine is busy.
@@ -17,8 +17,6 @@ import tempfile
 import time
 from collections import Counter
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
 from support.servers.tablet_calls import Caller
 
@@ -37,13 +35,13 @@ async def write(server: subprocess.Popen, info: dict, writes: int, rows: int) ->
     await caller.channel.close()
 
 
-def measure(python: str, folder: Path, writes: int, rows: int) -> Counter[str]:
-    info = folder / "info.json"
+def measure(python: str, directory: Path, writes: int, rows: int) -> Counter[str]:
+    info = directory / "info.json"
     server = subprocess.Popen(
         ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", "--callgrind-out-file=counts", python, "-B",
          "-m", "kudu_storage", "tserver", "run", "--fs_wal_dir=wal", "--tserver_master_addrs=",
          "--rpc_bind_addresses=127.0.0.1:0", "--webserver_enabled=false", "--enable_maintenance_manager=false",
-         f"--server_dump_info_path={info}"], cwd=folder)
+         f"--server_dump_info_path={info}"], cwd=directory)
     try:
         while not info.exists():
             if server.poll() is not None:
@@ -53,7 +51,7 @@ def measure(python: str, folder: Path, writes: int, rows: int) -> Counter[str]:
     finally:
         server.kill()
         server.wait()
-    return by_library((folder / "counts.1").read_text())
+    return by_library((directory / "counts.1").read_text())
 
 
 def by_library(profile: str) -> Counter[str]:

@@ -1,7 +1,7 @@
 """YCSB's workloads A to F through its Kudu binding, with a leader killed half-way: our servers beside real ones.
 
-    KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench/ycsb.py YCSB [--records 100000] [--seconds 30] [--rounds 3]
-    python bench/ycsb.py YCSB --kills 100 --records 1000 --engines ours
+    KUDU_BIN_DIR=$(.ci/fetch-kudu) python bench cluster.ycsb YCSB [--records 100000] [--seconds 30] [--rounds 3]
+    python bench cluster.ycsb YCSB --kills 100 --records 1000 --engines ours
 
 YCSB is a checkout of github.com/brianfrankcooper/YCSB at the tag 0.17.0: Maven Central does not have the binding.
 Three tablet servers with default flags hold four tablets of three replicas. The gap is the longest operation that ended
@@ -28,17 +28,14 @@ import time
 from pathlib import Path
 
 import pyarrow as pa
-from real_kudu import processor_seconds
-from rounds import Figures, print_rounds
+from support.real_kudu.maven import class_path
+from support.real_kudu.oracle import VERSION, wait_for
 
-ROOT = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(ROOT / "tests")]
-
-from support.real_kudu.maven import class_path  # noqa: E402
-from support.real_kudu.oracle import VERSION, wait_for  # noqa: E402
-
-from kudu_servers.local import LocalCluster, LocalServer  # noqa: E402
-from kudu_servers.local.probes import Probe  # noqa: E402
+from bench import ROOT
+from bench.shared.real_kudu import process_cpu_seconds
+from bench.shared.rounds import Figures, print_rounds
+from kudu_servers.local import LocalCluster, LocalServer
+from kudu_servers.local.probes import Probe
 
 JARS = (f"org.apache.kudu:kudu-client:{VERSION}", "site.ycsb:core:0.17.0", "org.slf4j:slf4j-simple:1.7.36")
 BINDING = "kudu/src/main/java/site/ycsb/db/KuduYCSBClient.java"
@@ -73,7 +70,7 @@ def row_count(cluster: LocalCluster) -> int:
 
 
 def cpu_seconds(cluster: LocalCluster) -> float:
-    return sum(processor_seconds(server.pid) for server in cluster.tservers)
+    return sum(process_cpu_seconds(server.pid) for server in cluster.tservers)
 
 
 def load_rows(cluster: LocalCluster, count: int) -> None:
@@ -126,10 +123,10 @@ def run_workload(cluster: LocalCluster, name: str, seconds: int, threads: int) -
 async def has_rejoined(server: LocalServer) -> bool:
     probe = Probe([], {}, 10)
     try:
-        told = await probe.server(server).consensus(server.uuid, [])
+        state = await probe.server(server).consensus(server.uuid, [])
     finally:
         await probe.cluster.close()
-    return all(tablet.cstate.leader_uuid for tablet in told.tablets)
+    return all(tablet.cstate.leader_uuid for tablet in state.tablets)
 
 
 def run_kills(cluster: LocalCluster, count: int, seconds: int, threads: int) -> tuple[list[float], list[float], int]:

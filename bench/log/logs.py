@@ -4,12 +4,13 @@ from __future__ import annotations
 import struct
 from pathlib import Path
 
+from bench import ROOT
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.encoding.codec import compress
 from kudu_storage._native.wal.segment import SegmentScanner
 from kudu_storage.protos import message_class
 
-GOLDEN = Path(__file__).resolve().parents[1] / "tests" / "golden" / "wal"
+GOLDEN = ROOT / "tests" / "golden" / "wal"
 CODECS = {"none": 1, "snappy": 2, "lz4": 3, "zlib": 4}
 
 

@@ -1,6 +1,6 @@
 """Make a write-ahead log with the real Kudu server, for benchmarks: one tablet, one replica, nothing flushed.
 
-    python bench/make_log.py --kind loadgen --rows 1000000 --out DIR
+    python bench log.make_log --kind loadgen --rows 1000000 --out DIR
 
 `loadgen` writes as bulk loaders do, thousands of rows an operation; `single` one row an operation, which makes two
 small log entries a row. The server is killed (SIGKILL) once all rows are acknowledged and their checksum is known, so
@@ -20,8 +20,6 @@ import tempfile
 import time
 from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
 from support.real_kudu import oracle
 

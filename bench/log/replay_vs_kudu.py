@@ -1,6 +1,6 @@
 """Replay one log in the real Kudu and in kudu-storage, in turn, and print the ratios.
 
-    python bench/replay_vs_kudu.py DIR [DIR ...] --rounds 7 --json FILE
+    python bench log.replay_vs_kudu DIR [DIR ...] --rounds 7 --json FILE
 
 DIR comes from `make_log.py`. A round runs both; which goes first changes from round to round, so that a machine that
 gets slower or faster in the meantime weighs on both alike.
@@ -29,11 +29,10 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
-
 from support.real_kudu import oracle
 
-REPOSITORY = Path(__file__).resolve().parents[1]
+from bench import ROOT
+
 MIB = 1 << 20
 ALLOWANCE_BYTES = 64 * MIB  # memory that does not grow with the rows
 
@@ -106,8 +105,8 @@ def _required(binaries: oracle.KuduBinaries | None) -> oracle.KuduBinaries:
 def run_kudu(binaries: oracle.KuduBinaries, directory: Path, meta: dict[str, Any], work: Path | None) -> Run:
     """A tablet server with Kudu's defaults on a fresh copy; maintenance is off so that no flush shares its CPU."""
     with (
-        tempfile.TemporaryDirectory(prefix="replay-vs-kudu.", dir=work) as folder,
-        oracle.start_tserver_on_replica(binaries, directory, Path(folder) / "t", uuid=meta["tserver_uuid"],
+        tempfile.TemporaryDirectory(prefix="replay-vs-kudu.", dir=work) as scratch,
+        oracle.start_tserver_on_replica(binaries, directory, Path(scratch) / "t", uuid=meta["tserver_uuid"],
                                         flags=["--enable_maintenance_manager=false"]) as replica,
     ):
         log = replica.bootstrap(meta["tablet_id"])
@@ -124,7 +123,7 @@ def run_ours(directory: Path, meta: dict[str, Any]) -> Run:
     command = [sys.executable, "-m", "kudu_storage", "replay", str(directory), "--report", "json"]
     with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
         started = time.perf_counter()
-        process = subprocess.Popen(command, cwd=REPOSITORY, stdin=subprocess.DEVNULL, stdout=output, stderr=errors)
+        process = subprocess.Popen(command, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=output, stderr=errors)
         _, status, usage = os.wait4(process.pid, 0)  # the child's own peak and CPU, which wait() does not give
         wall_s = time.perf_counter() - started
         process.returncode = os.waitstatus_to_exitcode(status)

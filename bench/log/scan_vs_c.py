@@ -1,6 +1,6 @@
 """Sequential scan with CRC check of an uncompressed log: the native reader against bench/c/walk_segment.c, interleaved.
 
-    python bench/scan_vs_c.py [--mib 256] [--rounds 15] [--dir DIR]
+    python bench log.scan_vs_c [--mib 256] [--rounds 15] [--dir DIR]
 Prints for small (real) and larger batches: MB/s of both; median, smallest and largest ratio of C to reader seconds.
 """
 from __future__ import annotations
@@ -10,23 +10,19 @@ import ctypes
 import os
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent))
-from logs import build_log, scan_all
-
+from bench import ROOT
+from bench.log.logs import build_log, scan_all
 from kudu_storage._native.base.crc32c import engine
 from kudu_storage.wal.reader import open_segment
 
-ROOT = Path(__file__).resolve().parents[1]
 
-
-def build_c(folder: Path) -> ctypes.CDLL:
+def build_c(directory: Path) -> ctypes.CDLL:
     """Compile the loop as a shared object."""
-    target = folder / "walk_segment.so"
+    target = directory / "walk_segment.so"
     subprocess.run([os.environ.get("CC", "cc"), "-O3", "-shared", "-fPIC", f"-I{ROOT / 'kudu_storage/_native/base'}",
                     "-o", str(target), str(ROOT / "bench" / "c" / "walk_segment.c")], check=True)
     library = ctypes.CDLL(str(target))
@@ -61,10 +57,10 @@ def main() -> None:
     options = parser.parse_args()
     print(f"CRC engine {engine()}, {options.mib} MiB, {options.rounds} rounds")
     with tempfile.TemporaryDirectory(dir=options.dir) as name:
-        folder = Path(name)
-        library = build_c(folder)
+        directory = Path(name)
+        library = build_c(directory)
         for label, batch_bytes in (("small batches", 0), ("4 KiB batches", 4096), ("64 KiB batches", 65536)):
-            path = build_log(folder / "wal-000000001", options.mib << 20, "none", batch_bytes)
+            path = build_log(directory / "wal-000000001", options.mib << 20, "none", batch_bytes)
             ours, theirs, size = compare(library, path, options.rounds)
             ratios = [c / us for us, c in zip(ours, theirs, strict=True)]
             print(f"{label:<16} reader {size / statistics.median(ours) / 1e6:8.0f} MB/s   C "

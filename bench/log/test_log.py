@@ -1,9 +1,8 @@
-"""The log in small (pytest-benchmark): append, durable append, reads, opening, cache. Ratios: bench/compare/run.py."""
+"""The log at small sizes (pytest-benchmark): appends, reads, opening and the cache. compare/run.py has ratios."""
 from __future__ import annotations
 
 import asyncio
 import random
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -12,9 +11,8 @@ from typing import Any
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).resolve().parent / "compare"))
-import peers
-from cells import BATCHES, ENTRY_BYTES, PRODUCERS, size_text
+from bench.log.compare import peers
+from bench.log.compare.cells import BATCHES, ENTRY_BYTES, PRODUCERS, size_text
 
 CALLS = 200
 READ_ENTRIES = 20_000
@@ -29,14 +27,14 @@ def entries_of(size_bytes: int, count: int) -> list[bytes]:
     return next(peers.make_batches(pool, 1, count))
 
 
-def open_log(folder: Path, durability: str = "os", compression: str = "none") -> Any:
+def open_log(directory: Path, durability: str = "os", compression: str = "none") -> Any:
     from kudu_storage import Log  # type: ignore[attr-defined, unused-ignore]
 
-    return Log.open(str(folder), create=True, durability=durability, compression=compression)
+    return Log.open(str(directory), create=True, durability=durability, compression=compression)
 
 
-def open_peer(folder: Path) -> peers.KuduLog:
-    return peers.KuduLog(folder, durable=False, compression="none")
+def open_peer(directory: Path) -> peers.KuduLog:
+    return peers.KuduLog(directory, durable=False, compression="none")
 
 
 @pytest.fixture

@@ -2,16 +2,13 @@
 from __future__ import annotations
 
 import os
-import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).resolve().parent))
-from logs import CODECS, build_log, scan_all
-from scan_vs_c import build_c
-
+from bench.log.logs import CODECS, build_log, scan_all
+from bench.log.scan_vs_c import build_c
 from kudu_storage._native.base import crc32c
 from kudu_storage._native.wal.entry import EntryTally
 from kudu_storage.wal.reader import open_segment

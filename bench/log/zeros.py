@@ -1,6 +1,6 @@
 """What a synced append gains by the zeros that the log writes ahead of it.
 
-    python bench/zeros.py [--rounds 7] [--folder DIR]
+    python bench log.zeros [--rounds 7] [--dir DIR]
 
 Two new logs a round, one with zeros and one without, take one entry a call in turns of 100 calls.
 """
@@ -13,8 +13,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from rounds import Figures, print_rounds
-
+from bench.shared.rounds import Figures, print_rounds
 from kudu_storage._native.wal.writer import LogWriter
 
 SIDES = {"zeros": True, "without": False}
@@ -22,8 +21,8 @@ ENTRY_BYTES = (128, 1024, 8192, 24576)
 TURNS, CALLS = 8, 100
 
 
-def one_round(folder: str, entry: bytes) -> dict[str, Figures]:
-    writers = {side: LogWriter(tempfile.mkdtemp(dir=folder), header_before=b"", header_after=b"", zero_ahead=zeros)
+def one_round(directory: str, entry: bytes) -> dict[str, Figures]:
+    writers = {side: LogWriter(tempfile.mkdtemp(dir=directory), header_before=b"", header_after=b"", zero_ahead=zeros)
                for side, zeros in SIDES.items()}
     times_us: dict[str, list[float]] = {side: [] for side in SIDES}
     for side in [*SIDES] * TURNS:
@@ -40,11 +39,11 @@ def one_round(folder: str, entry: bytes) -> dict[str, Figures]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--folder", type=Path, help="on the disk to be measured")
+    parser.add_argument("--dir", type=Path, help="on the disk to be measured")
     given = parser.parse_args()
     for size in ENTRY_BYTES:
-        with tempfile.TemporaryDirectory(dir=given.folder) as folder:
-            rounds = [one_round(folder, random.randbytes(size)) for _ in range(given.rounds)]
+        with tempfile.TemporaryDirectory(dir=given.dir) as directory:
+            rounds = [one_round(directory, random.randbytes(size)) for _ in range(given.rounds)]
         print_rounds(f"entries of {size} bytes", {side: [found[side] for found in rounds] for side in SIDES})
 
 

@@ -1,11 +1,13 @@
-"""CPU time that the Raft core takes for one replicated batch, on the leader and on a follower: `python
-bench/raft_core.py`.
+"""CPU time that the Raft core takes for one replicated batch, on the leader and on a follower.
+
+    python bench raft.core [--batches 5000]
 
 Three replicas' cores, messages handed over at once. The operations of a batch do not matter, which the second row
 shows.
 """
 from __future__ import annotations
 
+import argparse
 import time
 
 from consensus.raft import Raft, Recovered, voters
@@ -56,7 +58,7 @@ class Group:
                 pass
 
 
-def measure(operations: int, batches: int = 5000) -> tuple[float, float, float]:
+def measure(operations: int, batches: int) -> tuple[float, float, float]:
     """Microseconds a batch on the leader and on one follower, and steps a batch on the leader."""
     group = Group("abc")
     group.run()
@@ -72,8 +74,15 @@ def measure(operations: int, batches: int = 5000) -> tuple[float, float, float]:
     return group.cpu_s["a"] / batches * 1e6, group.cpu_s["b"] / batches * 1e6, group.steps["a"] / batches
 
 
-if __name__ == "__main__":
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--batches", type=int, default=5000)
+    options = parser.parse_args()
     print("| operations a batch | leader us | follower us | steps of the leader |\n| ---: | ---: | ---: | ---: |")
     for count in (1, 64, 10_000):
-        best = min(measure(count) for _ in range(3))
+        best = min(measure(count, options.batches) for _ in range(3))
         print(f"| {count} | {best[0]:.1f} | {best[1]:.1f} | {best[2]:.1f} |")
+
+
+if __name__ == "__main__":
+    main()

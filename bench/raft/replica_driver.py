@@ -1,6 +1,6 @@
 """CPU time of the event loop's thread per batch and replica, alternately with and without the fast path.
 
-    python bench/replica_driver.py [--rounds 7] [--batches 300] [--sizes 1 64 1000] [--transport krpc|memory]
+    python bench raft.replica_driver [--rounds 7] [--batches 300] [--sizes 1 64 1000] [--transport krpc|memory]
 
 Three replicas in one loop, durability "os", one batch at a time, so that nothing is shared between batches. The time
 includes the kernel's, and that of an apply() that does nothing. The transport in memory has no fast path.
@@ -10,16 +10,13 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
-import sys
 import tempfile
 import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from rounds import print_rounds
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from bench.shared.rounds import print_rounds
 from consensus import MemoryNetwork, NotLeader, RaftReplica, StateMachine
 from consensus.replica.replica import TIMING
 
@@ -30,10 +27,10 @@ class Nothing(StateMachine):
 
 
 async def leader_of_group(stack: contextlib.AsyncExitStack, transport: str, with_fast_path: bool) -> RaftReplica:
-    folder, network = Path(stack.enter_context(tempfile.TemporaryDirectory())), MemoryNetwork()
+    directory, network = Path(stack.enter_context(tempfile.TemporaryDirectory())), MemoryNetwork()
     peers = {name: f"127.0.0.1:{17300 + 3 * with_fast_path + i}" for i, name in enumerate("abc")}
     replicas = {name: await stack.enter_async_context(RaftReplica(
-        folder / name, me=name, peers=peers, sm=Nothing(), durability="os",
+        directory / name, me=name, peers=peers, sm=Nothing(), durability="os",
         timing=replace(TIMING, express_lane=with_fast_path),
         transport=network.transport(name) if transport == "memory" else None)) for name in peers}
     while True:
@@ -64,7 +61,7 @@ async def measure(args: argparse.Namespace) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser()
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--batches", type=int, default=300)
     parser.add_argument("--bytes", type=int, default=100)

@@ -1,10 +1,10 @@
 """krpc calls between two processes on the loopback, against a plain asyncio echo of as many bytes.
 
-    python bench/rpc.py [--rounds N] [--seconds S] [--message-bytes N]
+    python bench raft.rpc [--rounds N] [--seconds S] [--message-bytes N]
 
 Calls a second, the median and the 99th percentile of one call when one is outstanding, CPU microseconds a call of both
 processes together. The floor moves the same numbers of bytes and does nothing with them: asyncio protocols, no frames,
-no futures, no deadlines, all answers of one read written at once. The rounds of all subjects alternate; medians are
+no futures, no deadlines, all responses of one read written at once. The rounds of all subjects alternate; medians are
 shown with the smallest and largest. The server is a process of its own.
 """
 from __future__ import annotations
@@ -13,12 +13,11 @@ import argparse
 import asyncio
 import statistics
 import subprocess
-import sys
 import time
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from bench import command_of
 from kudu_storage.rpc import ConnectionOptions, Method, Server, ServerOptions, Service, ServiceRegistry, connect
 from kudu_storage.rpc.core.framing import encode_request, encode_response
 
@@ -33,10 +32,10 @@ def cpu_s(pid: int | str) -> float:
 
 # -- servers, in the child ---------------------------------------------------------------------------------------------
 class PlainServer(asyncio.Protocol):
-    """Answers `answer_bytes` for each `request_bytes` that came."""
+    """Responds with `response_bytes` for each `request_bytes` that came."""
 
-    def __init__(self, request_bytes: int, answer: bytes) -> None:
-        self.request_bytes, self.answer, self.pending = request_bytes, answer, 0
+    def __init__(self, request_bytes: int, response: bytes) -> None:
+        self.request_bytes, self.response, self.pending = request_bytes, response, 0
 
     def connection_made(self, transport: Any) -> None:
         self.transport = transport
@@ -44,21 +43,21 @@ class PlainServer(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         count, self.pending = divmod(self.pending + len(data), self.request_bytes)
         if count:
-            self.transport.write(self.answer * count)
+            self.transport.write(self.response * count)
 
 
 async def serve(message_bytes: int) -> None:
     registry = ServiceRegistry([Service(ECHO.service, {"Echo": lambda request: request.message})])
     _, krpc_port = await Server(registry, ServerOptions(calls_max=10_000)).start()
-    request_bytes, answer = sizes(message_bytes)
-    plain = await asyncio.get_running_loop().create_server(lambda: PlainServer(request_bytes, bytes(answer)),
+    request_bytes, response = sizes(message_bytes)
+    plain = await asyncio.get_running_loop().create_server(lambda: PlainServer(request_bytes, bytes(response)),
                                                            "127.0.0.1", 0)
     print(krpc_port, plain.sockets[0].getsockname()[1], flush=True)
     await asyncio.Event().wait()
 
 
 def sizes(message_bytes: int) -> tuple[int, int]:
-    """Bytes on the wire of a request and its answer."""
+    """Bytes on the wire of a request and its response."""
     message = bytes(message_bytes)
     return (len(b"".join(encode_request(10_000, ECHO, message, timeout_ms=int(TIMEOUT_S * 1000)))),
             len(b"".join(encode_response(10_000, message))))
@@ -66,8 +65,8 @@ def sizes(message_bytes: int) -> tuple[int, int]:
 
 # -- clients: each gives the number of calls, and their times ----------------------------------------------------------
 class PlainClient(asyncio.Protocol):
-    def __init__(self, request: bytes, answer_bytes: int, outstanding: int, seconds: float) -> None:
-        self.request, self.answer_bytes, self.outstanding = request, answer_bytes, outstanding
+    def __init__(self, request: bytes, response_bytes: int, outstanding: int, seconds: float) -> None:
+        self.request, self.response_bytes, self.outstanding = request, response_bytes, outstanding
         self.end = time.perf_counter() + seconds
         self.pending = self.calls = 0
         self.times: list[float] = []
@@ -79,7 +78,7 @@ class PlainClient(asyncio.Protocol):
         transport.write(self.request * self.outstanding)
 
     def data_received(self, data: bytes) -> None:
-        count, self.pending = divmod(self.pending + len(data), self.answer_bytes)
+        count, self.pending = divmod(self.pending + len(data), self.response_bytes)
         if not count:
             return
         now = time.perf_counter()
@@ -93,10 +92,10 @@ class PlainClient(asyncio.Protocol):
 
 
 async def plain(port: int, message_bytes: int, outstanding: int, seconds: float) -> tuple[int, list[float]]:
-    request_bytes, answer_bytes = sizes(message_bytes)
+    request_bytes, response_bytes = sizes(message_bytes)
     loop = asyncio.get_running_loop()
     transport, client = await loop.create_connection(
-        lambda: PlainClient(bytes(request_bytes), answer_bytes, outstanding, seconds), "127.0.0.1", port)
+        lambda: PlainClient(bytes(request_bytes), response_bytes, outstanding, seconds), "127.0.0.1", port)
     await client.done
     transport.close()
     return client.calls, client.times
@@ -126,9 +125,9 @@ async def called_back(port: int, message_bytes: int, outstanding: int, seconds: 
         now = time.perf_counter()
 
         def on_done(outcome: object) -> None:
-            answered = time.perf_counter()
-            times.append(answered - now)
-            if answered < end:
+            responded = time.perf_counter()
+            times.append(responded - now)
+            if responded < end:
                 start()
             elif not connection.in_flight and not done.done():
                 done.set_result(None)
@@ -166,7 +165,7 @@ def main() -> None:
     if options.serve:
         asyncio.run(serve(options.message_bytes))
         return
-    child = subprocess.Popen([sys.executable, __file__, "--serve", f"--message-bytes={options.message_bytes}"],
+    child = subprocess.Popen([*command_of("raft.rpc"), "--serve", f"--message-bytes={options.message_bytes}"],
                              stdout=subprocess.PIPE, text=True)
     try:
         assert child.stdout is not None

@@ -1,22 +1,19 @@
 """What the messages of replicas cost one server, by the operations in them: CPU time, no sockets.
 
-    python bench/transport.py [--rounds N] [--payload-bytes N]
+    python bench raft.transport [--rounds N] [--payload-bytes N]
 
 A leader's update is encoded from a batch of the log (`first peer`), then for the next peer with the same operations;
-a follower decodes it into an entry batch for its log; the answer is encoded and decoded. The median of the rounds is
+a follower decodes it into an entry batch for its log; the response is encoded and decoded. The median of the rounds is
 shown with the smallest and largest, in microseconds.
 """
 from __future__ import annotations
 
 import argparse
 import statistics
-import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from consensus.raft.messages import Run, UpdateRequest, UpdateResponse
 from consensus.transport import wire
 from consensus.transport.names import Names
@@ -84,11 +81,11 @@ def main() -> None:
         for name, work in steps.items():
             print(f"{count:5} operations, {name:18} us {cost_us(work, options.rounds)}")
     response = UpdateResponse("b", TERM, OpId(TERM, FIRST), OpId(TERM, FIRST), FIRST, None, 9, 7 << 60)
-    answer = wire.encode_update_response(response, NAMES)
+    encoded = wire.encode_update_response(response, NAMES)
     print(f"response, encode                     us "
           f"{cost_us(lambda: wire.encode_update_response(response, NAMES), options.rounds)}")
     print(f"response, decode                     us "
-          f"{cost_us(lambda: wire.decode_update_response(answer, 'b', 9), options.rounds)}")
+          f"{cost_us(lambda: wire.decode_update_response(encoded, 'b', 9), options.rounds)}")
 
 
 if __name__ == "__main__":

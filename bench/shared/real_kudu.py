@@ -1,6 +1,6 @@
 """The real Kudu beside us in benchmarks: finding it, its CPU time, what its log says of maintenance, ratios.
 
-Shared by the benchmarks of this folder; each starts its own servers through tests/support/real_kudu/oracle.py.
+Each benchmark starts its own servers through tests/support/real_kudu/oracle.py.
 """
 from __future__ import annotations
 
@@ -11,10 +11,7 @@ import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
 from support.real_kudu import oracle
 
@@ -55,7 +52,7 @@ def clocked(work: Callable[[], object]) -> Took:
     return Took(time.perf_counter() - real, time.process_time() - cpu)
 
 
-def processor_seconds(pid: int) -> float:
+def process_cpu_seconds(pid: int) -> float:
     """Of another process, by its own clock: what clock_getcpuclockid() gives on Linux."""
     return time.clock_gettime(~pid << 3 | 2)
 
@@ -67,7 +64,7 @@ def load() -> str:
 # -- what a server logs of its maintenance -----------------------------------------------------------------------------
 @dataclass(frozen=True)
 class Ended:
-    """One operation of the maintenance manager, as the server's log tells of it."""
+    """One operation of the maintenance manager, as the server's log reports it."""
 
     name: str
     took: Took

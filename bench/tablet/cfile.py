@@ -1,6 +1,6 @@
 """CPU time of decoding and encoding column files (other work on the machine does not count).
 
-    python bench/cfile.py [--rows N] [--rounds N]
+    python bench tablet.cfile [--rows N] [--rounds N]
 
 Decoding goes through ColumnCursor.read_block in batches of 64 Ki rows into fresh column buffers, from cached blocks
 ("warm") and with reading, checksum and decompression ("cold", page cache). Loadgen-like values: a growing key, numbers
@@ -46,7 +46,7 @@ def columns(rows: int) -> Iterator[tuple[str, str, bool, int, list[object]]]:
 
 
 def timed(work: Callable[[], None], rounds: int) -> float:
-    """The least processor seconds of several rounds."""
+    """The least CPU seconds of several rounds."""
     best = float("inf")
     for _ in range(rounds):
         start = time.process_time()

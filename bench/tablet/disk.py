@@ -1,6 +1,6 @@
 """A Tablet on disk: flush, upserts of flushed rows, compaction, reads by key and reopening, in rows a second.
 
-    python bench/tablet_disk.py [--rows 300000] [--rounds 3] [--folder DIR]
+    python bench tablet.disk [--rows 300000] [--rounds 3] [--dir DIR]
 
 Times are CPU time of the process (its threads too), the best and the worst of all rounds. Keys are 64-bit
 numbers in random order; the log is written and not synced.
@@ -37,7 +37,7 @@ def table_of(keys: list[int]) -> Any:
                           "string_val": pyarrow.array([f"string {key}" for key in keys])})
 
 
-def round_of(folder: Path, count: int) -> dict[str, float]:
+def round_of(directory: Path, count: int) -> dict[str, float]:
     """Rows a second, by step."""
     found: dict[str, float] = {}
 
@@ -52,7 +52,7 @@ def round_of(folder: Path, count: int) -> dict[str, float]:
     first = table_of(keys)
     rng.shuffle(keys)
     second = table_of(keys)
-    with Tablet.create(folder / "t", schema(), durability="os") as tablet:
+    with Tablet.create(directory / "t", schema(), durability="os") as tablet:
         measure("insert from Arrow", count, lambda: tablet.insert_arrow(first))
         measure("flush of rows", count, tablet.flush)
         measure("scan into Arrow", count, lambda: tablet.scanner().to_arrow())
@@ -61,10 +61,10 @@ def round_of(folder: Path, count: int) -> dict[str, float]:
         measure("scan with changes", count, lambda: tablet.scanner().to_arrow())
         measure("compaction", count, tablet.compact)
         measure("reads by key", READS, lambda: [tablet.get(rng.randrange(count)) for _ in range(READS)])
-    measure("opening again", count, lambda: Tablet.open(folder / "t").close())
-    with Tablet.open(folder / "t", durability="os", maintenance="manual") as tablet:
+    measure("opening again", count, lambda: Tablet.open(directory / "t").close())
+    with Tablet.open(directory / "t", durability="os", maintenance="manual") as tablet:
         tablet.upsert_arrow(first)
-    measure("opening, changes in log", count, lambda: Tablet.open(folder / "t", maintenance="manual").close())
+    measure("opening, changes in log", count, lambda: Tablet.open(directory / "t", maintenance="manual").close())
     return found
 
 
@@ -72,12 +72,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=300_000)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--folder", type=Path)
+    parser.add_argument("--dir", type=Path)
     given = parser.parse_args()
     rounds = []
     for _ in range(given.rounds):
-        with tempfile.TemporaryDirectory(dir=given.folder) as folder:
-            rounds.append(round_of(Path(folder), given.rows))
+        with tempfile.TemporaryDirectory(dir=given.dir) as directory:
+            rounds.append(round_of(Path(directory), given.rows))
     for step in rounds[0]:
         speeds = sorted(found[step] for found in rounds)
         print(f"{step:24} {speeds[-1]:12,.0f} rows/s   {speeds[0]:12,.0f}")

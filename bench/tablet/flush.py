@@ -1,6 +1,6 @@
 """Megabytes a second of flushes and compactions, by CPU time and by the clock.
 
-    python bench/flush.py [--rows N] [--strings N] [--folder DIR]
+    python bench tablet.flush [--rows N] [--strings N] [--dir DIR]
 
 Loadgen-like rows: a growing INT64 key, a random INT32, random STRINGs of 32 characters. Megabytes are those of the
 cells. Steps: a MemRowSet to disk; a merge of two rowsets whose keys interleave; each row's INT32 changed and the deltas
@@ -90,15 +90,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=300_000)
     parser.add_argument("--strings", type=int, default=1)
-    parser.add_argument("--folder", type=Path)
+    parser.add_argument("--dir", type=Path)
     given = parser.parse_args()
-    with tempfile.TemporaryDirectory(dir=given.folder) as folder:
-        run(Path(folder), given.rows, given.strings)
+    with tempfile.TemporaryDirectory(dir=given.dir) as directory:
+        run(Path(directory), given.rows, given.strings)
 
 
-def run(folder: Path, row_count: int, strings: int) -> None:
-    create_directories([folder], [f"{1:032x}"], "log", Disk())
-    blocks = open_block_manager([folder])
+def run(directory: Path, row_count: int, strings: int) -> None:
+    create_directories([directory], [f"{1:032x}"], "log", Disk())
+    blocks = open_block_manager([directory])
     schema, client = schema_of(strings)
     megabytes = row_count * (12 + 32 * strings) / 1e6
     ids = iter(range(100))

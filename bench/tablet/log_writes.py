@@ -1,6 +1,6 @@
 """A tablet's writes into its log: encoded in the log's own memory, against a message that is made first and appended.
 
-    python bench/log_writes.py [--rounds 15] [--compression none] [--wall]
+    python bench tablet.log_writes [--rounds 15] [--compression none] [--wall]
 
 Both ways take turns on one log with durability "os", and each write is waited for. Times are CPU time of the
 process, the log's threads too, unless --wall. Ratios are formed within a round: median, smallest and largest.
@@ -64,8 +64,8 @@ def main() -> None:
     for rows in ROWS:
         batch = batch_of(rows)
         found: dict[Way, list[float]] = {in_place: [], by_message: []}
-        with tempfile.TemporaryDirectory() as folder:
-            log = Log.open(folder, create=True, durability="os", compression=options.compression)
+        with tempfile.TemporaryDirectory() as directory:
+            log = Log.open(directory, create=True, durability="os", compression=options.compression)
             for turn in range(options.rounds + 1):
                 for write in (in_place, by_message) if turn % 2 else (by_message, in_place):
                     found[write].append(seconds_of(write, log, batch, clock))

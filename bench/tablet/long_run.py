@@ -1,7 +1,7 @@
 """Writes with updates for an hour into a Tablet in the care of background maintenance: what stays flat, as CSV and SVG.
 
-    python bench/long_run.py [--seconds 3600] [--rows-per-second 20000] [--folder DIR] [--out build/long_run]
-    python bench/long_run.py --draw build/long_run/long_run.csv
+    python bench tablet.long_run [--seconds 3600] [--rows-per-second 20000] [--dir DIR] [--out build/long_run]
+    python bench tablet.long_run --draw build/long_run/long_run.csv
 
 A child process writes batches: upserts of a bounded set of keys, deletes and updates among them, and a window of new
 keys whose oldest are deleted. What batch n does follows from n alone, so the parent knows what the table must hold.
@@ -30,6 +30,7 @@ import numpy
 import pyarrow
 
 import kudu_storage.client as kudu
+from bench import ROOT, command_of
 from kudu_storage import Tablet
 from kudu_storage.common.limits import MIB
 from kudu_storage.tablet.maintenance.op_scores import MaintenancePolicy
@@ -158,18 +159,18 @@ def say(kind: str, **what: Any) -> None:
     print(json.dumps({"is": kind, **what}), flush=True)
 
 
-def child(folder: Path, first: int, rate: float, sample_every: float) -> None:
+def child(directory: Path, first: int, rate: float, sample_every: float) -> None:
     """Until stdin ends: then close."""
     process_scheduler().policy = POLICY
     start, used = time.perf_counter(), time.process_time()
-    path = folder / "t"
+    path = directory / "t"
     if first == 0:
         tablet = Tablet.create(path, schema(), history_seconds=HISTORY_SECONDS, **OPTIONS)
     else:
         tablet = Tablet.open(path, **OPTIONS)
     say("open", seconds=time.perf_counter() - start, cpu_seconds=time.process_time() - used)
     write_batch(tablet, first)
-    dump = folder / "table.arrow"
+    dump = directory / "table.arrow"
     table = pyarrow.table(tablet.scanner().to_arrow())
     with pyarrow.OSFile(str(dump), "wb") as file, pyarrow.ipc.new_file(file, table.schema) as writer:
         writer.write_table(table)
@@ -220,9 +221,9 @@ def rss_bytes() -> int:
     return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-def disk_bytes(folder: Path) -> int:
+def disk_bytes(directory: Path) -> int:
     total = 0
-    for at, _, names in os.walk(folder):
+    for at, _, names in os.walk(directory):
         for name in names:
             with contextlib.suppress(FileNotFoundError):        # collected meanwhile
                 total += os.stat(os.path.join(at, name)).st_blocks * 512
@@ -231,8 +232,8 @@ def disk_bytes(folder: Path) -> int:
 
 # -- the parent: kills, compares, writes down --------------------------------------------------------------------------
 class Run:
-    def __init__(self, folder: Path, given: argparse.Namespace, out: IO[str]) -> None:
-        self.folder, self.given = folder, given
+    def __init__(self, directory: Path, given: argparse.Namespace, out: IO[str]) -> None:
+        self.directory, self.given = directory, given
         self.model, self.start, self.rows = Model(), time.monotonic(), csv.writer(out)
         self.out, self.columns, self.open_seconds, self.open_cpu = out, [], 0.0, 0.0
 
@@ -250,18 +251,18 @@ class Run:
     def live(self, seconds: float, *, kill: bool) -> None:
         """One child, until it is killed or closes."""
         given = self.given
-        command = [sys.executable, __file__, "--child", str(self.model.batches), "--folder", str(self.folder),
+        command = [*command_of("tablet.long_run"), "--child", str(self.model.batches), "--dir", str(self.directory),
                    "--rows-per-second", str(given.rows_per_second), "--sample-every", str(given.sample_every),
                    "--history-seconds", str(given.history_seconds)]
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         assert process.stdin is not None and process.stdout is not None
-        until, told = time.monotonic() + seconds, False
+        until, is_stopping = time.monotonic() + seconds, False
         try:
             for line in process.stdout:
                 if line.endswith("\n"):     # of one that was killed the last may be cut
                     self.hear(json.loads(line))
-                if time.monotonic() > until and not told:
-                    told = True
+                if time.monotonic() > until and not is_stopping:
+                    is_stopping = True
                     if kill:
                         process.send_signal(signal.SIGKILL)
                     else:
@@ -270,7 +271,7 @@ class Run:
         finally:
             process.kill()
             process.wait()
-        if code == -signal.SIGKILL and not (told and kill):
+        if code == -signal.SIGKILL and not (is_stopping and kill):
             print(f"{self.minutes:6.1f} min: killed by somebody else (is there memory?)", flush=True)
         elif code != (-signal.SIGKILL if kill else 0):
             raise SystemExit(f"the child ended with {code}")
@@ -372,18 +373,18 @@ def main() -> None:
     parser.add_argument("--restart-every", type=float, default=240)
     parser.add_argument("--sample-every", type=float, default=15)
     parser.add_argument("--history-seconds", type=int, default=300)
-    parser.add_argument("--folder", type=Path)
-    parser.add_argument("--out", type=Path, default=Path(__file__).parents[1] / "build/long_run")
+    parser.add_argument("--dir", type=Path)
+    parser.add_argument("--out", type=Path, default=ROOT / "build/long_run")
     parser.add_argument("--draw", type=Path, metavar="CSV")
     parser.add_argument("--child", type=int, help=argparse.SUPPRESS)
     given = parser.parse_args()
     HISTORY_SECONDS = given.history_seconds
     if given.child is not None:
-        return child(given.folder, given.child, given.rows_per_second, given.sample_every)
+        return child(given.dir, given.child, given.rows_per_second, given.sample_every)
     given.out.mkdir(parents=True, exist_ok=True)
     if given.draw is None:
-        with tempfile.TemporaryDirectory(dir=given.folder) as folder, (given.out / "long_run.csv").open("w") as out:
-            Run(Path(folder), given, out).run()
+        with tempfile.TemporaryDirectory(dir=given.dir) as directory, (given.out / "long_run.csv").open("w") as out:
+            Run(Path(directory), given, out).run()
     return report(given.draw or given.out / "long_run.csv", given.out)
 
 

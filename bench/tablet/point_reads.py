@@ -1,11 +1,11 @@
 """Reads of flushed rows by key against sqlite3 `select ... where id = ?`, taking turns: ratios by round, with spread.
 
-    python bench/point_reads.py [--rows 300000 1000000] [--rounds 9] [--folder DIR] [--json FILE]
+    python bench tablet.point_reads [--rows 300000 1000000] [--rounds 9] [--dir DIR] [--json FILE]
 
 Rows of an int64 key, an int32 and a short string. They come in random order, 100,000 between two flushes, so the
 rowsets overlap; then they are merged; then a third of the rows is changed in delta files and another third in memory.
 sqlite3 has the same rows in a file of its own, with a WAL and room for all in its cache, and reads them one by one:
-each as a transaction, as it is mostly used, and all within one. Processor time of the thread, READS reads a turn.
+each as a transaction, as it is mostly used, and all within one. CPU time of the thread, READS reads a turn.
 """
 from __future__ import annotations
 
@@ -122,16 +122,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, nargs="+", default=[300_000, 1_000_000])
     parser.add_argument("--rounds", type=int, default=9)
-    parser.add_argument("--folder", type=Path)
+    parser.add_argument("--dir", type=Path)
     parser.add_argument("--json", type=Path)
     given = parser.parse_args()
     results = []
     for count in given.rows:
         keys = list(range(count))
         random.Random(count).shuffle(keys)
-        with tempfile.TemporaryDirectory(dir=given.folder) as folder, \
-                Tablet.create(Path(folder) / "t", schema(), durability="os", maintenance="manual") as tablet, \
-                sqlite3.connect(Path(folder) / "s.db") as database:
+        with tempfile.TemporaryDirectory(dir=given.dir) as directory, \
+                Tablet.create(Path(directory) / "t", schema(), durability="os", maintenance="manual") as tablet, \
+                sqlite3.connect(Path(directory) / "s.db") as database:
             fill(database, count)
             for state in states(tablet, keys):
                 rowsets = tablet.stats()["rowsets"]

@@ -1,12 +1,12 @@
 """A CSV file into an Arrow table in memory: open_rows() in turn with pyarrow.csv and polars, on the same file.
 
-    python bench/read_rows.py [--rows N] [--rounds N] [--times-ten]
+    python bench tablet.read_rows [--rows N] [--rounds N] [--times-ten]
 
 The file has a million rows of about 110 bytes: an INT64, two texts, a time with microseconds, a DOUBLE of 17 digits, a
-decimal, a date and a truth. It lies in the page cache. All are told the types; ours looks at the file first, as it
+decimal, a date and a boolean. It lies in the page cache. All are given the types; ours looks at the file first, as it
 always does. pyarrow runs with one thread and with its own choice, polars with its own. Ratios are formed within a
 round: their time over ours, by the clock and by CPU time. With --times-ten the same rows ten times over are read
-as a stream, and the growth of time and memory is told.
+as a stream, and the growth of time and memory is reported.
 """
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ from typing import Any
 import polars
 import pyarrow
 import pyarrow.csv
-from rounds import spread
 
 import kudu_storage.client as kudu
+from bench.shared.rounds import spread
 from kudu_storage.row_files import open_rows
 from kudu_storage.schema.schema import Schema
 
@@ -99,7 +99,7 @@ def compare(path: Path, rounds: int) -> None:
         for name in parts if number % 2 else reversed(parts):
             took[name].append(timed(parts[name])[0])
     size = path.stat().st_size
-    for kind, figures in (("clock", [t.real_s for t in took["ours"]]), ("processor", [t.cpu_s for t in took["ours"]])):
+    for kind, figures in (("clock", [t.real_s for t in took["ours"]]), ("CPU", [t.cpu_s for t in took["ours"]])):
         print(f"ours, {kind}: {statistics.median(figures) * 1000:.0f} ms ({min(figures) * 1000:.0f} to "
               f"{max(figures) * 1000:.0f}), "
               f"{size / 1e6 / statistics.median(figures):.0f} MB/s")
@@ -133,8 +133,8 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--times-ten", action="store_true")
     given = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        small, large = Path(folder, "rows.csv"), Path(folder, "ten.csv")
+    with tempfile.TemporaryDirectory() as directory:
+        small, large = Path(directory, "rows.csv"), Path(directory, "ten.csv")
         write(small, given.rows)
         if given.times_ten:
             write(large, given.rows, 10)

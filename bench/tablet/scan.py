@@ -1,17 +1,17 @@
 """A million flushed rows of a real tablet server into Arrow, in this process, in turn with Kudu, pyarrow and DuckDB.
 
-    python bench/scan.py [--rows N] [--rounds N] [--folder DIR]
+    python bench tablet.scan [--rows N] [--rounds N] [--dir DIR]
 
 `kudu perf loadgen` fills a table of one tablet (INT64 key, INT32, STRING of 32 characters) and a second, wide one of
 twenty columns; its server flushes them and goes on without maintenance. Then, in turn, with files in the page cache and
 our block cache warm:
   ours       all columns of the very files that the server has open, into a pyarrow.Table (its own Arrow memory)
-  kudu       `kudu perf table_scan`: rows a second as it tells them, of client and server together
+  kudu       `kudu perf table_scan`: rows a second as it reports them, of client and server together
   parquet    pyarrow.parquet.read_table of the same rows, LZ4
   duckdb     SELECT * of the same rows from a database file into a pyarrow.Table, where duckdb can be imported
 Ratios are formed within a round: their time over ours, by the clock, and by CPU time: of this process, and for
 Kudu of its server alone, so without what the client spends on taking the rows. With one thread each, and with as many
-as there are processors; all columns, and one. Then scans with predicates that leave one row in a hundred: a range of
+as there are cores; all columns, and one. Then scans with predicates that leave one row in a hundred: a range of
 keys, and numbers here and there.
 """
 from __future__ import annotations
@@ -28,14 +28,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from rounds import spread
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
-
 import pyarrow
 import pyarrow.parquet
 from support.real_kudu import oracle
 
+from bench.shared.real_kudu import process_cpu_seconds
+from bench.shared.rounds import spread
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.fs.blocks import open_block_manager
@@ -77,7 +75,7 @@ def filled(cluster: oracle.MiniCluster, name: str, columns: int, rows: int) -> N
 
 
 def flushed(server: oracle.Server) -> None:
-    """Until no flush has ended for a while: the log tells of each."""
+    """Until no flush has ended for a while: the server logs each."""
     seen, since = -1, time.monotonic()
     while time.monotonic() - since < QUIET_SECONDS:
         ended = server.log_text().count("FlushMRSOp")
@@ -86,21 +84,21 @@ def flushed(server: oracle.Server) -> None:
         time.sleep(0.2)
 
 
-def opened(root: Path, tablet: str, name: str, folder: Path) -> Table:
+def opened(root: Path, tablet: str, name: str, directory: Path) -> Table:
     superblock = read_superblock(root / "tablet-meta" / tablet)
     blocks = open_block_manager([root], read_only=True)
     cache = BlockCache(2048 * MIB)
     rowsets = [DiskRowSet.open(message, blocks, superblock.schema, cache=cache)
                for message in superblock.message.rowsets]
-    table = Table(name, rowsets, superblock.schema, folder / f"{name}.parquet", None)
+    table = Table(name, rowsets, superblock.schema, directory / f"{name}.parquet", None)
     whole = table.ours(None, 1)
     pyarrow.parquet.write_table(whole, table.parquet, compression="lz4")
     try:
         import duckdb
     except ImportError:
         return table
-    (folder / f"{name}.duckdb").unlink(missing_ok=True)
-    table.duckdb = duckdb.connect(str(folder / f"{name}.duckdb"))
+    (directory / f"{name}.duckdb").unlink(missing_ok=True)
+    table.duckdb = duckdb.connect(str(directory / f"{name}.duckdb"))
     table.duckdb.execute(f"CREATE TABLE {name} AS SELECT * FROM whole; CHECKPOINT")
     return table
 
@@ -120,20 +118,15 @@ def timed(work: Callable[[], Any], rows: int) -> Took:
     return took
 
 
-def processor_seconds(pid: int) -> float:
-    """Of another process, by its own clock: what clock_getcpuclockid() gives on Linux."""
-    return time.clock_gettime(~pid << 3 | 2)
-
-
 def kudu_scan(cluster: oracle.MiniCluster, table: str, rows: int, columns: Sequence[str] | None) -> Took:
     more = [f"--columns={','.join(columns)}"] if columns else []
     [server] = cluster.tservers
-    before = processor_seconds(server.pid)
+    before = process_cpu_seconds(server.pid)
     said = cluster.binaries.run("perf", "table_scan", cluster.master_address, table, "--num_threads=1", *more,
                                 check=True).stdout
     found = re.search(r"Total count (\d+) cost ([\d.]+) seconds", said)
     assert found is not None and int(found[1]) == rows, said
-    return Took(float(found[2]), processor_seconds(server.pid) - before)
+    return Took(float(found[2]), process_cpu_seconds(server.pid) - before)
 
 
 def duck(table: Table, columns: Sequence[str] | None, threads: int) -> pyarrow.Table:
@@ -198,18 +191,18 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=1_000_000)
     parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--folder", type=Path, help="kept, and used again")
+    parser.add_argument("--dir", type=Path, help="kept, and used again")
     given = parser.parse_args()
     binaries = oracle.find_kudu()
     if binaries is None:
         sys.exit(f"the real Kudu is not here: {oracle.HOW_TO_GET}")
     with tempfile.TemporaryDirectory() as made:
-        run(binaries, given.folder or Path(made), given.rows, given.rounds)
+        run(binaries, given.dir or Path(made), given.rows, given.rounds)
 
 
-def run(binaries: oracle.KuduBinaries, folder: Path, rows: int, rounds: int) -> None:
-    folder.mkdir(parents=True, exist_ok=True)
-    cluster = oracle.MiniCluster(binaries, folder, tserver_flags=FLUSH)
+def run(binaries: oracle.KuduBinaries, directory: Path, rows: int, rounds: int) -> None:
+    directory.mkdir(parents=True, exist_ok=True)
+    cluster = oracle.MiniCluster(binaries, directory, tserver_flags=FLUSH)
     [server] = cluster.tservers
     kept = server.root.exists()
     try:
@@ -224,7 +217,7 @@ def run(binaries: oracle.KuduBinaries, folder: Path, rows: int, rounds: int) -> 
         cluster.wait_healthy()
         for name, count in ((NARROW, rows), (WIDE, rows // 4)):
             [tablet] = cluster.tablet_ids(name)
-            table = opened(server.root, tablet, name, folder)
+            table = opened(server.root, tablet, name, directory)
             print(f"{name}: {len(table.rowsets)} rowsets, {sum(r.row_count for r in table.rowsets)} rows flushed")
             for threads in (1, os.cpu_count() or 1):
                 for columns in (None, ["int_val"], ["string_val"]):

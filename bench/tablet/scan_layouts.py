@@ -1,15 +1,15 @@
-"""A million flushed rows of a real tablet server as answers to scans, in both of Kudu's layouts, in turn with others.
+"""A million flushed rows of a real tablet server as scan responses in both of Kudu's layouts, in turn with others.
 
-    python bench/scan_layouts.py [--rows N] [--rounds N] [--folder DIR]
+    python bench tablet.scan_layouts [--rows N] [--rounds N] [--dir DIR]
 
-Tables, server and warmth are those of bench/scan.py. Two comparisons, by the clock and by CPU time, each the
+Tables, server and warmth are those of bench/tablet/scan.py. Two comparisons, by the clock and by CPU time, each the
 other's time over ours within a round:
-  encoding   blocks that lie in memory into sidecars of 1 MiB an answer, against
+  encoding   blocks that lie in memory into sidecars of 1 MiB per response, against
                copy     the same sidecars copied once more (malloc and memcpy)
                arrow    the blocks handed to pyarrow, which takes the buffers as they are
   scan       files into sidecars in this process, one thread, against
-               kudu     the server that has these files open, asked for the same layout and size of answers over
-                        loopback; its CPU time alone, which has the sending of the answers in it
+               kudu     the server that has these files open, asked for the same layout and size of responses over
+                        loopback; its CPU time alone, which has the sending of the responses in it
 """
 from __future__ import annotations
 
@@ -22,13 +22,11 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from scan import FLUSH, NARROW, WIDE, Table, Took, filled, flushed, in_turn, opened, processor_seconds
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
-
 import pyarrow
 from support.real_kudu import oracle
 
+from bench.shared.real_kudu import process_cpu_seconds
+from bench.tablet.scan import FLUSH, NARROW, WIDE, Table, Took, filled, flushed, in_turn, opened
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
@@ -37,7 +35,7 @@ from kudu_storage.rpc import CallOptions, Proxy, connect
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.scans.wire_blocks import ColumnarAnswers, RowwiseAnswers
 
-ANSWER_BYTES = 1 << 20
+RESPONSE_BYTES = 1 << 20
 LAYOUTS = {"rows": (0, RowwiseAnswers), "columns": (2, ColumnarAnswers)}
 
 
@@ -64,8 +62,8 @@ def timed(work: Callable[[], int], rows: int) -> Took:
 
 
 def encoded(scan: Any, kind: Any) -> int:
-    """Answers are dropped as they come, as a server does that has sent them."""
-    return sum(answer.row_count for answer in kind(scan).all(ANSWER_BYTES))
+    """Responses are dropped as they come, as a server does that has sent them."""
+    return sum(response.row_count for response in kind(scan).all(RESPONSE_BYTES))
 
 
 def copied(sidecars: Sequence[memoryview], rows: int) -> int:
@@ -76,7 +74,7 @@ def copied(sidecars: Sequence[memoryview], rows: int) -> int:
 
 async def asked(address: str, tablet: str, schema: Any, flags: int) -> int:
     """Rows of a scan by the real server."""
-    request = message_class("kudu.tserver.ScanRequestPB")(call_seq_id=0, batch_size_bytes=ANSWER_BYTES)
+    request = message_class("kudu.tserver.ScanRequestPB")(call_seq_id=0, batch_size_bytes=RESPONSE_BYTES)
     request.new_scan_request.tablet_id, request.new_scan_request.row_format_flags = tablet.encode(), flags
     for column in schema:
         projected = request.new_scan_request.projected_columns.add()
@@ -95,16 +93,16 @@ async def asked(address: str, tablet: str, schema: Any, flags: int) -> int:
             if not message.has_more_results:
                 return rows
             request = type(request)(scanner_id=message.scanner_id or request.scanner_id,
-                                    call_seq_id=request.call_seq_id + 1, batch_size_bytes=ANSWER_BYTES)
+                                    call_seq_id=request.call_seq_id + 1, batch_size_bytes=RESPONSE_BYTES)
     finally:
         await connection.close()
 
 
 def served(server: oracle.Server, tablet: str, table: Table, flags: int, rows: int) -> Took:
     assert server.address is not None
-    before, real = processor_seconds(server.pid), time.perf_counter()
+    before, real = process_cpu_seconds(server.pid), time.perf_counter()
     found = asyncio.run(asked(server.address, tablet, table.schema, flags))
-    took = Took(time.perf_counter() - real, processor_seconds(server.pid) - before)
+    took = Took(time.perf_counter() - real, process_cpu_seconds(server.pid) - before)
     assert found == rows, f"{found} rows"
     return took
 
@@ -112,7 +110,7 @@ def served(server: oracle.Server, tablet: str, table: Table, flags: int, rows: i
 def compare(server: oracle.Server, tablet: str, table: Table, rows: int, rounds: int) -> None:
     kept = Kept(table.schema, list(scan_of(table)))
     for name, (flags, kind) in LAYOUTS.items():
-        sidecars = [part for answer in kind(kept).all(ANSWER_BYTES) for part in answer.sidecars]
+        sidecars = [part for response in kind(kept).all(RESPONSE_BYTES) for part in response.sidecars]
         size = sum(map(len, sidecars))
         in_turn(f"{table.name}, {name}, encoding: {rows} rows, {size / 1e6:.1f} MB", {
             "ours": lambda kind=kind: timed(lambda: encoded(kept, kind), rows),
@@ -129,18 +127,18 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=1_000_000)
     parser.add_argument("--rounds", type=int, default=11)
-    parser.add_argument("--folder", type=Path, help="kept, and used again")
+    parser.add_argument("--dir", type=Path, help="kept, and used again")
     given = parser.parse_args()
     binaries = oracle.find_kudu()
     if binaries is None:
         sys.exit(f"the real Kudu is not here: {oracle.HOW_TO_GET}")
     with tempfile.TemporaryDirectory() as made:
-        run(binaries, given.folder or Path(made), given.rows, given.rounds)
+        run(binaries, given.dir or Path(made), given.rows, given.rounds)
 
 
-def run(binaries: oracle.KuduBinaries, folder: Path, rows: int, rounds: int) -> None:
-    folder.mkdir(parents=True, exist_ok=True)
-    cluster = oracle.MiniCluster(binaries, folder, tserver_flags=FLUSH)
+def run(binaries: oracle.KuduBinaries, directory: Path, rows: int, rounds: int) -> None:
+    directory.mkdir(parents=True, exist_ok=True)
+    cluster = oracle.MiniCluster(binaries, directory, tserver_flags=FLUSH)
     [server] = cluster.tservers
     try:
         if not server.root.exists():
@@ -154,7 +152,7 @@ def run(binaries: oracle.KuduBinaries, folder: Path, rows: int, rounds: int) -> 
         cluster.wait_healthy()
         for name, count in ((NARROW, rows), (WIDE, rows // 4)):
             [tablet] = cluster.tablet_ids(name)
-            compare(server, tablet, opened(server.root, tablet, name, folder), count, rounds)
+            compare(server, tablet, opened(server.root, tablet, name, directory), count, rounds)
     finally:
         cluster.stop()
 

@@ -1,6 +1,6 @@
 """What readers of blocks cost: text out, Arrow export, row checksum. MB are of the text, or else of the cells.
 
-    pytest bench/test_row_text.py --benchmark-columns=min,median,stddev,rounds
+    pytest bench/tablet/test_row_text.py --benchmark-columns=min,median,stddev,rounds
 """
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """How long writes take while their tablet flushes and compacts, against the same writes with nothing beside them.
 
-    python bench/write_latency.py [--rounds 5] [--rows 1000000] [--durability os fsync] [--writes rows batches]
-    python bench/write_latency.py --background          # the process's scheduler decides what runs, and when
+    python bench tablet.write_latency [--rounds 5] [--rows 1000000] [--durability os fsync] [--writes rows batches]
+    python bench tablet.write_latency --background          # the process's scheduler decides what runs, and when
 
 One thread writes at a steady rate, half of it changes of rows that are there, half new rows; another flushes and
 compacts. A write's time counts from the moment at which it was due, so that one that waits makes those behind it late
@@ -24,9 +24,9 @@ from pathlib import Path
 
 import numpy
 import pyarrow
-from rounds import spread
 
 import kudu_storage.client as kudu
+from bench.shared.rounds import spread
 from kudu_storage import Tablet
 from kudu_storage.common.limits import MIB
 from kudu_storage.tablet.maintenance.op_scores import MaintenancePolicy
@@ -185,10 +185,10 @@ def beside(writer: Writer, work: Callable[[], object]) -> tuple[numpy.ndarray, f
     return times, ended[0]
 
 
-def one_round(folder: Path, kind: str, durability: str, given: argparse.Namespace, found: dict[str, Times]) -> None:
+def one_round(directory: Path, kind: str, durability: str, given: argparse.Namespace, found: dict[str, Times]) -> None:
     dice = numpy.random.default_rng(3)
     this: dict[str, tuple[list[numpy.ndarray], list[numpy.ndarray]]] = defaultdict(lambda: ([], []))
-    with Tablet.create(folder / "t", schema(), durability=durability, maintenance="manual") as tablet:
+    with Tablet.create(directory / "t", schema(), durability=durability, maintenance="manual") as tablet:
         writer = Writer(tablet, kind, given.rows, given.per_second or PER_SECOND[kind])
         for step in steps_of(given.rows, dice):
             step.prepare(tablet)
@@ -204,13 +204,13 @@ def one_round(folder: Path, kind: str, durability: str, given: argparse.Namespac
 
 
 # -- with the scheduler ------------------------------------------------------------------------------------------------
-def background_round(folder: Path, kind: str, durability: str, given: argparse.Namespace,
+def background_round(directory: Path, kind: str, durability: str, given: argparse.Namespace,
                      found: dict[str, Times]) -> None:
     """Rows come all the time; whatever is due runs. Writes while nothing runs are the quiet ones."""
     scheduler = process_scheduler()
     scheduler.policy = Policy(MaintenancePolicy(log_bytes_max=16 * MIB, flush_bytes=4 * MIB))
     dice = numpy.random.default_rng(3)
-    with Tablet.create(folder / "t", schema(), durability=durability, segment_size="8MiB") as tablet:
+    with Tablet.create(directory / "t", schema(), durability=durability, segment_size="8MiB") as tablet:
         writer = Writer(tablet, kind, given.rows, given.per_second or PER_SECOND[kind])
         tablet.insert_arrow(table_of(dice.permutation(given.rows), dice))
         quiet, busy = split_by_running(writer, scheduler, given.seconds)
@@ -269,7 +269,7 @@ def main() -> None:
     parser.add_argument("--quiet", type=float, default=0.4, help="seconds before each step")
     parser.add_argument("--background", action="store_true")
     parser.add_argument("--seconds", type=float, default=10.0, help="of a round with --background")
-    parser.add_argument("--folder", type=Path)
+    parser.add_argument("--dir", type=Path)
     given = parser.parse_args()
     # A sleep ends when it should, not 50 us later: that would be part of all times.
     ctypes.CDLL(None).prctl(PR_SET_TIMERSLACK, 1, 0, 0, 0)
@@ -277,8 +277,8 @@ def main() -> None:
     found: dict[tuple[str, str], dict[str, Times]] = {case: defaultdict(Times) for case in cases}
     for _ in range(given.rounds):
         for case in cases:
-            with tempfile.TemporaryDirectory(dir=given.folder) as folder:
-                (background_round if given.background else one_round)(Path(folder), *case, given, found[case])
+            with tempfile.TemporaryDirectory(dir=given.dir) as directory:
+                (background_round if given.background else one_round)(Path(directory), *case, given, found[case])
     for (kind, durability), times in found.items():
         what = "single rows" if kind == "rows" else f"batches of {BATCH_ROWS} rows"
         print(f"{what}, {durability}, load {os.getloadavg()[0]:.1f}")

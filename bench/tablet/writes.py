@@ -1,6 +1,6 @@
 """Inserts from Arrow into a Tablet against sqlite3's executemany, and reads by key: rows a second, ratios with spread.
 
-    python bench/tablet_writes.py [--rows 500000] [--rounds 5] [--random] [--durability os]
+    python bench tablet.writes [--rows 500000] [--rounds 5] [--random] [--durability os]
 
 Both take turns in one process; sqlite3 runs with journal_mode=WAL and synchronous=OFF where the log does not sync,
 else synchronous=FULL. Times are CPU time of the process (its threads too) unless --wall.
@@ -40,16 +40,16 @@ def clocked(clock: Callable[[], float], work: Callable[[], object]) -> float:
     return clock() - start
 
 
-def round_of(folder: Path, rows: list[tuple[int, int, str]], table: Any, durability: str,
+def round_of(directory: Path, rows: list[tuple[int, int, str]], table: Any, durability: str,
              clock: Callable[[], float]) -> dict[str, float]:
     found = {}
     keys = [row[0] for row in rows[:READS]]
-    with Tablet.create(folder / "t", schema(), durability=durability) as tablet:
+    with Tablet.create(directory / "t", schema(), durability=durability) as tablet:
         found["ours insert"] = len(rows) / clocked(clock, lambda: tablet.insert_arrow(table))
         found["ours get"] = len(keys) / clocked(clock, lambda: [tablet.get(key) for key in keys])
         found["ours scan to Arrow"] = len(rows) / clocked(clock, lambda: tablet.scanner().to_arrow())
         assert tablet.count() == len(rows)
-    with sqlite3.connect(folder / "s.db") as database:
+    with sqlite3.connect(directory / "s.db") as database:
         database.execute("pragma journal_mode=wal")
         database.execute(f"pragma synchronous={'full' if durability == 'fsync' else 'off'}")
         database.execute("create table t(key integer primary key, int_val int not null, string_val text)")
@@ -83,9 +83,9 @@ def main() -> None:
     clock = time.perf_counter if options.wall else time.process_time
     rounds = []
     for _ in range(options.rounds):
-        folder = Path(tempfile.mkdtemp())
-        rounds.append(round_of(folder, rows, table, options.durability, clock))
-        shutil.rmtree(folder)
+        directory = Path(tempfile.mkdtemp())
+        rounds.append(round_of(directory, rows, table, options.durability, clock))
+        shutil.rmtree(directory)
     for name in rounds[0]:
         rates = [one[name] for one in rounds]
         print(f"{name:20} {statistics.median(rates):12,.0f} rows/s   ({min(rates):,.0f} to {max(rates):,.0f})")

@@ -17,7 +17,7 @@ from mkdocs.structure.pages import Page
 ROOT: Final = Path(__file__).resolve().parents[2]
 # The path in the site of each file outside docs/ that is a part of it.
 IMPORTED: Final = {"README.md": "index.md", "CHANGELOG.md": "changelog.md", "bench/README.md": "benchmarks.md",
-                   "bench/compare/README.md": "benchmarks_of_logs.md"}
+                   "bench/log/compare/README.md": "benchmarks_of_logs.md"}
 _SOURCE_OF: Final = {site_path: path for path, site_path in IMPORTED.items()}
 _LINK: Final = re.compile(r"\[([^\[\]]*)\]\((?!\w+:|#)([^)#\s]+)(#[^)\s]*)?\)")
 

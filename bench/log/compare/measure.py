@@ -1,4 +1,4 @@
-"""Runs cells: builds the C loops, gives each run a fresh folder and a process of its own, forms ratios.
+"""Runs cells: builds the C loops, gives each run a fresh directory and a process of its own, forms ratios.
 
 A round of a cell runs each of its programs once; which goes first moves on by one from round to round, so that a
 machine that gets slower or faster in the meantime weighs on all alike. Ratios are formed within a round.
@@ -13,7 +13,6 @@ import signal
 import statistics
 import struct
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -21,12 +20,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-import cells
-import peers
-from cells import Cell, Scale
+from bench import ROOT, command_of
+from bench.log.compare import cells, peers
+from bench.log.compare.cells import Cell, Scale
 
-HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
 PROGRAMS = ("log_append_limit", "log_read_limit", "ring_cache")
 POOL_BYTES = 2 << 20       # beyond what LZ4 looks back (64 KiB), within a cache
 POOL_ENTRIES_MAX = 1024
@@ -42,7 +39,7 @@ Result = dict[str, Any]
 
 
 class Failed(Exception):
-    """A run did not answer; the text is its last line."""
+    """A run printed no result; the text is its last line."""
 
 
 @dataclass(slots=True)
@@ -138,40 +135,41 @@ class Bench:
         return self.absent.get(peer) if peer is not None else None
 
     def _run(self, cell: Cell, system: str, state: dict[str, Path]) -> Result:
-        folder = Path(tempfile.mkdtemp(prefix="run.", dir=self.work))
+        directory = Path(tempfile.mkdtemp(prefix="run.", dir=self.work))
         try:
-            result = getattr(self, f"_{cell.kind}")(cell, system, folder, state)
-            stored = sum(f.stat().st_size for f in folder.rglob("*") if f.is_file() and not f.name.startswith("index."))
+            result = getattr(self, f"_{cell.kind}")(cell, system, directory, state)
+            stored = sum(f.stat().st_size for f in directory.rglob("*")
+                         if f.is_file() and not f.name.startswith("index."))
             return {**result, "stored_bytes": stored} if stored else dict(result)
         finally:
-            shutil.rmtree(folder)
+            shutil.rmtree(directory)
 
     # -- kinds of cells ------------------------------------------------------------------------------------------------
-    def _append(self, cell: Cell, system: str, folder: Path, state: dict[str, Path]) -> Result:
+    def _append(self, cell: Cell, system: str, directory: Path, state: dict[str, Path]) -> Result:
         calls = cells.call_count(cell, self.scale)
         if system in C_FLAGS:
-            return self._c_append(cell, system, folder, calls)
-        return self._python("append", cell, system, folder, calls=calls, mode=cell.mode, compression=cell.compression,
-                            grouped_calls=cells.GROUPED_CALLS)
+            return self._c_append(cell, system, directory, calls)
+        return self._python("append", cell, system, directory, calls=calls, mode=cell.mode,
+                            compression=cell.compression, grouped_calls=cells.GROUPED_CALLS)
 
-    def _c_append(self, cell: Cell, system: str, folder: Path, calls: int) -> Result:
+    def _c_append(self, cell: Cell, system: str, directory: Path, calls: int) -> Result:
         envelope = 0 if system == "c-bare" else cells.envelope_bytes(cell.entry_bytes, calls * cell.batch)
         group = max(1, min(1000, GROUP_BYTES // (cell.batch * cell.entry_bytes))) if system == "c-grouped" else 1
-        return self._c("log_append_limit", "--dir", folder, "--data", self.pool(cell.entry_bytes),
+        return self._c("log_append_limit", "--dir", directory, "--data", self.pool(cell.entry_bytes),
                        "--batch", cell.batch, "--entry-bytes", cell.entry_bytes, "--entries", calls * cell.batch,
                        "--envelope", envelope, "--group", group, lz4=cell.compression == "lz4")
 
-    def _durable(self, cell: Cell, system: str, folder: Path, state: dict[str, Path]) -> Result:
+    def _durable(self, cell: Cell, system: str, directory: Path, state: dict[str, Path]) -> Result:
         if system in C_FLAGS:
             envelope = cells.envelope_bytes(cell.entry_bytes, 1 << 16)
-            return self._c("log_append_limit", "--dir", folder, "--data", self.pool(cell.entry_bytes),
+            return self._c("log_append_limit", "--dir", directory, "--data", self.pool(cell.entry_bytes),
                            "--entry-bytes", cell.entry_bytes, "--envelope", envelope, "--sync",
                            "--seconds", max(1, round(self.scale.durable_seconds)), "--producers", cell.producers,
                            *C_FLAGS[system])
-        return self._python("durable", cell, system, folder, durable=True, mode=cell.mode, producers=cell.producers,
+        return self._python("durable", cell, system, directory, durable=True, mode=cell.mode, producers=cell.producers,
                             seconds=self.scale.durable_seconds)
 
-    def _scan(self, cell: Cell, system: str, folder: Path, state: dict[str, Path]) -> Result:
+    def _scan(self, cell: Cell, system: str, directory: Path, state: dict[str, Path]) -> Result:
         if system in C_FLAGS:
             result = self._c("log_read_limit", *_segments(state["files"]), lz4=cell.compression == "lz4")
             result = _in_entries(result, cell.batch)
@@ -185,26 +183,26 @@ class Bench:
             raise Failed(f"{result['entries']} entries were read, {expected} were written")
         return result
 
-    def _random(self, cell: Cell, system: str, folder: Path, state: dict[str, Path]) -> Result:
+    def _random(self, cell: Cell, system: str, directory: Path, state: dict[str, Path]) -> Result:
         if system in C_FLAGS:
             return self._c("log_read_limit", *_segments(state["files"]), "--table-in", state["table"],
                            "--picks", state["picks"], *C_FLAGS[system])
         return self._python("random", cell, system, state[system], picks=str(state["picks"]))
 
-    def _open(self, cell: Cell, system: str, folder: Path, state: dict[str, Path]) -> Result:
+    def _open(self, cell: Cell, system: str, directory: Path, state: dict[str, Path]) -> Result:
         job = "scan-segments" if system == "scan" else "open"
         return self._python(job, cell, "kudu", state["kudu"], mode=cell.mode)
 
-    def _cache(self, cell: Cell, system: str, folder: Path, state: dict[str, Path]) -> Result:
+    def _cache(self, cell: Cell, system: str, directory: Path, state: dict[str, Path]) -> Result:
         calls = self.scale.cache_messages // cell.batch
         if system == "c":
             return self._c("ring_cache", "--messages", calls * cell.batch, "--message-bytes", cell.entry_bytes,
                            "--window", CACHE_WINDOW, "--batch", cell.batch)
-        return self._python("cache", cell, system, folder, calls=calls, window=CACHE_WINDOW)
+        return self._python("cache", cell, system, directory, calls=calls, window=CACHE_WINDOW)
 
-    def _memory(self, cell: Cell, system: str, folder: Path, state: dict[str, Path]) -> Result:
+    def _memory(self, cell: Cell, system: str, directory: Path, state: dict[str, Path]) -> Result:
         calls = self.scale.memory_bytes // (cell.batch * cell.entry_bytes)
-        return self._python("memory", cell, system, folder, calls=calls, grouped_calls=cells.GROUPED_CALLS)
+        return self._python("memory", cell, system, directory, calls=calls, grouped_calls=cells.GROUPED_CALLS)
 
     # -- data that several rounds read ---------------------------------------------------------------------------------
     @contextmanager
@@ -212,33 +210,33 @@ class Bench:
         if cell.kind not in {"scan", "random", "open"} or not systems:
             yield {}
             return
-        folder = Path(tempfile.mkdtemp(prefix="data.", dir=self.work))
+        directory = Path(tempfile.mkdtemp(prefix="data.", dir=self.work))
         try:
-            yield self._fill_all(cell, systems, folder)
+            yield self._fill_all(cell, systems, directory)
         finally:
-            shutil.rmtree(folder)
+            shutil.rmtree(directory)
 
-    def _fill_all(self, cell: Cell, systems: list[str], folder: Path) -> dict[str, Path]:
+    def _fill_all(self, cell: Cell, systems: list[str], directory: Path) -> dict[str, Path]:
         state: dict[str, Path] = {}
         scale = _read_scale(self.scale, self.scale.open_bytes if cell.kind == "open" else self.scale.read_bytes)
         calls = cells.call_count(cell, scale)
         for peer in sorted({p for s in systems if (p := needed_peer(s)) is not None}):
-            (folder / peer).mkdir()
-            state[peer] = folder / peer
+            (directory / peer).mkdir()
+            state[peer] = directory / peer
             self._python("fill", cell, peer, state[peer], calls=calls, mode=cell.mode, compression=cell.compression,
                          keep_batches=peer == "kudu" and cell.kind != "open")
         if "kudu" in state:
             state["files"] = state["kudu"]
         else:
-            state["files"] = folder / "c"
+            state["files"] = directory / "c"
             state["files"].mkdir()
             self._c_append(cell, "c", state["files"], calls)
         if cell.kind == "random":
-            self._make_table(folder, state, calls)
+            self._make_table(directory, state, calls)
         return state
 
-    def _make_table(self, folder: Path, state: dict[str, Path], entries: int) -> None:
-        state["table"], state["picks"] = folder / "table", folder / "picks"
+    def _make_table(self, directory: Path, state: dict[str, Path], entries: int) -> None:
+        state["table"], state["picks"] = directory / "table", directory / "picks"
         found = self._c("log_read_limit", *_segments(state["files"]), "--table", state["table"])["entries"]
         if found != entries:
             raise Failed(f"{found} batches for {entries} entries: one a batch is what is compared")
@@ -247,25 +245,25 @@ class Bench:
         state["picks"].write_bytes(struct.pack(f"={len(picks)}I", *picks))
 
     # -- processes -----------------------------------------------------------------------------------------------------
-    def _python(self, job: str, cell: Cell, system: str, folder: Path, **more: Any) -> Result:
-        spec = {"job": job, "system": system, "folder": str(folder), "batch": cell.batch,
+    def _python(self, job: str, cell: Cell, system: str, directory: Path, **more: Any) -> Result:
+        spec = {"job": job, "system": system, "directory": str(directory), "batch": cell.batch,
                 "entry_bytes": cell.entry_bytes, "pool": str(self.pool(cell.entry_bytes)), **more}
-        return _answer([sys.executable, str(HERE / "work.py"), json.dumps(spec)])
+        return _result_of([*command_of("log.compare.work"), json.dumps(spec)])
 
     def _c(self, program: str, *arguments: object, lz4: bool = False) -> Result:
         texts = [str(argument) for argument in arguments]
         if not lz4:
-            return _answer([str(self.work / program), *texts])
-        return _answer([sys.executable, str(HERE / "work.py"), "--c", str(self.work / f"{program}.so"), *texts,
+            return _result_of([str(self.work / program), *texts])
+        return _result_of([*command_of("log.compare.work"), "--c", str(self.work / f"{program}.so"), *texts,
                         "--lz4-lib", str(_lz4_library())])
 
 
 def _in_entries(result: Result, batch: int) -> Result:
-    """The answer of a program that counts batches."""
+    """The result of a program that counts batches."""
     return {**result, "entries": result["entries"] * batch, "entries_per_s": result["entries_per_s"] * batch}
 
 
-def _answer(command: list[str]) -> Result:
+def _result_of(command: list[str]) -> Result:
     done = subprocess.run(command, capture_output=True, text=True)
     lines = done.stdout.splitlines()
     if done.returncode not in (0, -signal.SIGKILL) or not lines:
@@ -286,8 +284,8 @@ def _read_scale(scale: Scale, size_bytes: int | None = None) -> Scale:
                     "append_bytes": size_bytes or scale.read_bytes, "append_calls": 1 << 40})
 
 
-def _segments(folder: Path) -> list[Path]:
-    return sorted(p for p in folder.iterdir() if p.name.startswith(("wal-", "limit-")))
+def _segments(directory: Path) -> list[Path]:
+    return sorted(p for p in directory.iterdir() if p.name.startswith(("wal-", "limit-")))
 
 
 def _lz4_library() -> str | None:

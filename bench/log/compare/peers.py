@@ -20,9 +20,6 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, ClassVar
 
-ROOT = Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT))  # last: an installed package wins over the checkout
-
 GROUP_BYTES_MAX = 8 << 20   # of calls joined into one; a joined write beyond it gains nothing
 MAP_BYTES = 8 << 30         # LMDB's address space; sparse
 
@@ -37,7 +34,7 @@ class Peer:
     compresses: ClassVar[bool] = False
     settings: ClassVar[str] = ""
 
-    def __init__(self, folder: Path, durable: bool, compression: str) -> None:
+    def __init__(self, directory: Path, durable: bool, compression: str) -> None:
         raise NotImplementedError
 
     def commit(self, entries: list[bytes]) -> None:
@@ -82,7 +79,7 @@ class Driver(Peer):
     name = "driver"
     compresses = True
 
-    def __init__(self, folder: Path, durable: bool, compression: str) -> None:
+    def __init__(self, directory: Path, durable: bool, compression: str) -> None:
         pass
 
     def commit(self, entries: list[bytes]) -> None:
@@ -108,12 +105,12 @@ class KuduLog(Peer):
     compresses = True
     settings = 'Log.open(durability="os" or "fsync", compression="none" or "lz4"), else defaults'
 
-    def __init__(self, folder: Path, durable: bool, compression: str) -> None:
-        self.open(folder, durability="fsync" if durable else "os", compression=compression)
+    def __init__(self, directory: Path, durable: bool, compression: str) -> None:
+        self.open(directory, durability="fsync" if durable else "os", compression=compression)
 
-    def open(self, folder: Path, **options: str) -> None:
+    def open(self, directory: Path, **options: str) -> None:
         self.backpressure: type[Exception] = importlib.import_module("kudu_storage.errors").LogBackpressure
-        self.log: Any = importlib.import_module("kudu_storage").Log.open(str(folder), create=True, **options)
+        self.log: Any = importlib.import_module("kudu_storage").Log.open(str(directory), create=True, **options)
 
     def commit(self, entries: list[bytes]) -> None:
         self.log.append_many(entries).wait()
@@ -149,9 +146,9 @@ class KuduLog(Peer):
         return count
 
     @classmethod
-    def with_defaults(cls, folder: Path) -> KuduLog:
+    def with_defaults(cls, directory: Path) -> KuduLog:
         peer = cls.__new__(cls)
-        peer.open(folder)
+        peer.open(directory)
         return peer
 
     def scan_objects(self) -> int:
@@ -176,8 +173,8 @@ class NaiveLog(Peer):
     settings = "one os.write a call, CRC-32 an entry; durable: fdatasync a call under a lock"
     HEADER = struct.Struct("<II")
 
-    def __init__(self, folder: Path, durable: bool, compression: str) -> None:
-        self.path = folder / "log"
+    def __init__(self, directory: Path, durable: bool, compression: str) -> None:
+        self.path = directory / "log"
         self.fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
         self.durable = durable
         self.lock = threading.Lock()
@@ -226,7 +223,7 @@ class RocksDict(Peer):
     needs = "rocksdict"
     settings = "WAL on, raw mode, no compression, 64 MiB memtables, no automatic compaction; durable: sync=True"
 
-    def __init__(self, folder: Path, durable: bool, compression: str) -> None:
+    def __init__(self, directory: Path, durable: bool, compression: str) -> None:
         self.module: Any = importlib.import_module("rocksdict")
         options = self.module.Options(raw_mode=True)
         options.create_if_missing(True)
@@ -234,7 +231,7 @@ class RocksDict(Peer):
         options.set_compression_type(self.module.DBCompressionType.none())
         options.set_write_buffer_size(64 << 20)
         options.set_max_write_buffer_number(4)
-        self.db = self.module.Rdict(str(folder), options)
+        self.db = self.module.Rdict(str(directory), options)
         self.options = self.module.WriteOptions()
         self.options.sync = durable
         self.numbers = itertools.count(1)
@@ -269,8 +266,8 @@ class Lmdb(Peer):
     needs = "lmdb"
     settings = "append=True; not durable: sync=False; durable: defaults (fdatasync a transaction)"
 
-    def __init__(self, folder: Path, durable: bool, compression: str) -> None:
-        self.env: Any = importlib.import_module("lmdb").open(str(folder), map_size=MAP_BYTES, sync=durable,
+    def __init__(self, directory: Path, durable: bool, compression: str) -> None:
+        self.env: Any = importlib.import_module("lmdb").open(str(directory), map_size=MAP_BYTES, sync=durable,
                                                              metasync=durable, max_spare_txns=128)
         with self.env.begin() as transaction:
             self.number = int(transaction.stat()["entries"])
@@ -308,8 +305,8 @@ class Sqlite(Peer):
     needs = "sqlite3"
     settings = "WAL mode, rowid table; not durable: synchronous=OFF; durable: synchronous=FULL, a lock around it"
 
-    def __init__(self, folder: Path, durable: bool, compression: str) -> None:
-        self.connection = sqlite3.connect(folder / "log.db", isolation_level=None, check_same_thread=False)
+    def __init__(self, directory: Path, durable: bool, compression: str) -> None:
+        self.connection = sqlite3.connect(directory / "log.db", isolation_level=None, check_same_thread=False)
         self.connection.execute("PRAGMA journal_mode=WAL")
         self.connection.execute(f"PRAGMA synchronous={'FULL' if durable else 'OFF'}")
         self.connection.execute("CREATE TABLE IF NOT EXISTS log (number INTEGER PRIMARY KEY, entry BLOB NOT NULL)")

@@ -1,6 +1,6 @@
 """The log as a whole Python program uses it, beside a C program: entries per second, in alternating rounds.
 
-    python bench/compare/program.py [--rounds 7] [--quick] [--dir DIR]
+    python bench log.compare.program [--rounds 7] [--quick] [--dir DIR]
 
 Nothing is subtracted: the program's own loop, asyncio and the making of entries all count. The appending C program is
 one thread that writes and syncs for all 64 producers, which is the disk's limit. README.md here has the method.
@@ -13,13 +13,10 @@ import sys
 import tempfile
 from pathlib import Path
 
-import cells
-from cells import Cell
-from measure import Bench, cpu_per_entry
-
-sys.path.append(str(Path(__file__).resolve().parents[1]))
-
-from rounds import print_rounds
+from bench.log.compare import cells
+from bench.log.compare.cells import Cell
+from bench.log.compare.measure import Bench, cpu_per_entry
+from bench.shared.rounds import print_rounds
 
 SCALE = dataclasses.replace(cells.FULL, durable_seconds=2, read_bytes=128 << 20)
 CELLS = [

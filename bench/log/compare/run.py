@@ -1,9 +1,9 @@
 """The same log work on kudu_storage.Log, RocksDB, LMDB, SQLite, a naive Python log and plain C, interleaved.
 
-    python bench/compare/run.py [--quick] [--json FILE] [--only PATTERN ...] [--list]
+    python bench log.compare.run [--quick] [--json FILE] [--only PATTERN ...] [--list]
 
 PATTERN is a cell's name, the start of one, or a shell pattern: append/each, 'durable/*/64', read. Programs that are not
-installed or not built are named and left out. bench/compare/README.md says what is compared and how.
+installed or not built are named and left out. bench/log/compare/README.md says what is compared and how.
 """
 from __future__ import annotations
 
@@ -19,9 +19,8 @@ import time
 from pathlib import Path
 from typing import Any
 
-import cells
-import peers
-from measure import Bench, Outcome, Spread, cpu_per_entry, ratios
+from bench.log.compare import cells, peers
+from bench.log.compare.measure import Bench, Outcome, Spread, cpu_per_entry, ratios
 
 HEADINGS = {
     "append": ("CPU us/entry", "x C, driver subtracted", "x C, driver included"),
@@ -59,7 +58,7 @@ def main() -> None:
 
 
 def _parse() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description="Compare logs; see bench/compare/README.md.")
+    parser = argparse.ArgumentParser(description="Compare logs; see bench/log/compare/README.md.")
     parser.add_argument("--quick", action="store_true", help="little work, 3 rounds: to try, not for figures")
     parser.add_argument("--json", type=Path, metavar="FILE", help="every run and every ratio")
     parser.add_argument("--only", nargs="+", default=[], metavar="PATTERN",
@@ -113,7 +112,7 @@ def report(outcomes: list[Outcome], quick: bool, rounds: int) -> dict[str, Any]:
         return None if spread is None else dataclasses.asdict(spread)
 
     return {
-        "machine": {"processor": _processor(), "cores": os.cpu_count(), "kernel": platform.release(),
+        "machine": {"cpu": _cpu_model(), "cores": os.cpu_count(), "kernel": platform.release(),
                     "load": os.getloadavg()},
         "made": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()), "quick": quick, "rounds": rounds,
         "versions": peers.versions(),
@@ -130,10 +129,10 @@ def report(outcomes: list[Outcome], quick: bool, rounds: int) -> dict[str, Any]:
 def _machine_line(work: str) -> str:
     load = "{:.2f} {:.2f} {:.2f}".format(*os.getloadavg())
     found = ", ".join(f"{name} {version}" for name, version in peers.versions().items())
-    return f"{_processor()}, {os.cpu_count()} cores, Linux {platform.release()}, load {load}\n{found}; files in {work}"
+    return f"{_cpu_model()}, {os.cpu_count()} cores, Linux {platform.release()}, load {load}\n{found}; files in {work}"
 
 
-def _processor() -> str:
+def _cpu_model() -> str:
     try:
         for line in Path("/proc/cpuinfo").read_text().splitlines():
             if line.startswith("model name"):

@@ -1,6 +1,6 @@
-"""One measured piece of work in a process of its own: `work.py JSON` does it and answers one JSON object.
+"""One measured piece of work in a process of its own: `work.py JSON` does it and prints one JSON object.
 
-    work.py '{"job": "append", "system": "lmdb", "folder": ..., ...}'
+    python bench log.compare.work '{"job": "append", "system": "lmdb", "directory": ..., ...}'
     work.py --c LIBRARY ARGUMENT...     calls main() of a C loop that needs an interpreter around it (the wheel's LZ4)
 
 CPU is user + system of this process, all threads, from the first append to the end of close(). Imports, opening, making
@@ -24,7 +24,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from peers import PEERS, KuduLog, Peer, make_batches, make_producers
+from bench.log.compare.peers import PEERS, KuduLog, Peer, make_batches, make_producers
 
 WARM_UP_CALLS_MAX = 32
 
@@ -56,7 +56,7 @@ def read_pool(spec: Spec) -> list[bytes]:
 
 
 def open_peer(spec: Spec) -> Peer:
-    return PEERS[spec["system"]](Path(spec["folder"]), spec.get("durable", False), spec.get("compression", "none"))
+    return PEERS[spec["system"]](Path(spec["directory"]), spec.get("durable", False), spec.get("compression", "none"))
 
 
 def append(spec: Spec) -> Result:
@@ -150,7 +150,7 @@ def fill(spec: Spec) -> Result:
         peer.grouped(batches, 64)
     result = clock.result(spec["calls"] * spec["batch"])
     if spec.get("mode") == "killed":
-        answer_and_die(result)
+        report_and_die(result)
     peer.close()
     return result
 
@@ -158,7 +158,7 @@ def fill(spec: Spec) -> Result:
 def scan(spec: Spec) -> Result:
     """system kudu-native: the segments by the native scanner. kudu-objects: what Log.read() gives. Else bytes."""
     if spec["system"] == "kudu-native":
-        return scan_segments(Path(spec["folder"]))
+        return scan_segments(Path(spec["directory"]))
     warm_up(spec["system"])
     peer = open_peer({**spec, "system": spec["system"].removesuffix("-objects")})
     clock = Clock()
@@ -175,20 +175,20 @@ def scan(spec: Spec) -> Result:
 def warm_up(system: str) -> None:
     """What a process pays once, at its first log, is not what a log costs: imports, message schemas."""
     if system.startswith("kudu"):
-        with tempfile.TemporaryDirectory() as folder:
+        with tempfile.TemporaryDirectory() as directory:
             for _ in range(2):      # made, then recovered
-                peer = KuduLog(Path(folder), False, "none")
+                peer = KuduLog(Path(directory), False, "none")
                 peer.commit([b"warm-up"])
                 peer.scan()
                 peer.close()
 
 
-def scan_segments(folder: Path) -> Result:
+def scan_segments(directory: Path) -> Result:
     from kudu_storage.wal.reader import list_segments, open_segment
 
     warm_up("kudu")
     clock, batches = Clock(), 0
-    for file in list_segments(folder):
+    for file in list_segments(directory):
         with open_segment(file.path) as segment:
             for chunk in segment.scan():
                 batches += len(chunk)
@@ -215,7 +215,7 @@ def open_log(spec: Spec) -> Result:
     result = clock.result(1)
     if spec["mode"] == "killed":
         peer.commit([b"appended before the process is killed"])
-        answer_and_die(result)
+        report_and_die(result)
     peer.close()
     return result
 
@@ -257,7 +257,7 @@ def memory(spec: Spec) -> Result:
     """With default options: appends and a full read; how far the process's peak rises."""
     pool = read_pool(spec)
     before, clock = peak_rss_bytes(), Clock()
-    peer = KuduLog.with_defaults(Path(spec["folder"]))
+    peer = KuduLog.with_defaults(Path(spec["directory"]))
     peer.grouped(make_batches(pool, spec["calls"], spec["batch"]), spec["grouped_calls"])
     count = peer.scan()
     peer.close()
@@ -271,7 +271,7 @@ def peak_rss_bytes() -> int:
     raise RuntimeError("no VmHWM in /proc/self/status")
 
 
-def answer_and_die(result: Result) -> None:
+def report_and_die(result: Result) -> None:
     print(json.dumps(result), flush=True)
     os.kill(os.getpid(), signal.SIGKILL)
 
@@ -284,7 +284,7 @@ def host_c(arguments: list[str]) -> int:
 
 JOBS: dict[str, Callable[[Spec], Result]] = {
     "append": append, "durable": durable, "fill": fill, "scan": scan, "random": random_reads, "open": open_log,
-    "scan-segments": lambda spec: scan_segments(Path(spec["folder"])), "cache": cache, "memory": memory,
+    "scan-segments": lambda spec: scan_segments(Path(spec["directory"])), "cache": cache, "memory": memory,
 }
 
 if __name__ == "__main__":

@@ -1,11 +1,11 @@
 """A follower that is far behind, and a peer that is gone: what they cost the others.
 
-    python bench/replicas/catch_up.py [--mib 256] [--seconds 3] [--rounds 3] [--dir DIR] [--apart DIR]
+    python bench raft.replicas.catch_up [--mib 256] [--seconds 3] [--rounds 3] [--dir DIR] [--apart DIR]
 
 Three processes of ours, with sync. Written to: with all three, then as much with one of them killed; the leader's
 memory meanwhile is sampled, and what the second run adds is to be no more than the cache (32 MiB). Then the dead one
 comes back, in each round once to an idle group and once under a light load (one call at a time). Measured: how many
-bytes a second it takes until it is level, against what this disk takes when a file is written from end to end and
+bytes a second it takes until it has caught up, against what this disk takes when a file is written from end to end and
 synced at the end; and the load's latencies from its first bytes on, against those of all three right afterwards. Before
 it is killed it takes a snapshot, so that it does not apply all of its log again at the same time.
 
@@ -22,24 +22,22 @@ import random
 import shutil
 import signal
 import statistics
-import sys
 import tempfile
 import time
 from collections import defaultdict
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent))
-from load import Figures, Load
-from systems import OurCaller, Ours, resident_bytes
+from bench.raft.replicas.load import Figures, Load
+from bench.raft.replicas.systems import OurCaller, Ours, resident_bytes
 
 MIB = 1 << 20
 BYTES_PER_S_MAX = 1000 * MIB
 
 
-def disk_rate(folder: Path, mib: int) -> float:
+def disk_rate(directory: Path, mib: int) -> float:
     """MiB a second, written in turn to a new file, and synced."""
     block = random.randbytes(4 * MIB)
-    path = folder / "sequential"
+    path = directory / "sequential"
     began = time.perf_counter()
     with open(path, "wb", buffering=0) as file:
         for _ in range(mib // 4):
@@ -56,24 +54,24 @@ async def fill(caller: OurCaller, pid: int, mib: int) -> tuple[int, float]:
     began = time.perf_counter()
     pool = [random.randbytes(1024) for _ in range(512)]
     ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-    under_way = 0
+    in_flight = 0
 
     def begin() -> None:
-        nonlocal left, under_way
+        nonlocal left, in_flight
         left -= 1
-        under_way += 1
+        in_flight += 1
         at = left % 8 * 64
         caller.put(pool[at:at + 64], done)
 
     def done(safe: bool) -> None:
-        nonlocal under_way, most
+        nonlocal in_flight, most
         assert safe
-        under_way -= 1
+        in_flight -= 1
         if left % 64 == 0:
             most = max(most, resident_bytes(pid))
         if left > 0:
             begin()
-        elif not under_way and not ended.done():
+        elif not in_flight and not ended.done():
             ended.set_result(None)
 
     for _ in range(4):
@@ -96,7 +94,7 @@ async def until_level(system: Ours, leader: int, name: str, load: Load | None) -
     began = time.perf_counter()
     meanwhile = load and asyncio.create_task(load.run(3600, 0))
     while (lag := await lag_bytes(watcher, name)) > MIB:
-        # Each question holds up a write, and none is asked while the level group is measured.
+        # Each status RPC delays a write, so none is sent while the group that has caught up is measured.
         await asyncio.sleep(max(lag / BYTES_PER_S_MAX, 0.02))
     rate = (first - lag) / MIB / (time.perf_counter() - began)
     if load is None:
@@ -105,14 +103,14 @@ async def until_level(system: Ours, leader: int, name: str, load: Load | None) -
     return rate, await meanwhile
 
 
-def move_apart(folder: Path, apart: Path) -> None:
-    """The folder's files go there; it stays as a link."""
-    shutil.move(folder, apart)
-    folder.symlink_to(apart)
+def move_apart(directory: Path, apart: Path) -> None:
+    """The directory's files go there; it stays as a link."""
+    shutil.move(directory, apart)
+    directory.symlink_to(apart)
 
 
-async def run(args: argparse.Namespace, folder: Path, apart: Path | None) -> None:
-    system = Ours(folder / "ours", True)
+async def run(args: argparse.Namespace, directory: Path, apart: Path | None) -> None:
+    system = Ours(directory / "ours", True)
     await system.start()
     try:
         leader = await system.wait_for_leader()
@@ -131,16 +129,16 @@ async def run(args: argparse.Namespace, folder: Path, apart: Path | None) -> Non
                 print(f"one dead:  {without / MIB:.0f} MiB in the leader at most, {rate:.0f} MiB/s; "
                       f"{(without - with_all) / MIB:+.0f} MiB")
                 if apart is not None:
-                    move_apart(system.folder / "abc"[dead], apart / "abc"[dead])
+                    move_apart(system.directory / "abc"[dead], apart / "abc"[dead])
             await system.restart(dead)
             rate, busy = await until_level(system, leader, "abc"[dead], Load(caller, 1, 1, 1024) if loaded else None)
             if busy is None:
-                figures = {"idle group, MiB/s": rate, "  of what the disk takes": rate / disk_rate(folder, args.mib)}
+                figures = {"idle group, MiB/s": rate, "  of what the disk takes": rate / disk_rate(directory, args.mib)}
             else:
-                level = await Load(caller, 1, 1, 1024).run(args.seconds)
-                figures = {"under load, MiB/s": rate, "  p50, ms": busy.p50_ms, "  p50 caught up, ms": level.p50_ms,
-                           "  p99, ms": busy.p99_ms, "  p99 caught up, ms": level.p99_ms,
-                           "  ratio of the p99": busy.p99_ms / level.p99_ms}
+                steady = await Load(caller, 1, 1, 1024).run(args.seconds)
+                figures = {"under load, MiB/s": rate, "  p50, ms": busy.p50_ms, "  p50 caught up, ms": steady.p50_ms,
+                           "  p99, ms": busy.p99_ms, "  p99 caught up, ms": steady.p99_ms,
+                           "  ratio of the p99": busy.p99_ms / steady.p99_ms}
             for name, figure in figures.items():
                 found[name].append(figure)
         for name, values in found.items():
@@ -148,23 +146,24 @@ async def run(args: argparse.Namespace, folder: Path, apart: Path | None) -> Non
         print(f"  load {os.getloadavg()[0]:.1f}, {time.strftime('%Y-%m-%d %H:%M')}")
     except BaseException:
         for number, member in enumerate(system.members):
-            print(f"member {number}, exit {member.poll()}:", (system.folder / f"errors-{number}").read_text()[-2000:])
+            print(f"member {number}, exit {member.poll()}:",
+                  (system.directory / f"errors-{number}").read_text()[-2000:])
         raise
     finally:
         await system.stop()
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser()
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--mib", type=int, default=256)
     parser.add_argument("--seconds", type=float, default=3)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--dir", default=None)
     parser.add_argument("--apart", default=None)
     args = parser.parse_args()
-    with contextlib.ExitStack() as folders:
+    with contextlib.ExitStack() as directories:
         def made(place: str | None) -> Path:
-            return Path(folders.enter_context(tempfile.TemporaryDirectory(dir=place, ignore_cleanup_errors=True)))
+            return Path(directories.enter_context(tempfile.TemporaryDirectory(dir=place, ignore_cleanup_errors=True)))
 
         asyncio.run(run(args, made(args.dir), None if args.apart is None else made(args.apart)))
 

@@ -1,8 +1,8 @@
 """Replicated writes: three processes on the loopback, a client in the fourth; ours, etcd, pysyncobj, the limit in C.
 
-    python bench/replicas/compare.py [--rounds 5] [--seconds 3] [--systems ours uvloop etcd pysyncobj] [--json FILE]
+    python bench raft.replicas.compare [--rounds 5] [--seconds 3] [--systems ours uvloop etcd pysyncobj] [--json FILE]
 
-Rounds are interleaved; each starts fresh groups on empty folders of the same disk. Prints, of each case, the median
+Rounds are interleaved; each starts fresh groups on empty directories of the same disk. Prints, of each case, the median
 with the smallest and the largest, and ratios formed within a round. "local": proposers in the leader's own process.
 etcd is called by gRPC over HTTP/2 frames written by hand (http2.py), eight connections; the client's CPU is shown. On a
 machine that others use `chrt -r 1` before the command keeps them out of the latencies, of all that is compared.
@@ -17,17 +17,15 @@ import os
 import shutil
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parent))
-from load import Load
-from systems import SYSTEMS, OurCaller, System
+from bench import ROOT
+from bench.raft.replicas.load import Load
+from bench.raft.replicas.systems import SYSTEMS, OurCaller, System
 
-ROOT = Path(__file__).resolve().parents[2]
 # Name, calls in flight, values a call.
 CASES = (("64 in flight", 64, 1), ("64 in a call", 1, 64), ("one", 1, 1))
 WARM = (4, 64, 1.0)     # before them: a log's first segment is not like those that follow
@@ -35,23 +33,23 @@ OURS = ("ours", "uvloop")
 Row = dict[str, float]
 
 
-def build_limit(folder: Path) -> Path:
-    program = folder / "replicate_limit"
+def build_limit(directory: Path) -> Path:
+    program = directory / "replicate_limit"
     subprocess.run(["gcc", "-O2", "-I", str(ROOT / "kudu_storage/_native/base"), "-o", str(program),
                     str(ROOT / "bench/c/replicate_limit.c")], check=True)
     return program
 
 
-def limit(program: Path, folder: Path, sync: bool, seconds: float) -> dict[str, Row]:
+def limit(program: Path, directory: Path, sync: bool, seconds: float) -> dict[str, Row]:
     found = {}
     for name, outstanding, batch in CASES:
-        folder.mkdir()
-        words = [str(program), "--dir", str(folder), "--seconds", str(seconds), "--outstanding", str(outstanding),
+        directory.mkdir()
+        words = [str(program), "--dir", str(directory), "--seconds", str(seconds), "--outstanding", str(outstanding),
                  "--batch", str(batch), *(["--sync"] if sync else [])]
-        answer = json.loads(subprocess.run(words, check=True, capture_output=True, text=True).stdout)
-        found[name] = {"values_per_s": answer["calls"] * batch / answer["seconds"], "p50_ms": answer["p50_us"] / 1e3,
-                       "p99_ms": answer["p99_us"] / 1e3}
-        shutil.rmtree(folder)
+        result = json.loads(subprocess.run(words, check=True, capture_output=True, text=True).stdout)
+        found[name] = {"values_per_s": result["calls"] * batch / result["seconds"], "p50_ms": result["p50_us"] / 1e3,
+                       "p99_ms": result["p99_us"] / 1e3}
+        shutil.rmtree(directory)
     return found
 
 
@@ -69,22 +67,22 @@ async def measure(system: System, seconds: float) -> dict[str, Row]:
                            / figures.values_per_s}
         if isinstance(caller, OurCaller):
             for name, outstanding, batch in CASES:
-                answer = await caller.ask("Local", outstanding=outstanding, batch=batch, bytes=system.value_bytes,
+                result = await caller.ask("Local", outstanding=outstanding, batch=batch, bytes=system.value_bytes,
                                           seconds=seconds)
-                found[f"local, {name}"] = {"values_per_s": answer["calls"] * batch / answer["seconds"],
-                                           "p50_ms": answer["p50_us"] / 1e3, "p99_ms": answer["p99_us"] / 1e3}
+                found[f"local, {name}"] = {"values_per_s": result["calls"] * batch / result["seconds"],
+                                           "p50_ms": result["p50_us"] / 1e3, "p99_ms": result["p99_us"] / 1e3}
         await caller.close()
     finally:
         await system.stop()
-        shutil.rmtree(system.folder, ignore_errors=True)
+        shutil.rmtree(system.directory, ignore_errors=True)
     return found
 
 
-async def run_round(args: argparse.Namespace, folder: Path, program: Path, sync: bool) -> dict[str, dict[str, Row]]:
+async def run_round(args: argparse.Namespace, directory: Path, program: Path, sync: bool) -> dict[str, dict[str, Row]]:
     found = {}
     for name in args.systems:
-        found[name] = await measure(SYSTEMS[name](folder / name, sync), args.seconds)
-    found["limit"] = limit(program, folder / "limit", sync, args.seconds)
+        found[name] = await measure(SYSTEMS[name](directory / name, sync), args.seconds)
+    found["limit"] = limit(program, directory / "limit", sync, args.seconds)
     return found
 
 
@@ -115,7 +113,7 @@ def report(rounds: list[dict[str, dict[str, Row]]], sync: bool) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser()
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3)
     parser.add_argument("--systems", nargs="*", default=list(SYSTEMS), choices=list(SYSTEMS))
@@ -125,13 +123,13 @@ def main() -> None:
     args = parser.parse_args()
     modes = {"yes": [True], "no": [False], "both": [True, False]}[args.sync]
     found: dict[bool, list[Any]] = {mode: [] for mode in modes}
-    with tempfile.TemporaryDirectory(dir=args.dir) as folder:
-        program = build_limit(Path(folder))
+    with tempfile.TemporaryDirectory(dir=args.dir) as directory:
+        program = build_limit(Path(directory))
         for number in range(args.rounds):
             for mode in modes:
                 print(f"round {number + 1}, {'with' if mode else 'without'} sync, load {os.getloadavg()[0]:.1f}, "
                       f"{time.strftime('%Y-%m-%d %H:%M')}", flush=True)
-                found[mode].append(asyncio.run(run_round(args, Path(folder), program, mode)))
+                found[mode].append(asyncio.run(run_round(args, Path(directory), program, mode)))
     for mode in modes:
         report(found[mode], mode)
     if args.json:

@@ -1,6 +1,6 @@
 """From the leader's SIGKILL or SIGSTOP to the next acknowledged write, with default settings: ours, etcd, pysyncobj.
 
-    python bench/replicas/failover.py [--times 20] [--systems ours etcd pysyncobj] [--signals KILL STOP] [--json FILE]
+    python bench raft.replicas.failover [--times 20] [--systems ours etcd pysyncobj] [--signals KILL STOP] [--json FILE]
 
 Three processes on the loopback, a client in the fourth. Writes go on until the signal; from then on a new one is
 offered to each of the others every 10 ms, whatever became of the ones before, and the first that is acknowledged
@@ -16,14 +16,12 @@ import math
 import os
 import signal
 import statistics
-import sys
 import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent))
-from load import Load
-from systems import SYSTEMS, Caller, System
+from bench.raft.replicas.load import Load
+from bench.raft.replicas.systems import SYSTEMS, Caller, System
 
 OFFER_S = 0.01
 REST_S = 1.0
@@ -77,8 +75,8 @@ async def once(system: System, what: signal.Signals) -> float:
     return seconds
 
 
-async def run(args: argparse.Namespace, folder: Path) -> dict[str, list[float]]:
-    systems = {name: SYSTEMS[name](folder / name, True) for name in args.systems}
+async def run(args: argparse.Namespace, directory: Path) -> dict[str, list[float]]:
+    systems = {name: SYSTEMS[name](directory / name, True) for name in args.systems}
     found: dict[str, list[float]] = {}
     try:
         for system in systems.values():
@@ -98,15 +96,15 @@ async def run(args: argparse.Namespace, folder: Path) -> dict[str, list[float]]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser()
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--times", type=int, default=20)
     parser.add_argument("--systems", nargs="*", default=list(SYSTEMS), choices=list(SYSTEMS))
     parser.add_argument("--signals", nargs="*", default=["KILL", "STOP"], choices=["KILL", "STOP"])
     parser.add_argument("--dir", default=None)
     parser.add_argument("--json", default=None)
     args = parser.parse_args()
-    with tempfile.TemporaryDirectory(dir=args.dir, ignore_cleanup_errors=True) as folder:
-        found = asyncio.run(run(args, Path(folder)))
+    with tempfile.TemporaryDirectory(dir=args.dir, ignore_cleanup_errors=True) as directory:
+        found = asyncio.run(run(args, Path(directory)))
     for name, seconds in found.items():
         print(f"{name:22} median {statistics.median(seconds):.3f} s, {min(seconds):.3f} to {max(seconds):.3f}, "
               f"of {len(seconds)}")

@@ -1,6 +1,6 @@
 """Unary gRPC over HTTP/2 with as little work as there can be, so that the client is not what is measured.
 
-Headers are written as literals, once; of answers only the frames are looked at: one with data is a success (a refused
+Headers are written as literals, once; of responses only the frames are looked at: one with data is a success (a refused
 unary call has trailers only). Flow control is obeyed in both directions. One connection, one event loop.
 """
 from __future__ import annotations
@@ -28,14 +28,14 @@ def _literal(name: bytes, value: bytes) -> bytes:
 
 
 class GrpcConnection(asyncio.Protocol):
-    """Calls to one server. `call` tells `done(answer)`; None: refused, or the connection was lost."""
+    """Calls to one server. `call` calls `done(response)`; None: refused, or the connection was lost."""
 
     def __init__(self, authority: str) -> None:
         self._authority = authority.encode()
         self._headers: dict[str, bytes] = {}
         self._stream = -1
         self._done: dict[int, Callable[[bytes | None], None]] = {}
-        self._answers: dict[int, bytes] = {}
+        self._responses: dict[int, bytes] = {}
         self._room = 65535
         self._stream_window = 65535
         self._stream_room: dict[int, int] = {}      # of messages that are not sent yet
@@ -54,8 +54,8 @@ class GrpcConnection(asyncio.Protocol):
         self.lost = True
         done, self._done = self._done, {}
         self._waiting.clear()
-        for tell in done.values():
-            tell(None)
+        for callback in done.values():
+            callback(None)
 
     def close(self) -> None:
         self._transport.close()
@@ -115,7 +115,7 @@ class GrpcConnection(asyncio.Protocol):
 
     def _received(self, kind: int, flags: int, stream: int, payload: bytes) -> None:
         if kind == _DATA:
-            self._answers[stream] = self._answers.get(stream, b"") + payload
+            self._responses[stream] = self._responses.get(stream, b"") + payload
         elif kind == _WINDOW:
             more = struct.unpack(">I", payload)[0]
             if stream == 0:
@@ -131,9 +131,9 @@ class GrpcConnection(asyncio.Protocol):
             self._transport.close()
         if kind == _RST or (kind in (_DATA, _HEADERS) and flags & _END_STREAM):
             done = self._done.pop(stream, None)
-            answer = self._answers.pop(stream, None)
+            response = self._responses.pop(stream, None)
             if done is not None:
-                done(None if answer is None else answer[5:])
+                done(None if response is None else response[5:])
 
 
 async def connect(port: int) -> GrpcConnection:

@@ -1,4 +1,4 @@
-"""A closed loop of calls: so many in flight, each followed by the next as soon as it is answered."""
+"""A closed loop of calls: so many in flight, each followed by the next as soon as it has its response."""
 from __future__ import annotations
 
 import asyncio
@@ -7,7 +7,7 @@ import random
 import time
 from typing import NamedTuple
 
-from systems import Caller
+from bench.raft.replicas.systems import Caller
 
 POOL = 512
 
@@ -41,7 +41,7 @@ class Load:
         self._at = 0
         self.times: list[float] = []
         self.failed = 0
-        self._under_way = 0
+        self._in_flight = 0
 
     async def run(self, seconds: float, warm_s: float = 0.3) -> Figures:
         self._ended = asyncio.get_running_loop().create_future()
@@ -50,7 +50,7 @@ class Load:
         self._until = self._counted_from + seconds
         cpu = time.process_time()
         for _ in range(self.outstanding):
-            self._under_way += 1
+            self._in_flight += 1
             self._begin()
         await self._ended
         gc.enable()
@@ -73,8 +73,8 @@ class Load:
             if now < self._until:
                 self._begin()
                 return
-            self._under_way -= 1
-            if not self._under_way and not self._ended.done():
+            self._in_flight -= 1
+            if not self._in_flight and not self._ended.done():
                 self._ended.set_result(None)
 
         self._at = at = self._at + self.batch if self._at + 2 * self.batch <= len(self.pool) else 0

@@ -1,8 +1,8 @@
 """One replica of ours as a process, and a krpc service by which others reach it: an embedding server, a small one.
 
-    python replica_server.py FOLDER NAME '{"a": "127.0.0.1:...", ...}' SERVICE_PORT DURABILITY [uvloop]
+    python bench raft.replicas.replica_server DIRECTORY NAME PEERS_JSON SERVICE_PORT DURABILITY [uvloop]
 
-Service bench.Values: `Put` takes a value, `PutMany` values behind a u32 that says how large each is; both answer
+Service bench.Values: `Put` takes a value, `PutMany` values behind a u32 that says how large each is; both return
 nothing once they are applied. `Status`, `Snapshot` and `Local` speak JSON. The state machine counts.
 """
 from __future__ import annotations
@@ -18,7 +18,6 @@ import time
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from consensus import RaftReplica, StateMachine
 from kudu_storage.rpc import Requests, Server, ServerOptions, Service, ServiceRegistry
 
@@ -52,7 +51,7 @@ class Values:
                                         "Local": self.local, "Profile": self.profile}, together={"Put": self.put})
 
     def put(self, requests: Requests) -> None:
-        self.replica.submit_each_for(requests, requests.messages)   # each is answered with what apply() returned
+        self.replica.submit_each_for(requests, requests.messages)   # each response is what apply() returned
 
     async def put_many(self, request: Any) -> bytes:
         data = bytes(request.message)
@@ -114,8 +113,8 @@ def resident_bytes() -> int:
     return int(Path("/proc/self/statm").read_text().split()[1]) * resource.getpagesize()
 
 
-async def serve(folder: str, name: str, peers: dict[str, str], port: int, durability: str) -> None:
-    async with RaftReplica(folder, me=name, peers=peers, sm=Count(), durability=durability,
+async def serve(directory: str, name: str, peers: dict[str, str], port: int, durability: str) -> None:
+    async with RaftReplica(directory, me=name, peers=peers, sm=Count(), durability=durability,
                            snapshot_every=SNAPSHOT_EVERY) as replica:
         server = Server(ServiceRegistry([Values(replica).service()]), ServerOptions(calls_max=CALLS_MAX))
         await server.start("127.0.0.1", port)

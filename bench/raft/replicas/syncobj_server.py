@@ -30,7 +30,7 @@ class Count(SyncObj):  # type: ignore[misc]
 def serve(client: socket.socket, group: Count, size: int) -> None:
     client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
-    def told(_: Any, error: Any) -> None:
+    def respond(_: Any, error: Any) -> None:
         with contextlib.suppress(OSError):
             client.sendall(b"0" if error else b"1")
 
@@ -38,7 +38,7 @@ def serve(client: socket.socket, group: Count, size: int) -> None:
     while received := client.recv(1 << 20):
         data += received
         while len(data) >= size:
-            group.put(data[:size], callback=told)
+            group.put(data[:size], callback=respond)
             data = data[size:]
 
 

@@ -1,6 +1,6 @@
 """What is compared, each as three processes on the loopback behind the same few calls.
 
-    system = Etcd(folder, sync=True)
+    system = Etcd(directory, sync=True)
     await system.start()
     caller = await system.caller()          # to the leader, or to the member that is given
     caller.put(values, done)                # several values: one call; done(True) once they are safe and applied
@@ -17,19 +17,15 @@ import signal
 import socket
 import struct
 import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, ClassVar
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-sys.path.insert(0, str(Path(__file__).resolve().parent))
-from http2 import GrpcConnection, connect
-
+from bench import command_of
+from bench.raft.replicas.http2 import GrpcConnection, connect
 from kudu_storage.rpc import ClientConnection, ConnectionOptions, Method
 from kudu_storage.rpc import connect as connect_krpc
 
-HERE = Path(__file__).resolve().parent
 Done = Callable[[bool], None]
 TIMEOUT_S = 10.0
 START_S = 60.0
@@ -57,8 +53,8 @@ class System:
 
     name: ClassVar[str]
 
-    def __init__(self, folder: Path, sync: bool, value_bytes: int = 1024) -> None:
-        self.folder, self.sync, self.value_bytes = folder, sync, value_bytes
+    def __init__(self, directory: Path, sync: bool, value_bytes: int = 1024) -> None:
+        self.directory, self.sync, self.value_bytes = directory, sync, value_bytes
         self.members: list[subprocess.Popen[str]] = []
         self.gone: set[int] = set()
 
@@ -73,14 +69,14 @@ class System:
         raise NotImplementedError
 
     def spawn(self, number: int) -> subprocess.Popen[str]:
-        errors = open(self.folder / f"errors-{number}", "a")    # noqa: SIM115  # the process has it
+        errors = open(self.directory / f"errors-{number}", "a")    # noqa: SIM115  # the process has it
         process = subprocess.Popen(self.command(number), stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                                    stderr=errors, text=True, env={**os.environ, "OMP_NUM_THREADS": "1"})
         errors.close()
         return process
 
     async def start(self) -> None:
-        self.folder.mkdir(parents=True, exist_ok=True)
+        self.directory.mkdir(parents=True, exist_ok=True)
         self.members = [self.spawn(number) for number in range(3)]
         for number in range(3):
             await self.ready(number)
@@ -96,7 +92,7 @@ class System:
         out = self.members[number].stdout
         assert out is not None
         line = await asyncio.get_running_loop().run_in_executor(None, out.readline)
-        assert line == "ready\n", f"{self.name} {number}: {(self.folder / f'errors-{number}').read_text()[-2000:]}"
+        assert line == "ready\n", f"{self.name} {number}: {(self.directory / f'errors-{number}').read_text()[-2000:]}"
 
     async def wait_for_leader(self) -> int:
         async with asyncio.timeout(START_S):
@@ -148,7 +144,7 @@ class OurCaller(Caller):
         else:
             method, message = _PUT_MANY, struct.pack("<I", len(values[0])) + b"".join(values)
         try:
-            self.connection.start_call(method, message, lambda answer: done(not isinstance(answer, Exception)),
+            self.connection.start_call(method, message, lambda response: done(not isinstance(response, Exception)),
                                        timeout_s=TIMEOUT_S)
         except Exception:
             asyncio.get_running_loop().call_soon(done, False)
@@ -168,8 +164,8 @@ _PUT_MANY = Method("bench.Values", "PutMany")
 class Ours(System):
     name = "kudu-storage"
 
-    def __init__(self, folder: Path, sync: bool, value_bytes: int = 1024, extra: tuple[str, ...] = ()) -> None:
-        super().__init__(folder, sync, value_bytes)
+    def __init__(self, directory: Path, sync: bool, value_bytes: int = 1024, extra: tuple[str, ...] = ()) -> None:
+        super().__init__(directory, sync, value_bytes)
         ports = free_ports(6)
         self.peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=False)}
         self.ports = ports[3:]
@@ -177,7 +173,7 @@ class Ours(System):
 
     def command(self, number: int) -> list[str]:
         name = "abc"[number]
-        return [sys.executable, str(HERE / "replica_server.py"), str(self.folder / name), name, json.dumps(self.peers),
+        return [*command_of("raft.replicas.replica_server"), str(self.directory / name), name, json.dumps(self.peers),
                 str(self.ports[number]), "fsync" if self.sync else "os", *self.extra]
 
     async def leader(self) -> int | None:
@@ -204,8 +200,8 @@ class Ours(System):
 class OursOnUvloop(Ours):
     """Only the servers are. The client is the same for all systems."""
 
-    def __init__(self, folder: Path, sync: bool, value_bytes: int = 1024) -> None:
-        super().__init__(folder, sync, value_bytes, ("uvloop",))
+    def __init__(self, directory: Path, sync: bool, value_bytes: int = 1024) -> None:
+        super().__init__(directory, sync, value_bytes, ("uvloop",))
 
 
 # -- etcd --------------------------------------------------------------------------------------------------------------
@@ -230,10 +226,10 @@ class EtcdCaller(Caller):
         puts = [_field(1, b"k%d" % (self._next * len(values) + i & 0xFFFF)) + _field(2, v)
                 for i, v in enumerate(values)]
         if len(puts) == 1:
-            connection.call("/etcdserverpb.KV/Put", puts[0], lambda answer: done(bool(answer)))
+            connection.call("/etcdserverpb.KV/Put", puts[0], lambda response: done(bool(response)))
         else:
             transaction = b"".join([_field(2, _field(2, put)) for put in puts])     # success: RequestOp.request_put
-            connection.call("/etcdserverpb.KV/Txn", transaction, lambda answer: done(bool(answer)))
+            connection.call("/etcdserverpb.KV/Txn", transaction, lambda response: done(bool(response)))
 
     async def close(self) -> None:
         for connection in self.connections:
@@ -244,16 +240,16 @@ class Etcd(System):
     name = "etcd"
     connections = 8
 
-    def __init__(self, folder: Path, sync: bool, value_bytes: int = 1024) -> None:
-        super().__init__(folder, sync, value_bytes)
+    def __init__(self, directory: Path, sync: bool, value_bytes: int = 1024) -> None:
+        super().__init__(directory, sync, value_bytes)
         ports = free_ports(6)
         self.ports, self.peer_ports = ports[:3], ports[3:]
 
     def command(self, number: int) -> list[str]:
         me, peer = f"http://127.0.0.1:{self.ports[number]}", f"http://127.0.0.1:{self.peer_ports[number]}"
         cluster = ",".join(f"m{i}=http://127.0.0.1:{port}" for i, port in enumerate(self.peer_ports))
-        state = "existing" if (self.folder / f"m{number}").exists() else "new"
-        return ["etcd", "--name", f"m{number}", "--data-dir", str(self.folder / f"m{number}"),
+        state = "existing" if (self.directory / f"m{number}").exists() else "new"
+        return ["etcd", "--name", f"m{number}", "--data-dir", str(self.directory / f"m{number}"),
                 "--listen-client-urls", me, "--advertise-client-urls", me, "--listen-peer-urls", peer,
                 "--initial-advertise-peer-urls", peer,
                 "--initial-cluster", cluster, "--initial-cluster-state", state, "--logger", "zap", "--log-level",
@@ -267,7 +263,8 @@ class Etcd(System):
                     writer.close()
                     return
                 except OSError:
-                    assert self.members[number].poll() is None, (self.folder / f"errors-{number}").read_text()[-2000:]
+                    assert self.members[number].poll() is None, \
+                        (self.directory / f"errors-{number}").read_text()[-2000:]
                     await asyncio.sleep(0.05)
 
     async def leader(self) -> int | None:
@@ -288,14 +285,14 @@ class Etcd(System):
         connection = await connect(self.ports[number])
         future: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
         connection.call("/etcdserverpb.Maintenance/Status", b"",
-                        lambda answer: None if future.done() else future.set_result(answer))
+                        lambda response: None if future.done() else future.set_result(response))
         try:
-            answer = await future
+            response = await future
         finally:
             connection.close()
-        if answer is None:
+        if response is None:
             raise ValueError("no status")
-        fields = dict(_fields(answer))
+        fields = dict(_fields(response))
         header = dict(_fields(fields[1]))       # type: ignore[arg-type]
         return int(header[2]), int(fields.get(4, 0))
 
@@ -342,8 +339,8 @@ class SyncObjCaller(Caller, asyncio.Protocol):
         self._transport = transport
 
     def data_received(self, data: bytes) -> None:
-        told, self._waiting = self._waiting[:len(data)], self._waiting[len(data):]
-        for done, byte in zip(told, data, strict=True):
+        finished, self._waiting = self._waiting[:len(data)], self._waiting[len(data):]
+        for done, byte in zip(finished, data, strict=True):
             done(byte == ord("1"))
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -374,16 +371,16 @@ class SyncObjCaller(Caller, asyncio.Protocol):
 class SyncObj(System):
     name = "pysyncobj"
 
-    def __init__(self, folder: Path, sync: bool, value_bytes: int = 1024) -> None:
-        super().__init__(folder, sync, value_bytes)
+    def __init__(self, directory: Path, sync: bool, value_bytes: int = 1024) -> None:
+        super().__init__(directory, sync, value_bytes)
         ports = free_ports(6)
         self.addresses = [f"127.0.0.1:{port}" for port in ports[:3]]
         self.ports = ports[3:]
 
     def command(self, number: int) -> list[str]:
         others = ",".join(a for a in self.addresses if a != self.addresses[number])
-        return [sys.executable, str(HERE / "syncobj_server.py"), self.addresses[number], others,
-                str(self.ports[number]), str(self.folder / f"journal-{number}"), str(self.value_bytes),
+        return [*command_of("raft.replicas.syncobj_server"), self.addresses[number], others,
+                str(self.ports[number]), str(self.directory / f"journal-{number}"), str(self.value_bytes),
                 "1" if self.sync else "0"]
 
     async def leader(self) -> int | None:

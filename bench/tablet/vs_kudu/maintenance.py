@@ -1,4 +1,4 @@
-"""Flushes and compactions of the same tablet by both, from copies of one folder: megabytes a second, and memory.
+"""Flushes and compactions of the same tablet by both, from copies of one directory: megabytes a second, and memory.
 
 Kudu's time is `real` and `user` + `sys` of its log lines "... complete": the one thread that did it. Ours is the whole
 process's. Megabytes are those of the files that were written, and for compactions also of those read.
@@ -14,12 +14,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pyarrow
-from real_kudu import FLUSH, MIB, Took, clocked, load, quiet
-from replicas import copied, file_bytes, logged, serving
-from rounds import spread
-from shapes import Shape, loadgen_keys, loadgen_schema, loadgen_table
 from support.real_kudu import oracle
 
+from bench.shared.real_kudu import FLUSH, MIB, Took, clocked, load, quiet
+from bench.shared.rounds import spread
+from bench.tablet.vs_kudu.replicas import copied, file_bytes, logged, serving
+from bench.tablet.vs_kudu.shapes import Shape, loadgen_keys, loadgen_schema, loadgen_table
 from kudu_storage import Tablet
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy
 
@@ -99,8 +99,8 @@ def memory(field: str) -> int:
     return int(found[1]) * 1024
 
 
-def ours(step: Step, source: Path, folder: Path) -> Result:
-    root = copied(source, folder)
+def ours(step: Step, source: Path, directory: Path) -> Result:
+    root = copied(source, directory)
     before = file_bytes(root)
     with Tablet.open(root, durability="os", maintenance="manual") as tablet:
         step.before(tablet)
@@ -109,17 +109,17 @@ def ours(step: Step, source: Path, folder: Path) -> Result:
         took = clocked(lambda: step.work(tablet))
         grown = memory("VmHWM") - held
     after = file_bytes(root)
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     return result_of(step, took, before, after, grown)
 
 
-def theirs(binaries: oracle.KuduBinaries, step: Step, source: Path, folder: Path) -> Result:
-    root = copied(source, folder)
+def theirs(binaries: oracle.KuduBinaries, step: Step, source: Path, directory: Path) -> Result:
+    root = copied(source, directory)
     before = file_bytes(root)
-    with serving(binaries, folder, step.flags) as server:
+    with serving(binaries, directory, step.flags) as server:
         ended = quiet(server, step.name, step.count)
     after = file_bytes(root)
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     return result_of(step, sum((one.took for one in ended), Took(0, 0)), before, after, 0)
 
 
@@ -133,12 +133,12 @@ def result_of(step: Step, took: Took, before: dict[str, int], after: dict[str, i
                   grown)
 
 
-def compare(binaries: oracle.KuduBinaries, step: Step, source: Path, folder: Path, rounds: int) -> None:
+def compare(binaries: oracle.KuduBinaries, step: Step, source: Path, directory: Path, rounds: int) -> None:
     mine: list[Result] = []
     kudu: list[Result] = []
     for number in range(rounds):
         for side in ("ours", "kudu") if number % 2 else ("kudu", "ours"):
-            place = folder / f"{side}-{number}"
+            place = directory / f"{side}-{number}"
             if side == "ours":
                 mine.append(ours(step, source, place))
             else:
@@ -187,16 +187,16 @@ MERGE_CHANGED = Step("merge of four rowsets, two REDO files each", "CompactRowSe
                      lambda tablet: tablet.maintenance.merge(policy=POLICY))
 
 
-def run(binaries: oracle.KuduBinaries, folder: Path, rows: int, rounds: int) -> None:
+def run(binaries: oracle.KuduBinaries, directory: Path, rows: int, rounds: int) -> None:
     shape = random_rows(rows)
-    compare(binaries, FLUSH_ROWS, logged(shape, folder / "logged"), folder, rounds)
-    source = with_rowsets(shape, folder / "rowsets")
-    compare(binaries, MERGE, source, folder, rounds)
-    few = folder / "few"
+    compare(binaries, FLUSH_ROWS, logged(shape, directory / "logged"), directory, rounds)
+    source = with_rowsets(shape, directory / "rowsets")
+    compare(binaries, MERGE, source, directory, rounds)
+    few = directory / "few"
     shutil.copytree(source, few)
     change(shape, few, 1, flush=False, rows=FEW)
-    compare(binaries, FLUSH_DELTAS, few, folder, rounds)
+    compare(binaries, FLUSH_DELTAS, few, directory, rounds)
     change(shape, source, 2, flush=True)
     change(shape, source, 3, flush=True)
     for step in (MINOR, MAJOR, MERGE_CHANGED):
-        compare(binaries, step, source, folder, rounds)
+        compare(binaries, step, source, directory, rounds)

@@ -1,4 +1,4 @@
-"""Folders that hold one tablet, and what both sides do with copies of them."""
+"""Directories that hold one tablet, and what both sides do with copies of them."""
 from __future__ import annotations
 
 import shutil
@@ -8,19 +8,19 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from shapes import Shape
 from support.real_kudu import oracle
 
+from bench.tablet.vs_kudu.shapes import Shape
 from kudu_storage import Tablet
 from kudu_storage.fs.block_references import COLUMN, rowset_blocks
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.superblock import read_superblock
 
 
-def copied(source: Path, folder: Path) -> Path:
-    """A copy of a tablet's folder as folder/fs, synced: its write-back does not slow down what is measured on it."""
-    shutil.copytree(source, folder / "fs", copy_function=oracle._copy_synced)
-    return folder / "fs"
+def copied(source: Path, directory: Path) -> Path:
+    """Copy a tablet's files to `directory`/fs, and sync them so that their write-back slows down no measurement."""
+    shutil.copytree(source, directory / "fs", copy_function=oracle._copy_synced)
+    return directory / "fs"
 
 
 def logged(shape: Shape, root: Path) -> Path:
@@ -31,9 +31,9 @@ def logged(shape: Shape, root: Path) -> Path:
 
 
 @contextmanager
-def serving(binaries: oracle.KuduBinaries, folder: Path, flags: Sequence[str]) -> Iterator[oracle.Server]:
-    """A real tablet server on folder/fs, without a master: a tablet of one voter needs none."""
-    server = oracle.Server(binaries, "kudu-tserver", folder, ["--tserver_master_addrs=127.0.0.1:1", *flags])
+def serving(binaries: oracle.KuduBinaries, directory: Path, flags: Sequence[str]) -> Iterator[oracle.Server]:
+    """A real tablet server on directory/fs, without a master: a tablet of one voter needs none."""
+    server = oracle.Server(binaries, "kudu-tserver", directory, ["--tserver_master_addrs=127.0.0.1:1", *flags])
     try:
         server.start()
         yield server

@@ -9,12 +9,12 @@ import shutil
 import statistics
 from pathlib import Path
 
-from make_log import used_bytes
-from real_kudu import FLUSH, MIB, NO_MAINTENANCE, Took, clocked, load, quiet
-from replicas import copied, serving
-from rounds import spread
 from support.real_kudu import oracle
 
+from bench.log.make_log import used_bytes
+from bench.shared.real_kudu import FLUSH, MIB, NO_MAINTENANCE, Took, clocked, load, quiet
+from bench.shared.rounds import spread
+from bench.tablet.vs_kudu.replicas import copied, serving
 from kudu_storage import Tablet
 
 TABLE = "restart"
@@ -30,9 +30,9 @@ def fill(cluster: oracle.MiniCluster, table: str, rows: int, seed: int, *more: s
                            "--use_random_pk", "--use_random_non_pk", f"--seq_start={seed}", *more)
 
 
-def made(binaries: oracle.KuduBinaries, folder: Path, rows: int) -> tuple[Path, str, int]:
+def made(binaries: oracle.KuduBinaries, directory: Path, rows: int) -> tuple[Path, str, int]:
     """The server's root after a kill, the tablet, and how many rows are in it."""
-    cluster = oracle.MiniCluster(binaries, folder, tserver_flags=FLUSH)
+    cluster = oracle.MiniCluster(binaries, directory, tserver_flags=FLUSH)
     [server] = cluster.tservers
     with cluster:
         cluster.create_table(TABLE, COLUMNS, ["key"])
@@ -57,35 +57,35 @@ def log_bytes(wals: Path) -> int:
     return sum(used_bytes(path) for path in wals.glob("wal-*"))
 
 
-def ours(source: Path, folder: Path, count: int) -> Took:
-    root = copied(source, folder)
+def ours(source: Path, directory: Path, count: int) -> Took:
+    root = copied(source, directory)
     opened: list[Tablet] = []
     took = clocked(lambda: opened.append(Tablet.open(root)))
     with opened[0] as tablet:
         assert tablet.count() == count, f"{tablet.count()} rows"
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     return took
 
 
-def theirs(binaries: oracle.KuduBinaries, source: Path, folder: Path, tablet: str) -> Took:
-    copied(source, folder)
-    with serving(binaries, folder, NO_MAINTENANCE) as server:
+def theirs(binaries: oracle.KuduBinaries, source: Path, directory: Path, tablet: str) -> Took:
+    copied(source, directory)
+    with serving(binaries, directory, NO_MAINTENANCE) as server:
         log = oracle.ReplicaServer(binaries, server).bootstrap(tablet)
     assert log.complete and log.real_s is not None and log.user_s is not None and log.sys_s is not None, log.failure
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     return Took(log.real_s, log.user_s + log.sys_s)
 
 
-def run(binaries: oracle.KuduBinaries, folder: Path, rows: int, rounds: int) -> None:
-    source, tablet, count = made(binaries, folder / "made", rows)
+def run(binaries: oracle.KuduBinaries, directory: Path, rows: int, rounds: int) -> None:
+    source, tablet, count = made(binaries, directory / "made", rows)
     mine: list[Took] = []
     kudu: list[Took] = []
     for number in range(rounds):
         for side in ("ours", "kudu") if number % 2 else ("kudu", "ours"):
             if side == "ours":
-                mine.append(ours(source, folder / side, count))
+                mine.append(ours(source, directory / side, count))
             else:
-                kudu.append(theirs(binaries, source, folder / side, tablet))
+                kudu.append(theirs(binaries, source, directory / side, tablet))
     pairs = list(zip(mine, kudu, strict=True))
     print(f"restart, {load()}: ours {statistics.median(t.real_s for t in mine):.2f} s, "
           f"Kudu {statistics.median(t.real_s for t in kudu):.2f} s\n"

@@ -1,19 +1,15 @@
-"""A tablet of ours and the real Kudu on the same rows, in turn: python bench/tablet_vs_kudu/run.py PART [PART ...]"""
+"""A tablet of ours and the real Kudu on the same rows, in turn.
+
+    python bench tablet.vs_kudu.run PART [PART ...]
+"""
 from __future__ import annotations
 
 import argparse
-import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
-sys.path.insert(1, str(Path(__file__).resolve().parents[2] / "tests"))
-
-import maintenance
-import real_kudu
-import restart
-import sizes
-import writes
+from bench.shared import real_kudu
+from bench.tablet.vs_kudu import maintenance, restart, sizes, writes
 
 PARTS = {"inserts": writes.inserts, "upserts": writes.upserts, "maintenance": maintenance.run, "restart": restart.run,
          "sizes": sizes.run}
@@ -24,12 +20,12 @@ def main() -> None:
     parser.add_argument("parts", nargs="+", choices=PARTS, metavar="PART")
     parser.add_argument("--rows", type=int, default=1_000_000)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--folder", type=Path)
+    parser.add_argument("--dir", type=Path)
     given = parser.parse_args()
     binaries = real_kudu.programs()
     for part in given.parts:
-        with tempfile.TemporaryDirectory(dir=given.folder) as folder:
-            PARTS[part](binaries, Path(folder), given.rows, given.rounds)
+        with tempfile.TemporaryDirectory(dir=given.dir) as directory:
+            PARTS[part](binaries, Path(directory), given.rows, given.rounds)
 
 
 if __name__ == "__main__":

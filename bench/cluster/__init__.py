@@ -1,0 +1,1 @@
+"""Benchmarks of tablet servers, masters, the client and the command."""

@@ -1,0 +1,1 @@
+"""The log against other logs and C loops."""

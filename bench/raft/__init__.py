@@ -1,0 +1,1 @@
+"""Benchmarks of Raft, its transport and RPCs."""

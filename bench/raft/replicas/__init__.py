@@ -1,0 +1,1 @@
+"""Groups of three processes: ours, etcd and pysyncobj."""

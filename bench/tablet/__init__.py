@@ -1,0 +1,1 @@
+"""Benchmarks of an embedded tablet and its files."""

@@ -1,0 +1,1 @@
+"""An embedded tablet against the real Kudu."""
