@@ -1,9 +1,10 @@
 """What the README and the guides tell people to type runs as it stands there, and prints what they say it prints.
 
-A page is one program: its ```python and ```sh blocks run in order, in a folder of their own. A ```text block behind one
+A page is one program: its ```python and ```sh blocks run in order, in one directory. A ```text block behind one
 of them is what that one prints, with `...` for what differs from run to run. A python block that begins with
 `# NAME.py` is the file of that name. ```console blocks are typed in several terminals; they have tests of their own.
 Where a library is not installed that a block needs, all blocks under the same heading are left out.
+With --embedded, so are those under a heading whose samples need a replica or a cluster.
 """
 from __future__ import annotations
 
@@ -23,11 +24,14 @@ from typing import Any, NamedTuple
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-GUIDES = ("quickstart", "log", "embedding", "changes", "row_files", "replica", "replay", "tablet_copy", "rpc",
-          "cluster", "tserver", "master")
+# In the order of the manual's table of contents.
+GUIDES = ("quickstart", "changes", "row_files", "cluster", "embedding", "log", "replica", "rpc", "tserver", "master",
+          "replay", "tablet_copy")
+# The samples of the other guides start servers or replicas.
+EMBEDDED_GUIDES = ("changes", "row_files", "embedding", "log", "replay")
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 ADDRESS = re.compile(r"127\.0\.0\.1:[1-9]\d*")
-# Commands that tests run stay in their folder and on the loopback.
+# Commands that tests run stay in their directory and on the loopback.
 ELSEWHERE = re.compile(r"(?<![\w.:-])/\w|(?<![\w.:-])(?!(\w+:)?127\.0\.0\.1:)[\w.-]+:\d{2,5}\b")
 
 
@@ -67,23 +71,42 @@ def files_of(blocks: list[Block]) -> dict[str, str]:
     return {name[1]: block.text for name, block in named if name is not None}
 
 
-def environment(folder: Path) -> dict[str, str]:
+def environment(directory: Path) -> dict[str, str]:
     """With `python` and `kudu-storage`, whatever is installed where."""
-    commands = folder / ".bin"
-    commands.mkdir()
+    commands = directory / ".bin"
+    commands.mkdir(exist_ok=True)
     for name, arguments in (("python", ""), ("kudu-storage", "-m kudu_storage ")):
         (commands / name).write_text(f'#!/bin/sh\nexec "{sys.executable}" {arguments}"$@"\n')
         (commands / name).chmod(0o755)
     return {**os.environ, "PATH": f"{commands}{os.pathsep}{os.environ.get('PATH', os.defpath)}"}
 
 
-@pytest.mark.parametrize("page", [pytest.param("README.md", marks=pytest.mark.frames),
-                                  *(f"docs/{name}.md" for name in GUIDES)])
-def test_samples_run_in_order_and_print_what_the_page_says(page: str, tmp_path: Path) -> None:
-    done = subprocess.run([sys.executable, __file__, page], cwd=tmp_path, capture_output=True, text=True, timeout=300,
-                          env={**environment(tmp_path), "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
-                          check=False)
+def check_page(directory: Path, page: str, *options: str) -> None:
+    """Run a page's samples in a new process, and fail unless they print what the page says."""
+    done = subprocess.run([sys.executable, __file__, page, *options], cwd=directory, capture_output=True, text=True,
+                          env={**environment(directory), "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
+                          timeout=300, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("page", [
+    pytest.param("README.md", marks=pytest.mark.frames),
+    *(pytest.param(f"docs/{name}.md", marks=() if name in EMBEDDED_GUIDES else pytest.mark.real_time)
+      for name in GUIDES)])
+def test_samples_run_in_order_and_print_what_the_page_says(page: str, tmp_path: Path) -> None:
+    check_page(tmp_path, page)
+
+
+def test_the_quick_starts_embedded_samples_run_in_the_directory_of_the_readmes(tmp_path: Path) -> None:
+    check_page(tmp_path, "README.md")
+    check_page(tmp_path, "docs/quickstart.md", "--embedded")
+    assert sorted(path.name for path in (tmp_path / "data").iterdir()) == ["history", "people", "wal"]
+
+
+@pytest.mark.real_time
+def test_all_pages_run_in_one_directory_in_reading_order(tmp_path: Path) -> None:
+    for page in ("README.md", *(f"docs/{name}.md" for name in GUIDES)):
+        check_page(tmp_path, page)
 
 
 PAGES = sorted([ROOT / "README.md", ROOT / "CHANGELOG.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("bench/**/*.md")])
@@ -105,6 +128,7 @@ def headings_of(page: Path) -> set[str]:
     return {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
+@pytest.mark.real_time
 def test_a_group_in_three_processes_goes_on_without_the_one_that_is_stopped(tmp_path: Path) -> None:
     text = with_free_addresses((ROOT / "docs/replica.md").read_text())
     blocks = blocks_of(text)
@@ -127,20 +151,20 @@ def test_a_group_in_three_processes_goes_on_without_the_one_that_is_stopped(tmp_
         assert second != first
 
 
-def wait_for_count(folder: Path, wanted: int, *, but: int | None) -> tuple[int, int]:
+def wait_for_count(directory: Path, wanted: int, *, but: int | None) -> tuple[int, int]:
     """Which member has counted so far, and how far."""
     until = time.monotonic() + 60
     while time.monotonic() < until:
         for number in range(3):
-            counts = re.findall(r"^\w counts (\d+)$", (folder / f"{number}.out").read_text(), re.MULTILINE)
+            counts = re.findall(r"^\w counts (\d+)$", (directory / f"{number}.out").read_text(), re.MULTILINE)
             if number != but and counts and int(counts[-1]) >= wanted:
                 return number, int(counts[-1])
         time.sleep(0.02)
-    pytest.fail("\n".join((folder / f"{number}.out").read_text() for number in range(3)))
+    pytest.fail("\n".join((directory / f"{number}.out").read_text() for number in range(3)))
 
 
 # -- the other end: runs one page --------------------------------------------------------------------------------------
-def run_page(page: str) -> None:
+def run_page(page: str, *, embedded_only: bool) -> None:
     blocks = blocks_of(with_free_addresses((ROOT / page).read_text()))
     for name, text in files_of(blocks).items():
         Path(name).write_text(text)
@@ -148,6 +172,8 @@ def run_page(page: str) -> None:
     sys.path.insert(0, "")          # as where a person types
     printed, at = "", ""
     left_out = {block.heading for block in blocks if block.language == "python" and not can_run(block)}
+    if embedded_only:
+        left_out |= {block.heading for block in blocks if "RaftReplica(" in block.text or "kudu.connect(" in block.text}
     for block in blocks:
         if block.heading in left_out:
             continue
@@ -185,4 +211,4 @@ def run_commands(text: str) -> str:
 
 
 if __name__ == "__main__":
-    run_page(sys.argv[1])
+    run_page(sys.argv[1], embedded_only="--embedded" in sys.argv[2:])
