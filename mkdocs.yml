@@ -95,6 +95,7 @@ nav:
       - internals/client.md
       - internals/cluster.md
       - internals/simulation.md
+      - internals/profiles.md
       - decisions.md
   - Formats:
       - formats/wal.md
