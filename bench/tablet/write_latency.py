@@ -7,6 +7,7 @@ One thread writes at a steady rate, half of it changes of rows that are there, h
 compacts. A write's time counts from the moment at which it was due, so that one that waits makes those behind it late
 as well. Its own time leaves out the wait for earlier writes, so that a stall of the machine counts once. Each step has
 its quiet time right before it, on the same tablet; ratios are formed within a round. Needs numpy and pyarrow.
+Do not run the synced cases under `chrt`: the kernel's own threads would rank below maintenance.
 """
 from __future__ import annotations
 
