@@ -55,7 +55,7 @@ class Run:
         self._calm = threading.Event()
 
     def _set_up_hosts(self) -> None:
-        """tests/cluster_soak overrides this, to run the workloads on real processes."""
+        """tests/soak/namespaces overrides this, to run the workloads on real processes."""
         self.world = World(self._directory / "hosts")
         self.cluster = Cluster(self.world, Launcher(self._directory / "processes"), self.plan.settings, self.fail)
         self.client_hosts = [self.world.add_host(f"client{number + 1}") for number in range(CLIENT_HOST_COUNT)]

@@ -10,7 +10,8 @@ from sim.cluster.registry import fault
 from sim.cluster.run import Run
 from sim.cluster.world import note
 
-from cluster_soak.servers import Server
+from soak.harness import paused
+from soak.namespaces.servers import Server
 
 
 def _last(run: Run, rng: random.Random) -> None:
@@ -49,9 +50,8 @@ def pause_process(run: Run, rng: random.Random) -> None:
     with run.claim(rng, run.cluster.servers) as servers:
         for server in servers:
             note(f"{server} is paused")
-            server.process.send_signal(signal.SIGSTOP)
-            _last(run, rng)
-            server.process.send_signal(signal.SIGCONT)
+            with paused([server.process.pid] if server.process.is_alive else []):
+                _last(run, rng)
             note(f"{server} continues")
 
 

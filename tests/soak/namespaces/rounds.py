@@ -20,10 +20,10 @@ from sim.cluster.plan import Plan, Settings, Step
 from sim.cluster.run import Run, Violation
 from sim.cluster.world import EPOCH_S, note
 
-import cluster_soak.faults  # noqa: F401
-from cluster_soak.ballast import NAME, Ballast
-from cluster_soak.network import Host, Network
-from cluster_soak.servers import MASTER_COUNT, TSERVER_COUNT, Cluster
+import soak.namespaces.faults  # noqa: F401
+from soak.namespaces.ballast import NAME, Ballast
+from soak.namespaces.network import Host, Network
+from soak.namespaces.servers import MASTER_COUNT, TSERVER_COUNT, Cluster
 
 HEALING_TIMEOUT_S = 300
 WORKLOADS_PER_MINUTE, FAULTS_PER_MINUTE = 8, 4

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from support.real_kudu import oracle
 
-from cluster_soak.network import SUBNET, Host, Network
+from soak.namespaces.network import SUBNET, Host, Network
 
 MASTER_COUNT, TSERVER_COUNT = 3, 4
 _PORTS = {"master": 7051, "tserver": 7050}

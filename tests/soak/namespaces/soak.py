@@ -11,12 +11,13 @@ from pathlib import Path
 from sim.cluster.world import note
 from support.real_kudu import oracle
 
-from cluster_soak import usage
-from cluster_soak.ballast import Ballast
-from cluster_soak.network import Network
-from cluster_soak.rounds import Round, draw_round, load_actions
-from cluster_soak.servers import Cluster, Server
-from cluster_soak.usage import Usage
+from soak.harness import print_counts, round_seeds
+from soak.namespaces import usage
+from soak.namespaces.ballast import Ballast
+from soak.namespaces.network import Network
+from soak.namespaces.rounds import Round, draw_round, load_actions
+from soak.namespaces.servers import Cluster, Server
+from soak.namespaces.usage import Usage
 
 # Servers remember responses for ten minutes, so that their memory grows for at least so long.
 JUDGED_FROM_MINUTES = 30
@@ -28,8 +29,8 @@ def soak(directory: Path, minutes: float, round_s: float, seed: int, kudu: oracl
     load_actions()
     network = Network(directory)
     cluster = Cluster(network, directory, kudu)
-    rounds = (Round(draw_round(seed + number, round_s, with_kudu=bool(kudu)), network, cluster)
-              for number in itertools.count())
+    rounds = (Round(draw_round(one, round_s, with_kudu=bool(kudu)), network, cluster)
+              for one in round_seeds(seed, minutes))
     first = next(rounds)
     first.start_cluster()
     ballast, sampler = Ballast(first.connect()), _Sampler(cluster, max(1, 60 * minutes / SAMPLE_COUNT))
@@ -42,9 +43,7 @@ def soak(directory: Path, minutes: float, round_s: float, seed: int, kudu: oracl
         elapsed_minutes = (time.monotonic() - began) / 60
         print(f"{elapsed_minutes:6.1f} min: round {one.plan.seed}, {len(one.violations)} violations", *one.violations,
               sep="\n", flush=True)
-        if elapsed_minutes >= minutes:
-            break
-    print(*(f"{count:10} {what}" for what, count in sorted(counts.items())), sep="\n")
+    print_counts(counts)
     growing = _report(sampler.stop())
     if minutes < JUDGED_FROM_MINUTES:
         print(f"{violation_count} violations; growth is judged only in runs of at least {JUDGED_FROM_MINUTES} minutes")

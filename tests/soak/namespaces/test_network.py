@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster_soak.network import ISOLATED, SUBNET, Network, unavailable_because
+from soak.namespaces.network import ISOLATED, SUBNET, Network, unavailable_because
 
 
 def _use_a_network(directory: Path) -> None:
@@ -41,6 +41,6 @@ def _use_a_network(directory: Path) -> None:
 def test_packets_are_dropped_names_follow_addresses_and_no_route_leads_out(tmp_path: Path) -> None:
     if reason := unavailable_because():
         pytest.skip(reason)
-    program = (f"import pathlib, sys; sys.path.append({str(Path(__file__).parents[1])!r})\n"
-               "from cluster_soak.test_network import _use_a_network; _use_a_network(pathlib.Path(sys.argv[1]))")
+    program = (f"import pathlib, sys; sys.path.append({str(Path(__file__).parents[2])!r})\n"
+               "from soak.namespaces.test_network import _use_a_network; _use_a_network(pathlib.Path(sys.argv[1]))")
     subprocess.run([*ISOLATED, sys.executable, "-c", program, tmp_path], check=True)

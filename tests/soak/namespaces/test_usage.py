@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster_soak.usage import MIB, Usage, growing, measure
+from soak.namespaces.usage import MIB, Usage, growing, measure
 
 STEADY = Usage(memory_mib=100, descriptors=60, threads=12, disk_mib=50)
 

@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import signal
 from collections.abc import Iterable, Sequence
 from random import Random
 from typing import ClassVar
 
-from soak.group import Group
+from support.waiting import until_answer
+
+from soak.replicas.group import Group
 
 ASK_S = 5.0
 
@@ -190,8 +193,7 @@ class Remove(Fault):
 
     async def mend(self) -> None:
         """Until the active configuration has three voters: also for a change that was begun by somebody who is gone."""
-        while not await self._is_whole():
-            await asyncio.sleep(0.1)
+        await until_answer(self._is_whole, deadline_s=math.inf)     # the caller has a timeout
 
     async def _is_whole(self) -> bool:
         leader = await self.group.leader()

@@ -15,8 +15,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from support.replicas.replica_process import RemoteError, ReplicaProcess, free_addresses
+from support.waiting import until_answer
 
-from soak.cables import Cables
+from soak.harness import Broken
+from soak.replicas.cables import Cables
 
 PROGRAM: Final = str(Path(__file__).with_name("ledger.py"))
 ASK_S: Final = 2.0              # for a word from a process that may be stopped
@@ -25,10 +27,6 @@ PAUSE_S: Final = 0.01           # after a refusal
 REFUSED: Final = frozenset({"NotLeader", "Aborted", "ProposalsFull", "ReplicaClosed", "ReplicaFailed"})
 UNSURE: Final = frozenset({"Timeout", "Ended"})
 APPLIED, NOT_APPLIED, UNKNOWN = 1, 2, 3
-
-
-class Broken(Exception):
-    """The group broke a promise."""
 
 
 def compare(told: Mapping[int, bytes | bytearray], applied: Mapping[int, bytes]) -> None:
@@ -191,13 +189,12 @@ class Group:
         """Hold the clients until all three have applied the same; each number is there as often as its client was
         told."""
         self._may_write.clear()
-        try:
-            async with asyncio.timeout(patience_s):
-                while self._offers or not await self._is_level():
-                    await self._raise_failed()
-                    await asyncio.sleep(0.05)
-        except TimeoutError:
-            raise Broken(f"not level within {patience_s:g} s") from None
+
+        async def has_caught_up() -> bool:
+            await self._raise_failed()
+            return not self._offers and await self._is_level()
+
+        await until_answer(has_caught_up, what="all replicas to catch up", deadline_s=patience_s)
         found = [await self.ask(name, "counts", 60) for name in self.up]
         if found[0] is None or any(each != found[0] for each in found):
             raise Broken("replicas that have applied the same operations differ")

@@ -1,8 +1,7 @@
 """Three replicas as processes, clients that write all the time, and one fault after the other.
-Needs tests/ on the path.
 
-    python -m soak.run --faults 500 [--seed N] [--dir DIR] [--writers 2] [--niceness 19]
-    python -m soak.run --hours 8
+    python -m soak replicas --faults 500 [--seed N] [--dir DIR] [--writers 2] [--niceness 19]
+    python -m soak replicas --minutes 480
 
 While a majority is left, and after each fault, the group must acknowledge again within --patience election timeouts;
 nothing that was acknowledged may be lost, nothing be applied twice or after a refusal (group.py). The seed decides the
@@ -15,19 +14,18 @@ import argparse
 import asyncio
 import math
 import os
-import shutil
 import sys
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from random import Random, SystemRandom
+from random import Random
 from typing import Any
 
-from soak.faults import KINDS, Fault, Remove, draw, leaves_majority
-from soak.group import Broken, Group, leader_of
+from soak.harness import Broken, run_directory
+from soak.replicas.faults import KINDS, Fault, Remove, draw, leaves_majority
+from soak.replicas.group import Group, leader_of
 
 ELECTION_S = 1.3            # RaftReplica's default
 CHECK_EVERY = 20            # faults
@@ -176,11 +174,8 @@ async def soak(folder: Path, plan: Plan) -> Tally:
     return tally
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--faults", type=int, default=500)
-    parser.add_argument("--hours", type=float, help="instead of a number of faults")
-    parser.add_argument("--seed", type=int, default=SystemRandom().randrange(10**6))
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--faults", type=int, default=500, help="unless --minutes is given")
     parser.add_argument("--only", nargs="*", default=(), choices=[kind.__name__ for kind in KINDS])
     parser.add_argument("--writers", type=int, default=1, help="for each replica")
     parser.add_argument("--rest-ms", type=float, default=0.0, help="between two numbers of a client")
@@ -189,25 +184,15 @@ def main() -> int:
     parser.add_argument("--snapshot-every", default="4MiB")
     parser.add_argument("--memory", action="store_true", help="tell what grows in processes that are not killed")
     parser.add_argument("--niceness", type=int, default=0, help="of the replicas and this process: short of processor")
-    parser.add_argument("--dir", type=Path, default=None)
-    arguments = parser.parse_args()
-    os.nice(arguments.niceness)
-    folder = Path(tempfile.mkdtemp(prefix="soak-", dir=arguments.dir))
-    print(f"seed {arguments.seed}, in {folder}", flush=True)
+
+
+def main(options: argparse.Namespace) -> int:
+    os.nice(options.niceness)
     plan = Plan(
-        arguments.seed, sys.maxsize if arguments.hours else arguments.faults,
-        time.monotonic() + arguments.hours * 3600 if arguments.hours else math.inf, arguments.only, arguments.patience,
-        {"value_bytes": arguments.value_bytes, "snapshot_every": arguments.snapshot_every}, arguments.writers,
-        arguments.rest_ms / 1000, arguments.memory)
-    try:
-        tally = asyncio.run(soak(folder, plan))
-    except Broken as broken:
-        print(f"seed {arguments.seed}: {broken}\nthe logs are in {folder}")
-        return 1
-    print(tally)
-    shutil.rmtree(folder)
+        options.seed, sys.maxsize if options.minutes else options.faults,
+        time.monotonic() + options.minutes * 60 if options.minutes else math.inf, options.only, options.patience,
+        {"value_bytes": options.value_bytes, "snapshot_every": options.snapshot_every}, options.writers,
+        options.rest_ms / 1000, options.memory)
+    with run_directory(options, options.seed) as directory:
+        print(asyncio.run(soak(directory, plan)))
     return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

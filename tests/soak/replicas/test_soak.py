@@ -1,4 +1,4 @@
-"""A short soak, and that it notices what it is there for. For hours: `python -m soak.run --hours 8`."""
+"""A short soak, and that it notices what it is there for. For hours: `python -m soak replicas --minutes 480`."""
 from __future__ import annotations
 
 import asyncio
@@ -7,9 +7,10 @@ from random import Random
 
 import pytest
 
-from soak.faults import Deafen, Fault, Kill, Part, StopTwo, leaves_majority
-from soak.group import APPLIED, NOT_APPLIED, UNKNOWN, Broken, Group, compare
-from soak.run import Plan, soak
+from soak.harness import Broken
+from soak.replicas.faults import Deafen, Fault, Kill, Part, StopTwo, leaves_majority
+from soak.replicas.group import APPLIED, NOT_APPLIED, UNKNOWN, Group, compare
+from soak.replicas.run import Plan, soak
 
 # A busy machine is not what is tested.
 PATIENCE = 50.0

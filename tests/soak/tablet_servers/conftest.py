@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster import history
+from soak.tablet_servers import history
 
 
 @pytest.fixture(scope="session")

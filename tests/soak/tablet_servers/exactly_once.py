@@ -11,10 +11,11 @@ from random import Random
 
 from support.real_kudu.oracle import Server
 
-from cluster.stage import UNANSWERED, Broken, NotYet, Stage, name_of
-from cluster.workload import Step, Workload
 from kudu_storage.protos import message_class
 from kudu_storage.schema.row_codec import RowOp, encode_row_operations
+from soak.harness import Broken
+from soak.tablet_servers.stage import UNANSWERED, NotYet, Stage, name_of
+from soak.tablet_servers.workload import Step, Workload
 
 OPEN_MAX = 100          # the latest requests, which the client calls incomplete so that servers remember them
 HEDGE_SECONDS = 0.3     # a paused server does not hold up the next attempt for longer

@@ -2,38 +2,27 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import signal
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from random import Random
 
 from support.real_kudu.oracle import Server
 
 import kudu_storage.client as kudu
-from cluster.stage import Broken, Group, NotYet, Stage, name_of
-from cluster.workload import Workload
 from kudu_storage.admin.membership import Membership
 from kudu_storage.admin.single_server import CONSENSUS, TABLET_SERVER_ADMIN
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.protos import message_class
+from soak.harness import Broken, paused
+from soak.tablet_servers.stage import Group, NotYet, Stage, name_of
+from soak.tablet_servers.workload import Workload
 
 COPYING = ("copy_replica", "kill_during_copy", "move_replica")
 KINDS = ("kill_leader", "stop_leader", "pause_leader", "kill_followers", "strand_leader", "step_down",
          "restart_everything", "alter", "kill_during_alter", *COPYING)
 WRITES_OF_PROGRESS = 2      # the first one may have been answered before the fault
-
-
-@contextlib.contextmanager
-def paused(servers: Sequence[Server]) -> Iterator[None]:
-    for server in servers:
-        os.kill(server.pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        for server in servers:
-            os.kill(server.pid, signal.SIGCONT)
 
 
 def kill(servers: Sequence[Server]) -> None:
@@ -88,14 +77,14 @@ class Faults:
         await self._stage.start(server)
 
     async def pause_leader(self, group: Group) -> None:
-        with paused(self._minority_with_leader(group)):
+        with paused([server.pid for server in self._minority_with_leader(group)]):
             await self.progress()
 
     async def strand_leader(self, group: Group) -> None:
         """The leader logs writes that no follower gets. It wakes up to have them replaced, and may be killed."""
         kill(group.followers)
         await self._some_moment()
-        with paused([group.leader]):
+        with paused([group.leader.pid]):
             await self._stage.start(*group.followers)
             await self.progress()
         if self._random.random() < 0.5:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from support.real_kudu import oracle
 
-from cluster.stage import Broken
+from soak.harness import Broken
 
 ABSENT = 0      # the value of a row that does not exist
 SOURCES = Path(__file__).with_name("porcupine")

@@ -11,9 +11,10 @@ from functools import partial
 from random import Random
 
 import kudu_storage.client as kudu
-from cluster.stage import UNANSWERED, Broken, Stage, name_of
-from cluster.workload import Step, Workload
 from kudu_storage.schema.row_codec import RowOp
+from soak.harness import Broken
+from soak.tablet_servers.stage import UNANSWERED, Stage, name_of
+from soak.tablet_servers.workload import Step, Workload
 
 CHAINS = 8
 BALLAST_BYTES = 4000        # a row; it makes logs roll and memory flush. Checksums cover it, scans leave it out.

@@ -15,10 +15,10 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from cluster.stage import Broken
 from kudu_storage.errors import BlankSegment, KuduStorageError
 from kudu_storage.wal.reader import open_segment
 from kudu_storage.wal.tools.entries import COMMIT, REPLICATE, WRITE_OP, segment_entries
+from soak.harness import Broken
 
 
 class Logged(NamedTuple):

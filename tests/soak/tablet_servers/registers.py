@@ -17,11 +17,12 @@ from typing import Any
 from support.real_kudu.oracle import Server
 
 import kudu_storage.client as kudu
-from cluster.history import ABSENT, Operation
-from cluster.stage import UNANSWERED, Broken, Stage, name_of
-from cluster.workload import Step, Workload
 from kudu_storage.client.cluster import statuses
 from kudu_storage.schema.row_codec import RowOp
+from soak.harness import Broken
+from soak.tablet_servers.history import ABSENT, Operation
+from soak.tablet_servers.stage import UNANSWERED, Stage, name_of
+from soak.tablet_servers.workload import Step, Workload
 
 KEYS = range(3)
 WRITERS = 4

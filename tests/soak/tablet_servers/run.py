@@ -1,6 +1,6 @@
 """Tablet servers under a real master, three workloads, and one fault after the other.
 
-    PYTHONPATH=tests python -m cluster.run --minutes 60 [--rate 8] [--rest 5] [--seed N] [--dir DIR]
+    python -m soak tablet_servers --minutes 60 [--rate 8] [--rest 5] [--seed N] [--dir DIR]
 
 A round makes a cluster, goes through the faults in a seeded order, and judges what clients saw, all logs, and the
 replicas' checksums. Rounds take the --shapes in turn. The folder of a round that breaks is kept, with the servers' logs
@@ -13,10 +13,7 @@ import asyncio
 import itertools
 import os
 import re
-import shutil
-import signal
 import sys
-import tempfile
 import time
 import traceback
 from collections import Counter
@@ -24,19 +21,20 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
-from random import Random, SystemRandom
+from random import Random
 from typing import NamedTuple
 
 from support.real_kudu import oracle
 
-from cluster import faults, history, upkeep
-from cluster.exactly_once import ExactlyOnce
-from cluster.linked_list import LinkedList
-from cluster.logs import LogVerifier
-from cluster.registers import Registers
-from cluster.stage import Broken, NotYet, Stage, name_of
-from cluster.workload import repeat
 from kudu_storage.client import aio
+from soak.harness import Broken, print_counts, round_seeds, run_directory
+from soak.tablet_servers import faults, history, upkeep
+from soak.tablet_servers.exactly_once import ExactlyOnce
+from soak.tablet_servers.linked_list import LinkedList
+from soak.tablet_servers.logs import LogVerifier
+from soak.tablet_servers.registers import Registers
+from soak.tablet_servers.stage import NotYet, Stage, name_of
+from soak.tablet_servers.workload import repeat
 
 # Elections, flushes and the collection of logs come within seconds.
 TSERVER_FLAGS = ("--raft_heartbeat_interval_ms=200", "--heartbeat_interval_ms=300", "--log_segment_size_mb=1",
@@ -68,7 +66,7 @@ class Plan:
 
 
 def run_round(kudu: oracle.KuduBinaries, folder: Path, plan: Plan, counts: Counter[str]) -> list[history.Operation]:
-    """Adds to the counts, and gives the history that is still to be judged. Raises Broken, also within a group."""
+    """Adds to the counts, and gives the history that is still to be judged. Raises AssertionError, also in a group."""
     cluster = oracle.MiniCluster(kudu, folder, plan.shape.real, ours=plan.shape.ours,
                                  tserver_flags=[*TSERVER_FLAGS, *plan.tserver_flags])
     logs = LogVerifier(server.root for server in cluster.tservers)
@@ -141,9 +139,7 @@ async def _inject(stage: Stage, injector: faults.Faults, plan: Plan, logs: LogVe
     await stage.until("work in the background", kept_up)
 
 
-def _options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--minutes", type=float, default=0, help="no round begins after this; default: one round")
+def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--shapes", nargs="+", type=lambda text: Shape(*map(int, text.split(","))),
                         default=[Shape(4, 0, 3), Shape(5, 0, 5), Shape(2, 2, 3)], metavar="OURS,REAL,REPLICAS")
     parser.add_argument("--faults", type=int, default=24, help="in a round")
@@ -153,9 +149,6 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--patience", type=float, default=Plan.patience_s, help="seconds that any wait may take")
     parser.add_argument("--judge-real-reads", action="store_true", help="also during faults, which real Kudu may fail")
     parser.add_argument("--tserver-flag", action="append", default=[], help="e.g. --tserver-flag=--log_force_fsync_all")
-    parser.add_argument("--seed", type=int, default=SystemRandom().randrange(10**6), help="of the first round")
-    parser.add_argument("--dir", type=Path, help="where the rounds' folders are made")
-    return parser.parse_args()
 
 
 def _plan(options: argparse.Namespace, shape: Shape, seed: int) -> Plan:
@@ -165,41 +158,32 @@ def _plan(options: argparse.Namespace, shape: Shape, seed: int) -> Plan:
                 options.tserver_flag)
 
 
-def main() -> int:
-    options, kudu = _options(), oracle.find_kudu()
+def main(options: argparse.Namespace) -> int:
+    kudu = oracle.find_kudu()
     if kudu is None:
         sys.exit(f"needs the real Kudu: {oracle.HOW_TO_GET}")
     try:
         history.checker()
     except history.NoChecker as error:
         sys.exit(str(error))
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     total: Counter[str] = Counter({"rounds broken": 0})
     began = time.monotonic()
-    for seed, shape in enumerate(itertools.cycle(options.shapes), options.seed):
-        folder, counts = Path(tempfile.mkdtemp(prefix=f"cluster-{seed}-", dir=options.dir)), Counter[str]()
+    for seed, shape in zip(round_seeds(options.seed, options.minutes), itertools.cycle(options.shapes)):
+        counts = Counter[str]()
         try:
-            operations = run_round(kudu, folder, _plan(options, shape, seed), counts)
-            history.require_linearizable(operations, folder)
+            with run_directory(options, seed) as directory:
+                operations = run_round(kudu, directory, _plan(options, shape, seed), counts)
+                history.require_linearizable(operations, directory)
         except KeyboardInterrupt:
-            shutil.rmtree(folder)
             break
         except Exception:
             traceback.print_exc(limit=-2)
             total["rounds broken"] += 1
-            print(f"seed {seed}, {shape}: BROKEN, see {folder}", flush=True)
+            print(f"seed {seed}, {shape}: BROKEN", flush=True)
         else:
-            shutil.rmtree(folder)
             total.update({**counts, "rounds passed": 1, "operations found linearizable": len(operations)})
             print(f"seed {seed}, {shape}: passed", flush=True)
-        if time.monotonic() - began >= 60 * options.minutes:
-            break
     seconds = time.monotonic() - began
     print(f"{seconds / 60:.1f} minutes at {sum(os.times()[:4]) / seconds:.2f} cores; counted in rounds that passed:")
-    for name, count in sorted(total.items()):
-        print(f"{count:>12,}  {name}")
+    print_counts(total)
     return 1 if total["rounds broken"] else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

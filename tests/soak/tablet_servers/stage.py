@@ -3,13 +3,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
 from support.real_kudu.oracle import MiniCluster, Server
+from support.waiting import until_answer
 
 import kudu_storage.client as kudu
 from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
@@ -28,16 +28,13 @@ from kudu_storage.rpc.proxy import Answer, CallOptions
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import UNSET
 from kudu_storage.schema.schema import Schema
+from soak.harness import Broken
 
 CALL_SECONDS = 10.0
-POLL_SECONDS = 0.1
+RETRY_SECONDS = 0.1
 UNANSWERED = (ClusterError, RpcError)       # what a call to a single server may end with while faults go on
 
 _Value = TypeVar("_Value")
-
-
-class Broken(AssertionError):
-    """The cluster broke a promise."""
 
 
 class NotYet(Exception):
@@ -71,17 +68,17 @@ class Stage:
         self.groups: dict[str, Group] = {}          # by tablet, as settle() found them last
 
     async def until(self, what: str, attempt: Callable[[], Awaitable[_Value]]) -> _Value:
-        """Try again after NotYet and after calls that fail. Raises Broken when patience ends or a server has died."""
-        end = time.monotonic() + self.patience_s
-        while True:
+        """Try again after NotYet and after calls that fail. Fails when patience ends or a server has died."""
+        async def outcome() -> _Value | Exception:
             for server in self.cluster.servers:
                 server.raise_if_ended()
             try:
                 return await attempt()
             except (NotYet, *UNANSWERED) as error:
-                if time.monotonic() > end:
-                    raise Broken(f"waited {self.patience_s:g} s for {what}: {error}") from error
-            await asyncio.sleep(POLL_SECONDS)
+                await asyncio.sleep(RETRY_SECONDS)      # an attempt may be many RPCs
+                return error
+
+        return await until_answer(outcome, lambda found: not isinstance(found, Exception), what, self.patience_s)
 
     # -- tables --------------------------------------------------------------------------------------------------------
     async def create_table(self, name: str, columns: Mapping[str, Any], tablets: int = 1) -> aio.Table:

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from cluster.history import ABSENT, Operation, require_linearizable
-from cluster.linked_list import require_links
-from cluster.logs import TabletLog
-from cluster.stage import Broken
 from kudu_storage.protos import message_class
+from soak.harness import Broken
+from soak.tablet_servers.history import ABSENT, Operation, require_linearizable
+from soak.tablet_servers.linked_list import require_links
+from soak.tablet_servers.logs import TabletLog
 
 KEYS = [[7], [3], [5]]
 LINKS = [(7, None, 0), (3, 7, 2), (5, 3, None)]

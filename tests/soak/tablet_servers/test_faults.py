@@ -8,9 +8,9 @@ from typing import NamedTuple
 import pytest
 from support.real_kudu import oracle
 
-from cluster.faults import KINDS
-from cluster.history import Operation, require_linearizable
-from cluster.run import Plan, Shape, run_round
+from soak.tablet_servers.faults import KINDS
+from soak.tablet_servers.history import Operation, require_linearizable
+from soak.tablet_servers.run import Plan, Shape, run_round
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from random import Random
 
-from cluster.stage import Stage
+from soak.tablet_servers.stage import Stage
 
 Step = Callable[[], Awaitable[None]]
 
