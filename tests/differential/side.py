@@ -18,6 +18,7 @@ import pyarrow
 from support.real_kudu import oracle
 from support.servers.scan_calls import Caller, calling
 from support.tablet.scanned_table import AT_SNAPSHOT, DELETED, ORDERED, new_scan
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from differential.values import Fields
@@ -163,7 +164,7 @@ class Side:
     def _wait_until_deleted(self, tablet_ids: set[str]) -> None:
         """Until then a client that knows their locations can still use the tablets, so outcomes depend on timing."""
         logs = [server.root / "wals" / one for server in self.cluster.tservers for one in tablet_ids]
-        oracle.wait_for("dropped tablets to be deleted", lambda: not any(map(Path.exists, logs)))
+        wait_until(lambda: not any(map(Path.exists, logs)), "dropped tablets to be deleted")
 
     def soft_delete(self, name: str) -> None:
         self._client.soft_delete_table(self._prefix + name, 3600)

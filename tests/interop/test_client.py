@@ -10,7 +10,8 @@ from typing import Any
 
 import pyarrow
 import pytest
-from support.real_kudu.oracle import KuduBinaries, MiniCluster, wait_for
+from support.real_kudu.oracle import KuduBinaries, MiniCluster
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_storage.errors import ClusterError, ConnectionLost, InvalidArgument
@@ -116,7 +117,7 @@ def test_a_table_that_is_altered_or_dropped_under_its_users(client: kudu.Client,
     now = client.table(table.name)
     assert now.scanner().read_all_tuples() == [(1, None)]
     other.delete_table(table.name)
-    errors = wait_for("the server to drop the tablet", lambda: errors_of_a_write(client, now))
+    errors = wait_until(lambda: errors_of_a_write(client, now), "the server to drop the tablet")
     assert "deleted" in errors or "not exist" in errors
     with pytest.raises(ClusterError):
         now.to_arrow()

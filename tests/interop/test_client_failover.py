@@ -14,7 +14,8 @@ from typing import Any
 import pyarrow
 import pytest
 from support.models.mirror import Mirror
-from support.real_kudu.oracle import MiniCluster, Server, require_kudu, wait_for
+from support.real_kudu.oracle import MiniCluster, Server, require_kudu
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
@@ -52,7 +53,7 @@ def leader_of(cluster: MiniCluster, table: kudu.Table) -> Server:
         uuid = next((replica.ts().uuid() for replica in replicas if replica.is_leader()), None)
         return next((server for server in cluster.tservers if server.uuid == uuid), None)
 
-    return wait_for("a leader", found)
+    return wait_until(found, "a leader")
 
 
 class Writer:
@@ -86,7 +87,7 @@ class Writer:
 
     def wait_for_more(self, rows: int = 20) -> None:
         wanted = len(self.acknowledged) + rows
-        wait_for("rows to be written", lambda: len(self.acknowledged) >= wanted or self.failure is not None, 60)
+        wait_until(lambda: len(self.acknowledged) >= wanted or self.failure is not None, "rows to be written", 60)
         assert self.failure is None, (self.failure, self._session.get_pending_errors())
 
     @property
@@ -209,7 +210,7 @@ def test_a_token_is_read_after_its_tablet_moved(cluster: MiniCluster, client: ku
     assert source.uuid is not None and target.uuid is not None
     cluster.binaries.run("tablet", "change_config", "move_replica", cluster.master_address, token.tablet().id(),
                          source.uuid, target.uuid, check=True)
-    wait_for("the tablet to move", lambda: leader_of(cluster, table) is target)
+    wait_until(lambda: leader_of(cluster, table) is target, "the tablet to move")
     assert token.into_kudu_scanner().read_all_tuples() == [(1, 1)]
 
 

@@ -5,7 +5,8 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from support.real_kudu.oracle import KuduBinaries, MiniCluster, wait_for
+from support.real_kudu.oracle import KuduBinaries, MiniCluster
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 
@@ -40,7 +41,7 @@ def test_a_token_that_has_expired_is_replaced(cluster: MiniCluster) -> None:
     credentials = client.cluster.servers.options.credentials
     assert credentials is not None
     first, until = credentials.held.authn_token, time.monotonic() + 3
-    wait_for("the token to expire", lambda: time.monotonic() > until or None)
+    wait_until(lambda: time.monotonic() > until or None, "the token to expire")
     client.run(client.cluster.servers.reconnect())
     write(client, table, 2)
     assert credentials.held.authn_token != first

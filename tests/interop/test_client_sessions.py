@@ -12,7 +12,8 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from support.real_kudu.oracle import KuduBinaries, MiniCluster, wait_for
+from support.real_kudu.oracle import KuduBinaries, MiniCluster
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_storage.client.client import Partitioning
@@ -153,12 +154,12 @@ def test_errors_of_the_background_that_no_call_told_are_logged(ends: str, client
     sessions = [client.new_session("background", mutation_buffer_watermark=0)]
     for _ in range(2):
         sessions[0].apply(table.new_insert((1, 1, 1)))
-    wait_for("the answers", lambda: not sessions[0].has_pending_operations() or None)
+    wait_until(lambda: not sessions[0].has_pending_operations() or None, "the answers")
     if ends == "fetched":
         assert len(sessions[0].get_pending_errors()[0]) == 1
     if ends == "dropped":
         sessions.clear()
-        wait_for("the session's end", lambda: (gc.collect(), caplog.text or None)[1])
+        wait_until(lambda: (gc.collect(), caplog.text or None)[1], "the session's end")
     else:
         sessions[0].end()
     assert caplog.text.count("key already present") == (ends != "fetched")

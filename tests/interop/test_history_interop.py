@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from support.models.tablet_model import Model, check_rows, in_order, model_schema, random_operation, write_batch
 from support.real_kudu import oracle
+from support.waiting import wait_until
 
 from kudu_storage import Tablet
 from kudu_storage.fs.superblock import read_superblock
@@ -76,7 +77,7 @@ def test_every_snapshot_is_the_same_on_both_sides(seed: int, kudu: oracle.KuduBi
     with oracle.cluster_on_replica(kudu, there, tmp_path / "c2", flags=COMPACTING) as cluster:
         (server,) = cluster.tservers                # what its compaction writes, read by us
         superblock = server.root / "tablet-meta" / tablet_id
-        oracle.wait_for("a major delta compaction", lambda: before - value_blocks(superblock) or None)
+        wait_until(lambda: before - value_blocks(superblock) or None, "a major delta compaction")
         expect_there(cluster, sums)
         cluster.stop()
         for at, rows in model.snapshots:

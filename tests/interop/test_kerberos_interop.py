@@ -12,6 +12,7 @@ from support.real_kudu import oracle
 from support.rpc.conversation import talk
 from support.servers.master_answers import told_by
 from support.servers.secured import SERVICE, Realm, running_realm
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local.kdc import REALM
@@ -41,8 +42,8 @@ def cluster(realm: Realm, kudu: oracle.KuduBinaries,
                             tserver_flags=flags) as cluster:
         credentials = Credentials()
         credentials.adopt(talk(cluster.master, told_by))
-        oracle.wait_for("the tablet server to take tokens",
-                        lambda: talk(cluster.tservers[0], credentials=credentials).authentication == "token")
+        wait_until(lambda: talk(cluster.tservers[0], credentials=credentials).authentication == "token",
+                        "the tablet server to take tokens")
         yield cluster
 
 
@@ -99,7 +100,7 @@ def test_expired_ticket_is_refused_here(cluster: oracle.MiniCluster, realm: Real
             return error
         return None
 
-    assert "kinit" in str(oracle.wait_for("the ticket to expire", refused, 60))
+    assert "kinit" in str(wait_until(refused, "the ticket to expire", 60))
 
 
 def test_servers_of_another_name_are_not_known_to_the_kdc(cluster: oracle.MiniCluster) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from support.commands import Ended, run_ours
 from support.real_kudu import oracle
+from support.waiting import wait_until
 
 # What changes from one moment to the next, and the words that each has for a server that is not there.
 VARYING = re.compile(r"(?<=finished in )\d+s|(?<=disk, )\S+(?= rows)|(?<=\()\S+(?= from disk)")
@@ -45,7 +46,7 @@ def both_at_rest(cluster: oracle.MiniCluster, content: Callable[[str], Any], *ar
         found = both(cluster, *arguments)
         return found if content(found[0].stdout) == content(both(cluster, *arguments)[0].stdout) else None
 
-    return oracle.wait_for("a report that stays", attempt)
+    return wait_until(attempt, "a report that stays")
 
 
 def steady(text: str) -> str:

@@ -19,9 +19,9 @@ from support.real_kudu.oracle import (
     OurTabletServer,
     Server,
     checksums,
-    wait_for,
     wait_healthy,
 )
+from support.waiting import wait_until
 
 from kudu_storage import client as kudu_client
 
@@ -63,7 +63,7 @@ def test_the_real_tool_on_a_cluster_of_ours(kudu: KuduBinaries, tmp_path: Path) 
         run(f"tablet change_config move_replica {master} {tablet} {leaving.uuid} {spare.uuid}")
         assert set(replicas()) ^ set(before) == {leaving.uuid, spare.uuid}
         run(f"remote_replica check {successor.address}")
-        wait_for("a tombstone", lambda: "TOMBSTONED" in run(f"remote_replica list {leaving.address}"))
+        wait_until(lambda: "TOMBSTONED" in run(f"remote_replica list {leaving.address}"), "a tombstone")
         run(f"remote_replica copy {tablet} {spare.address} {leaving.address} -force_copy")
         assert len(run(f"remote_replica dump {successor.address} {tablet}").splitlines()) == 200
 
@@ -127,7 +127,7 @@ def test_a_cluster_of_ours_becomes_a_real_one_and_ours_again_while_a_client_writ
 
     with running(servers), kudu_client.Client(masters.split(","), admin_timeout_ms=90_000) as client, \
             ThreadPoolExecutor(1) as pool, contextlib.ExitStack() as ending:
-        wait_for("three tablet servers", lambda: len(client.list_tablet_servers()) == 3)
+        wait_until(lambda: len(client.list_tablet_servers()) == 3, "three tablet servers")
         client.create_table("t", builder.build(), kudu_client.Partitioning().add_hash_partitions("key", 2), 3)
         ending.callback(enough.set)
         writing = pool.submit(write)
@@ -137,7 +137,7 @@ def test_a_cluster_of_ours_becomes_a_real_one_and_ours_again_while_a_client_writ
             servers[at].start()
             wait_healthy(kudu, masters)
             kudu.run("table", "add_column", masters, "t", f"c{step}", "INT8", check=True)
-            wait_for("more writes", lambda count=count: writing.done() or acknowledged[0] > count)
+            wait_until(lambda count=count: writing.done() or acknowledged[0] > count, "more writes")
         enough.set()
         writing.result()
         assert sorted(client.table("t").scanner().open().read_all_tuples()) == \
@@ -155,11 +155,11 @@ def test_both_kinds_found_one_group_and_ours_opens_the_folder_of_a_real_one(kudu
         return [row["cluster_id"] for row in json.loads(listed or "[]") if row["cluster_id"]]
 
     with running(servers):
-        wait_for("all to know their cluster", lambda: len(cluster_ids()) == 3)
+        wait_until(lambda: len(cluster_ids()) == 3, "all to know their cluster")
         (cluster_id,) = set(cluster_ids())
-        wait_for("a flush", lambda: re.search(r"FlushMRSOp\S+ complete", servers[0].log_text()))
+        wait_until(lambda: re.search(r"FlushMRSOp\S+ complete", servers[0].log_text()), "a flush")
         servers[0].kill()
         servers[1].kill()
         servers[0] = other_kind(servers[0])
         servers[0].start()
-        wait_for("a leader among the two", lambda: cluster_ids() == [cluster_id] * 2)
+        wait_until(lambda: cluster_ids() == [cluster_id] * 2, "a leader among the two")

@@ -7,7 +7,8 @@ import urllib.request
 from typing import NamedTuple
 
 import pytest
-from support.real_kudu.oracle import require_kudu, wait_for
+from support.real_kudu.oracle import require_kudu
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -61,12 +62,12 @@ def run_workload(cluster, client):
     assert table.scanner().add_predicate(table["id"] == 50).set_projected_column_names(["v"]).read_all_tuples()
     for name in ("flush_threshold_mb", "flush_threshold_secs"):
         cluster.set_flag(tserver, name, 0)
-    wait_for("a flush", lambda: value(tserver, "tablet", "num_rowsets_on_disk") == 1
-             and not value(tserver, "tablet", "flush_mrs_running"))
+    wait_until(lambda: value(tserver, "tablet", "num_rowsets_on_disk") == 1
+             and not value(tserver, "tablet", "flush_mrs_running"), "a flush")
     alterer = client.new_table_alterer(client.table("visits"))
     alterer.add_column("more", kudu.int32)
     alterer.alter()
-    wait_for("the table's statistics", lambda: value(master, "table", "live_row_count") == 98)
+    wait_until(lambda: value(master, "table", "live_row_count") == 98, "the table's statistics")
 
 
 def scrape(engine):

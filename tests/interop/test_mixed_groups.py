@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from support.real_kudu.oracle import KuduBinaries, MiniCluster, Server, wait_for
+from support.real_kudu.oracle import KuduBinaries, MiniCluster, Server
+from support.waiting import wait_until
 
 from consensus.raft.progress import Health
 from consensus.transport.addresses import split_address
@@ -58,7 +59,7 @@ class Group:
                         return [server, *(s for s in self.cluster.tservers if s.uuid in peers and s is not server)]
             return None
 
-        return wait_for("three healthy voters", members)
+        return wait_until(members, "three healthy voters")
 
     def led_by(self, ours: bool) -> list[Server]:
         leader, *others = self.settled()
@@ -109,7 +110,7 @@ def test_our_leader_hands_over_to_the_one_that_does_not_quiesce(group: Group) ->
     real, other = sorted(followers, key=lambda server: server in group.cluster.ours)
     for server in (real, leader):
         group.cluster.binaries.run("tserver", "quiesce", "start", server.address, check=True)
-    assert wait_for("the third to lead", lambda: group.settled()[0] is other)
+    assert wait_until(lambda: group.settled()[0] is other, "the third to lead")
     for server in (real, leader):
         group.cluster.binaries.run("tserver", "quiesce", "stop", server.address, check=True)
 
@@ -120,7 +121,7 @@ def test_a_group_grows_again_from_one_replica_of_ours(group: Group) -> None:
         server.kill()
     group.cluster.binaries.run("remote_replica", "unsafe_change_config", survivor.address, group.tablet_id,
                                survivor.uuid, check=True)
-    wait_for("the survivor to lead", lambda: group.state(survivor).leader_uuid == survivor.uuid)
+    wait_until(lambda: group.state(survivor).leader_uuid == survivor.uuid, "the survivor to lead")
     group.cluster.start()
-    wait_for("two new voters", lambda: survivor in group.settled())
+    wait_until(lambda: survivor in group.settled(), "two new voters")
     group.writes_and_agrees()

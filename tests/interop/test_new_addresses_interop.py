@@ -4,7 +4,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from support.ports import reserve_address
-from support.real_kudu.oracle import KuduBinaries, MiniCluster, Server, wait_for
+from support.real_kudu.oracle import KuduBinaries, MiniCluster, Server
+from support.waiting import wait_until
 
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 
@@ -27,8 +28,8 @@ def test_a_kudu_leader_hands_over_and_then_stores_and_uses_the_new_address(kudu:
         moved.address = reserve_address()
         cluster.start()
         addresses = {server.address for server in cluster.tservers}
-        wait_for("all replicas to store the new address",
-                 lambda: all(stored_addresses(server, tablet_id) == addresses for server in cluster.tservers))
+        wait_until(lambda: all(stored_addresses(server, tablet_id) == addresses for server in cluster.tservers),
+                 "all replicas to store the new address")
 
         moved.kill()
         third.kill()

@@ -15,6 +15,7 @@ from support.real_kudu import oracle
 from support.rpc.authority import Authority, run_openssl
 from support.rpc.conversation import GENERIC, talk
 from support.servers.master_answers import told_by
+from support.waiting import wait_until
 
 from kudu_storage.errors import AuthenticationRefused, ServerNotTrusted, TlsRequired, TokenRefused
 from kudu_storage.protos import message_class
@@ -38,8 +39,8 @@ def cluster(kudu: oracle.KuduBinaries, tmp_path_factory: pytest.TempPathFactory)
     with oracle.MiniCluster(kudu, tmp_path_factory.mktemp("secure"), master_flags=INSIDE,
                             tserver_flags=INSIDE) as cluster:
         credentials = logged_in(cluster.master)
-        oracle.wait_for("the tablet server to take tokens",
-                        lambda: talk(cluster.tservers[0], credentials=credentials).authentication == "token")
+        wait_until(lambda: talk(cluster.tservers[0], credentials=credentials).authentication == "token",
+                        "the tablet server to take tokens")
         yield cluster
 
 
@@ -148,7 +149,7 @@ def test_real_server_refuses_an_expired_token_until_there_is_a_new_one(
                 return error
             return None
 
-        assert "expired" in str(oracle.wait_for("the token to expire", refused, 30))
+        assert "expired" in str(wait_until(refused, "the token to expire", 30))
         assert credentials.adopt(talk(master, told_by, credentials=credentials, show_token=False))
         assert talk(master, credentials=credentials).authentication == "token"
     finally:

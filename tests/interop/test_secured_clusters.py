@@ -8,6 +8,7 @@ from support.real_kudu import oracle
 from support.rpc.conversation import talk
 from support.servers.master_answers import told_by
 from support.servers.secured import SERVICE, running_realm
+from support.waiting import wait_until
 
 from kudu_storage.errors import RpcError
 from kudu_storage.rpc import Credentials
@@ -42,7 +43,7 @@ def until_token_opens(servers, credentials):
         except RpcError:
             return False
 
-    oracle.wait_for("servers to take the token", lambda: all(map(opens, servers)))
+    wait_until(lambda: all(map(opens, servers)), "servers to take the token")
 
 
 def hand_keys_over(cluster, successor):

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 import pytest
 from support.commands import Ended, both, run_ours
 from support.ports import reserve_address
-from support.real_kudu.oracle import KuduBinaries, MiniCluster, wait_for
+from support.real_kudu.oracle import KuduBinaries, MiniCluster
+from support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
@@ -80,7 +81,7 @@ def test_memory_trackers_differ_only_in_their_numbers(cluster: MiniCluster, kind
         theirs, ours = (re.sub(r"\d+", "0", done.stdout) for done in both_at(cluster, kind, "dump_memtrackers", flag))
         return ours == theirs and "root" in ours
 
-    wait_for("the same trackers", agree)
+    wait_until(agree, "the same trackers")
 
 
 def test_the_authorization_cache_is_refreshed_as_by_the_real_tool(cluster: MiniCluster) -> None:

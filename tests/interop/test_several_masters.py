@@ -7,7 +7,8 @@ from collections.abc import Iterator
 import pytest
 from support.commands import Ended, run_ours
 from support.ports import reserve_address
-from support.real_kudu.oracle import KuduBinaries, Server, wait_for, wait_healthy
+from support.real_kudu.oracle import KuduBinaries, Server, wait_healthy
+from support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
@@ -61,4 +62,4 @@ def test_commands_go_on_when_the_leader_dies(kudu: KuduBinaries, masters: list[S
         assert checked.returncode == 1 and f"Error from {leader.address}: Network error" in checked.stdout
     finally:
         leader.start()
-    wait_for("all masters", lambda: run_ours("cluster", "ksck", named(masters)).returncode == 0)
+    wait_until(lambda: run_ours("cluster", "ksck", named(masters)).returncode == 0, "all masters")

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 from support.commands import both, run_ours
 from support.real_kudu import oracle
+from support.waiting import wait_until
 
 T1 = {
     "table_name": "t1",
@@ -141,8 +142,8 @@ def test_names_that_are_not_utf_8_are_no_names(cluster: oracle.MiniCluster, comm
 def test_statistics_are_the_masters(cluster: oracle.MiniCluster) -> None:
     """Sizes grow by themselves, so the lines are compared without their numbers."""
     # The master knows no row count until the leader of each tablet has reported one.
-    oracle.wait_for("the master to have the table's row count", lambda: "live row count: 0" in run_ours(
-        "table", "statistics", cluster.master_address, "t1").lines)
+    wait_until(lambda: "live row count: 0" in run_ours(
+        "table", "statistics", cluster.master_address, "t1").lines, "the master to have the table's row count")
     theirs, ours = both(cluster, "table", "statistics", "MASTERS", "t1")
     assert [line.rstrip("0123456789") for line in ours.lines] == [line.rstrip("0123456789") for line in theirs.lines]
     assert ours.returncode == 0 and "live row count: 0" in ours.lines

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 from support.commands import Ended, both, run_ours
-from support.real_kudu.oracle import KuduBinaries, MiniCluster, wait_for
+from support.real_kudu.oracle import KuduBinaries, MiniCluster
+from support.waiting import wait_until
 
 TABLE = {"schema": {"columns": [{"column_name": "id", "column_type": "INT64"}], "key_column_names": ["id"]}}
 
@@ -60,7 +61,7 @@ def test_where_replicas_are(cluster: MiniCluster, form: str) -> None:
 ], ids=" ".join)
 def test_what_cannot_be_ends_as_with_the_real_tool(cluster: MiniCluster, arguments: tuple[str, ...]) -> None:
     tablet, _ = placed(cluster, "triple")
-    leading = wait_for("a leader", lambda: leader(cluster, "triple"))
+    leading = wait_until(lambda: leader(cluster, "triple"), "a leader")
     given = [argument.replace("TRIPLE", tablet).replace("LEADER", leading) for argument in arguments]
     theirs, ours = both(cluster, "tablet", *given)
     assert (ours.returncode, ours.stdout) == (theirs.returncode, theirs.stdout)
@@ -69,17 +70,17 @@ def test_what_cannot_be_ends_as_with_the_real_tool(cluster: MiniCluster, argumen
 
 @pytest.mark.parametrize("flags", [(), ("--abrupt",)], ids=str)
 def test_another_replica_leads(cluster: MiniCluster, flags: tuple[str, ...]) -> None:
-    before = wait_for("a leader", lambda: leader(cluster, "triple"))
+    before = wait_until(lambda: leader(cluster, "triple"), "a leader")
     assert on_tablet(cluster, "triple", "leader_step_down", *flags) == Ended(0, "", "")
-    wait_for("another leader", lambda: leader(cluster, "triple") not in (None, before))
+    wait_until(lambda: leader(cluster, "triple") not in (None, before), "another leader")
 
 
 def test_a_chosen_replica_leads(cluster: MiniCluster) -> None:
-    before = wait_for("a leader", lambda: leader(cluster, "triple"))
+    before = wait_until(lambda: leader(cluster, "triple"), "a leader")
     chosen = next(uuid for uuid in placed(cluster, "triple")[1] if uuid != before)
     assert on_tablet(cluster, "triple", "leader_step_down", f"-new_leader_uuid={chosen}",
                      f"-current_leader_uuid={before}") == Ended(0, "", "")
-    wait_for("the chosen one to lead", lambda: leader(cluster, "triple") == chosen)
+    wait_until(lambda: leader(cluster, "triple") == chosen, "the chosen one to lead")
 
 
 def test_replicas_come_vote_and_go(cluster: MiniCluster) -> None:
@@ -95,7 +96,7 @@ def test_replicas_come_vote_and_go(cluster: MiniCluster) -> None:
     for command, arguments, role in (("add_replica", ["NON_VOTER"], "N"), ("change_replica_type", ["voter"], "V"),
                                      ("remove-replica", [], None)):
         assert on_tablet(cluster, "single", f"change-config {command}", other, *arguments) == Ended(0, "", "")
-        wait_for(command, lambda role=role: placed(cluster, "single")[1].get(other) == role)
+        wait_until(lambda role=role: placed(cluster, "single")[1].get(other) == role, command)
     keep_excess("true")
 
 

@@ -11,6 +11,7 @@ import pytest
 from support.files.copies import copy_until, cutting
 from support.real_kudu import oracle
 from support.taking_turns import ours, people, running, theirs, write_some
+from support.waiting import wait_until
 
 from consensus.transport import Endpoint
 from kudu_servers.tablet_copy import (
@@ -236,7 +237,7 @@ def test_a_real_server_buries_a_copy_that_was_killed(kudu: oracle.KuduBinaries, 
         asyncio.run(run(5))
         assert len(list((root / "tablet-meta").iterdir())) == 2         # the superblock and the journal
         with running(kudu, tmp_path / "theirs") as server:
-            oracle.wait_for("the tombstone", lambda: "TOMBSTONED" in server.list_replicas())
+            wait_until(lambda: "TOMBSTONED" in server.list_replicas(), "the tombstone")
         assert [path.name for path in (root / "tablet-meta").iterdir()] == [tablet_id]
         checked = kudu.run("fs", "check", *place(root), check=True).stdout
         assert "orphaned blocks: 0" in checked and "missing blocks: 0" in checked

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from support.real_kudu import oracle
-from support.real_kudu.oracle import wait_for
+from support.waiting import wait_until
 
 from kudu_servers.tserver.server import TabletServer
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -43,7 +43,7 @@ class Table:
             print(done.stdout + done.stderr if done.returncode else "", end="")
             return None if done.returncode else done.stdout
 
-        return wait_for(f"kudu {line}", attempt)
+        return wait_until(attempt, f"kudu {line}")
 
     def load(self) -> None:
         self.cluster.loadgen(f"--table_name={self.name}", "--num_threads=1", "--num_rows_per_thread=500",
@@ -64,7 +64,7 @@ class Table:
     def flushed(self, server: oracle.Server) -> Any:
         """Its superblock, once that has a rowset."""
         path = server.root / "tablet-meta" / self.tablet
-        wait_for("a flush", lambda: path.exists() and bool(read_superblock(path).rowsets))
+        wait_until(lambda: path.exists() and bool(read_superblock(path).rowsets), "a flush")
         return read_superblock(path).message
 
     def checksum(self) -> int:
@@ -102,14 +102,14 @@ def test_the_real_tool_finds_nothing_amiss_whether_ours_leads_or_follows(table: 
     assert dumps[0] == dumps[1] and dumps[0].count("int32 b=7") == table.rows
     assert "All tablet replicas are running" in table.tool(f"remote_replica check {ours.address}")
     assert f"Table name: {table.name}" in table.tool(f"remote_replica list {ours.address}")
-    wait_for("statistics", lambda: f"live row count: {table.rows}" in table.tool(
-        f"table statistics {table.master} {table.name}"))
+    wait_until(lambda: f"live row count: {table.rows}" in table.tool(
+        f"table statistics {table.master} {table.name}"), "statistics")
     table.tool(f"tserver quiesce start {ours.address} -error_if_not_fully_quiesced")
     table.tool(f"tserver quiesce stop {ours.address}")
     table.tool(f"tserver set_flag {ours.address} flush_threshold_mb 77")
     assert re.search(r"flush_threshold_mb\s*\| 77", table.tool(f"tserver get_flags {ours.address}"))
     table.tool(f"table delete {table.master} {table.name}")
-    wait_for("the replica's deletion", lambda: not list(ours.root.glob(f"*/{table.tablet}")))
+    wait_until(lambda: not list(ours.root.glob(f"*/{table.tablet}")), "the replica's deletion")
 
 
 def test_replicas_are_evicted_and_copied_both_ways(table: Table) -> None:
@@ -124,7 +124,7 @@ def test_replicas_are_evicted_and_copied_both_ways(table: Table) -> None:
             before = target.log_text().count(copied)
             table.tool(line)
             if "remote_replica" in line:    # the master may add an evicted replica again before it is tombstoned
-                wait_for("a copy", lambda: target.log_text().count(copied) > before)  # noqa: B023
+                wait_until(lambda: target.log_text().count(copied) > before, "a copy")  # noqa: B023
             assert table.checksum() == expected
 
 
@@ -175,7 +175,7 @@ def test_a_replica_fails_alone_and_is_mended_from_its_peers(table: Table, caplog
     ours, other, disk = table.cluster.ours[0], Table(table.cluster, "bystander"), RecordingDisk()
 
     def told(what: str) -> None:
-        wait_for(what, lambda: re.search(f"{table.tablet}.* {what}", caplog.text))
+        wait_until(lambda: re.search(f"{table.tablet}.* {what}", caplog.text), what)
 
     def mended() -> None:
         told("finished tablet copy from")
@@ -189,8 +189,9 @@ def test_a_replica_fails_alone_and_is_mended_from_its_peers(table: Table, caplog
     ours.stop()
     damage_a_column(ours, table.flushed(ours))
     with in_this_process(ours, table.master, disk):
-        wait_for("a scan that meets the damage", lambda: table.cluster.binaries.run(
-            "remote_replica", "dump", str(ours.address), table.tablet) and "has failed" in caplog.text)
+        wait_until(lambda: table.cluster.binaries.run(
+            "remote_replica", "dump", str(ours.address), table.tablet) and "has failed" in caplog.text,
+                   "a scan that meets the damage")
         told("has failed: .*checksum")
         mended()
 

@@ -15,8 +15,8 @@ import pyarrow.parquet
 import pytest
 from support.commands import refusal, succeeds
 from support.models.table_histories import all_types, altered, contents, counted, hashed_ranges, ranges, rows_of, write
-from support.real_kudu.oracle import wait_for
 from support.servers.both_engines import ENGINES, new_cluster
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
@@ -188,7 +188,7 @@ def test_a_backup_that_is_unfinished_or_fails_is_not_seen(cluster, client, tmp_p
     table, killed = small_table(client), tmp_path / "killed"
 
     def look(rows):
-        wait_for("a part", lambda: files_in(tmp_path / "root") != [])
+        wait_until(lambda: files_in(tmp_path / "root") != [], "a part")
         shutil.copytree(tmp_path / "root", killed)
         assert "another backup of this table" in refusal("table", "backup", cluster.master_addresses, table.name,
                                                          str(tmp_path / "root"))

@@ -9,8 +9,7 @@ import threading
 
 import pytest
 from support.models.mirror import Mirror, kinds
-from support.real_kudu.oracle import wait_for
-from support.waiting import WAIT_S, in_loop
+from support.waiting import WAIT_S, in_loop, wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -306,4 +305,4 @@ def test_a_dropped_stream_releases_its_scanners(table, monkeypatch):
     monkeypatch.setattr(type(feed), "holds_scanners", property(lambda one: one._reading is not None))
     Mirror().apply_until(stream, Upserted)
     del stream
-    wait_for("the scans to be closed", lambda: feed._reading is None)
+    wait_until(lambda: feed._reading is None, "the scans to be closed")

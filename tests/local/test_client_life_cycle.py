@@ -17,7 +17,7 @@ from unittest import mock
 
 import pytest
 from support.interrupts import interrupted, line_count
-from support.real_kudu.oracle import wait_for
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -323,6 +323,6 @@ def test_an_expired_token_is_replaced_by_whichever_call_meets_it() -> None:
         table = create_table(clients[1], "t", {"id": "int64 key"})
         expired_at = time.time() + 3
         clients[0].close()
-        wait_for("the tokens to expire", lambda: time.time() > expired_at or None)
+        wait_until(lambda: time.time() > expired_at or None, "the tokens to expire")
         assert clients[0].list_tables() == ["t"]
         assert len(table.scan_token_builder().set_read_mode("snapshot").build()) == 1

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.real_kudu.oracle import wait_for
+from support.waiting import wait_until
 
 from kudu_servers.local import LocalCluster
 from kudu_storage.cli.main import main
@@ -99,7 +99,7 @@ def test_nothing_is_left_after_sigkill(victim: str, temporary: Path) -> None:
         os.kill(processes[-1], signal.SIGSTOP)
         os.kill(processes[0] if victim == "the keeper" else -process.pid, signal.SIGKILL)
         assert process.wait(60) != 0
-        wait_for("all to end", lambda: all(map(is_gone, processes)))
+        wait_until(lambda: all(map(is_gone, processes)), "all to end")
     assert not list(temporary.iterdir())
 
 
@@ -120,7 +120,7 @@ def test_forks_of_the_owner_neither_end_the_cluster_nor_keep_it(temporary: Path)
     with until_ready(sys.executable, "-c", program) as (process, said):
         processes = processes_in(said)
         process.kill()
-        wait_for("all to end", lambda: all(map(is_gone, processes)))
+        wait_until(lambda: all(map(is_gone, processes)), "all to end")
     assert not list(temporary.iterdir())
 
 

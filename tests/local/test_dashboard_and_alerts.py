@@ -13,7 +13,8 @@ from urllib.parse import urlencode, urlsplit
 import pytest
 from support.commands import succeeds
 from support.ports import reserve_port
-from support.real_kudu.oracle import cache_dir, wait_for
+from support.real_kudu.oracle import cache_dir
+from support.waiting import wait_until
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
@@ -131,16 +132,16 @@ def test_each_query_has_data_and_alerts_fire_when_a_server_is_killed(tmp_path):
         prometheus = Prometheus(cluster, tmp_path)
         try:
             try:
-                wait_for("data for each query", work_and_ask, 120)
+                wait_until(work_and_ask, "data for each query", 120)
             finally:
                 assert not unanswered
             watched = "KuduServerDown|KuduTabletServerDead|KuduTabletsUnderReplicated"
-            wait_for("no alert", lambda: not prometheus.firing(watched))
+            wait_until(lambda: not prometheus.firing(watched), "no alert")
             victim = cluster.tservers[0]
             address = urlsplit(victim.url).netloc
             cluster.kill(victim)
-            wait_for("the alerts", lambda: {alert["alertname"] for alert in prometheus.firing(watched)}
-                     == set(watched.split("|")))
+            wait_until(lambda: {alert["alertname"] for alert in prometheus.firing(watched)}
+                     == set(watched.split("|")), "the alerts")
             assert address in [alert["instance"] for alert in prometheus.firing("KuduServerDown")]
         finally:
             prometheus.process.kill()

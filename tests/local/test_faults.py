@@ -10,7 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.real_kudu.oracle import require_kudu, wait_for
+from support.real_kudu.oracle import require_kudu
+from support.waiting import wait_until
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.fixtures import table_maker
@@ -107,7 +108,7 @@ def test_the_relay_waits_for_a_server_that_does_not_read(cluster: LocalCluster, 
 def test_an_unasked_end_is_told_once_and_a_failed_start_with_its_reason(cluster: LocalCluster) -> None:
     server = cluster.tservers[0]
     os.kill(server.pid, signal.SIGKILL)
-    (crash,) = wait_for("the end", lambda: cluster.crashed() or None)
+    (crash,) = wait_until(lambda: cluster.crashed() or None, "the end")
     assert str(crash).startswith("tserver-1 has terminated by signal 9") and not cluster.crashed()
     with pytest.raises(ServerFailed, match=r"exit code 1\n.*log_segment_size_mb"):
         cluster.restart(server, flags={"log_segment_size_mb": "many"})

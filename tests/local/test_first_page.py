@@ -1,20 +1,20 @@
-"""The master's first page beside ksck and in a browser, and the routes that scripts read beside a real server's."""
+"""The first page over real tablet servers and in a browser, and the routes for scripts beside a real server's."""
 from __future__ import annotations
 
 import json
 import re
 import shutil
 import subprocess
-import time
 import urllib.request
 from functools import partial
 from types import SimpleNamespace
 
 import pytest
-from support.commands import run_ours
+from sim.cluster.scripted.test_first_page import add_tables, page_once_it_agrees_with_ksck
 from support.ports import reserve_port
-from support.real_kudu.oracle import MiniCluster, require_kudu, wait_for
+from support.real_kudu.oracle import MiniCluster, require_kudu
 from support.servers.web_pages import MARKUP, MARKUP_SHOWN, Document
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -25,12 +25,6 @@ from kudu_storage.protos import pb
 def get(server, path):
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(server.url + path, timeout=60) as response:
         return response.read().decode()
-
-
-def add_tables(cluster):
-    with cluster.connect() as client:
-        create_table(client, MARKUP, {"id": "int64 key"}, buckets=2, replicas=min(3, len(cluster.tservers)))
-        create_table(client, "single", {"id": "int64 key"}, replicas=1)
 
 
 @pytest.fixture(scope="module")
@@ -46,52 +40,13 @@ def cluster(shared):
     shared.restore()
 
 
-def page_once_it_agrees_with_ksck(cluster, state):
-    """Wait until the page has this state, and finds the same servers and tables unhealthy as ksck, in the same way."""
-    def agreed():
-        page = json.loads(get(cluster.masters[0], "?format=json"))
-        if page["health"]["state"] != state:
-            return None
-        done = run_ours("cluster", "ksck", cluster.master_addresses, "--ksck_format=json_compact")
-        report = json.loads(done.stdout)
-        found = {(one["address"], one["health"]) for one in report.get("tserver_summaries", ())} | {
-            (one["name"], one["health"]) for one in report.get("table_summaries", ())}
-        shown = {(row["name"], row["health"]) for row in page["trouble"]}
-        is_same = shown == {pair for pair in found if pair[1] != "HEALTHY"}
-        return page if is_same and (done.returncode == 0) == (state == "HEALTHY") else None
-
-    return wait_for(f"the first page to say {state} and agree with ksck", agreed)
-
-
-def test_the_first_page_agrees_with_ksck_while_servers_die_and_return(cluster):
-    master, holder = cluster.masters[0], cluster.leader("single")
-    first, second = (server for server in cluster.tservers if server is not holder)
-    assert page_once_it_agrees_with_ksck(cluster, "HEALTHY")["health"]["since_at"] is None
-
-    cluster.kill(first)
-    server, table = page_once_it_agrees_with_ksck(cluster, "DEGRADED")["trouble"]
-    assert (server["name"], table["name"], table["health"]) == (first.address, MARKUP, "UNDER_REPLICATED")
-    assert first.address in table["error"] and table["since_at"] == server["since_at"] <= time.time()
-    assert first.uuid in get(master, server["link"]) and "LOST" in get(master, table["link"])
-
-    cluster.kill(second)
-    page = page_once_it_agrees_with_ksck(cluster, "UNAVAILABLE")
-    since = {row["name"]: row["since_at"] for row in page["trouble"]}
-    # These are the last heartbeats, which may be in either order if both servers died within one interval.
-    earlier, later = sorted((since[first.address], since[second.address]))
-    assert page["health"]["since_at"] == since[MARKUP] == later > earlier
-
-    cluster.restart(first, second)
-    page_once_it_agrees_with_ksck(cluster, "HEALTHY")
-
-
 @pytest.mark.interop
 def test_the_first_page_agrees_with_ksck_on_real_tablet_servers_and_says_that_they_send_no_numbers(tmp_path):
     port = reserve_port()
     with MiniCluster(require_kudu(), tmp_path, 2, ours=1, our_master=True,
                      master_flags=[f"--webserver_port={port}"]) as mixed, kudu.Client(mixed.master_address) as client:
-        cluster = SimpleNamespace(masters=[SimpleNamespace(url=f"http://127.0.0.1:{port}/")],
-                                  master_addresses=mixed.master_address)
+        master = SimpleNamespace(page=partial(get, SimpleNamespace(url=f"http://127.0.0.1:{port}/")))
+        cluster = SimpleNamespace(masters=[master], master_addresses=mixed.master_address)
         create_table(client, "orders", {"id": "int64 key"}, buckets=2, replicas=3)
         assert page_once_it_agrees_with_ksck(cluster, "HEALTHY")["cluster"]["unmeasured_tablet_servers"] == 2
         mixed.tservers[0].kill()
@@ -105,7 +60,7 @@ def test_a_browser_draws_the_graphs_and_keeps_names_as_text(cluster, tmp_path):
     if browser is None:
         pytest.skip("chromium is not installed")
     cluster.kill(cluster.tservers[0])
-    wait_for("the table to be named", lambda: MARKUP_SHOWN in Document(get(cluster.masters[0], "")).texts or None)
+    wait_until(lambda: MARKUP_SHOWN in Document(get(cluster.masters[0], "")).texts or None, "the table to be named")
     done = subprocess.run(
         [browser, "--headless", "--no-sandbox", "--disable-gpu", "--disable-background-networking", "--no-proxy-server",
          "--disable-component-update", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
@@ -141,7 +96,7 @@ def test_routes_for_scripts_respond_as_those_of_real_servers_do(cluster, monkeyp
             dump = json.loads(get(one.masters[0], "dump-entities"))
             return dump if all("leader" in tablet for tablet in dump["tablets"]) else None
 
-        ours, theirs = (wait_for("leaders", partial(dump_with_leaders, one)) for one in (cluster, real))
+        ours, theirs = (wait_until(partial(dump_with_leaders, one), "leaders") for one in (cluster, real))
         assert shape(ours) == shape(theirs)
         for dump, one in ((ours, cluster), (theirs, real)):
             assert sorted(table["table_name"] for table in dump["tables"]) == [MARKUP, "single"]

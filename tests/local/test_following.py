@@ -13,8 +13,8 @@ from functools import partialmethod
 import pytest
 from support.commands import refusal
 from support.models.table_histories import all_types, altered, contents, counted, hashed_ranges, rows_of, write
-from support.real_kudu.oracle import wait_for
 from support.servers.both_engines import new_cluster
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
@@ -259,11 +259,11 @@ def test_a_run_outlasts_outages_of_both_clusters(clusters, clients):
                 cluster.pause(*cluster.servers)
                 if key:
                     write(table, "insert", {"id": 9})
-                wait_for("a failure", lambda: follower.trouble is not None or run.done())
+                wait_until(lambda: follower.trouble is not None or run.done(), "a failure")
                 cluster.resume(*cluster.servers)
                 write(table, "insert", {"id": key})
-                wait_for("the rows", lambda: run.done() or (
-                    follower.trouble is None and rows_of(target.table("outages")) == rows_of(table)))
+                wait_until(lambda: run.done() or (
+                    follower.trouble is None and rows_of(target.table("outages")) == rows_of(table)), "the rows")
                 assert not run.done(), run.exception()
         finally:
             follower.stop()

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 import pytest
 from support.commands import run_ours
-from support.real_kudu.oracle import wait_for
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -43,9 +43,10 @@ def lagging() -> Iterator[Lagging]:
         cut_off = cluster.leader(table)
         cluster.partition(cut_off, [server for server in cluster.tservers if server is not cut_off])
         insert(table, 2)
-        wait_for("the master to know the new leader", lambda: any(
+        wait_until(lambda: any(
             replica.is_leader() and replica.ts().uuid() != cut_off.uuid
-            for replica in table.scan_token_builder().build()[0].tablet().replicas()))
+            for replica in table.scan_token_builder().build()[0].tablet().replicas()),
+                   "the master to know the new leader")
         yield Lagging(cluster, table, cut_off.uuid, token.serialize(), checkpoint)
 
 
@@ -124,7 +125,7 @@ def test_the_last_replica_of_a_tablet_can_be_copied() -> None:
         survivor = next(server for server in source.tservers if server is not source.leader(table))
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Cluster, "by_distance", lambda _, all_: sorted(all_, key=lambda s: s.uuid != survivor.uuid))
-            wait_for("the follower to have the row", table.scanner().set_selection("closest").count)
+            wait_until(table.scanner().set_selection("closest").count, "the follower to have the row")
         source.kill(*(server for server in source.tservers if server is not survivor))
         copy = ("table", "copy", source.master_addresses, "t", target.master_addresses,
                 "--create_table_replication_factor=1")

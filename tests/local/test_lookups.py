@@ -11,10 +11,9 @@ from typing import Any
 
 import pyarrow
 import pytest
-from support.real_kudu.oracle import wait_for
 from support.servers.both_engines import ENGINES, new_cluster
 from support.tablet.scanned_table import every_type, key_of, record
-from support.waiting import in_loop, until
+from support.waiting import in_loop, until, wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -182,14 +181,14 @@ def test_ranges_that_another_client_adds_and_drops_are_followed(cluster: LocalCl
         alterer.drop_range_partition({"id": 0}, {"id": 10})
         alterer.add_range_partition({"id": 0}, {"id": 10})
         write(alterer.alter(), "insert", [(2, "second")])
-        wait_for("the new tablet", lambda: table.get_many([1, 2]) == [None, (2, "second")])
+        wait_until(lambda: table.get_many([1, 2]) == [None, (2, "second")], "the new tablet")
         alterer = other.new_table_alterer(other.table("ranges"))
         alterer.add_range_partition({"id": 10}, {"id": 20})
         write(alterer.alter(), "insert", [(15, "third")])
-        wait_for("the new range", lambda: table.get_many([2, 15]) == [(2, "second"), (15, "third")])
+        wait_until(lambda: table.get_many([2, 15]) == [(2, "second"), (15, "third")], "the new range")
         other.delete_table("ranges")
     with pytest.raises(kudu.KuduNotFound):
-        wait_for("the table to be gone", lambda: table.get_many([2, 15]) is None)
+        wait_until(lambda: table.get_many([2, 15]) is None, "the table to be gone")
 
 
 def test_an_open_table_keeps_its_columns(client: kudu.Client) -> None:

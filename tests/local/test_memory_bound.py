@@ -9,7 +9,7 @@ from urllib.request import urlopen
 
 import pyarrow as pa
 import pytest
-from support.real_kudu.oracle import wait_for
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -69,7 +69,7 @@ def test_a_server_takes_and_serves_more_rows_than_its_limit_within_it(cluster):
     # So small a limit leaves little room for one ordered scan, which is always admitted, and whose size depends on how
     # far the merges have got. Without the bound, the peak is 1.6 times the limit.
     assert peak_bytes(server) <= 1.15 * LIMIT
-    wait_for("parts that add up to the resident size", adds_up)
+    wait_until(adds_up, "parts that add up to the resident size")
 
 
 def test_a_scan_does_not_wait_for_a_scanner_that_only_its_own_end_would_free(cluster):

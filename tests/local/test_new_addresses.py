@@ -7,8 +7,8 @@ import sys
 
 import pytest
 from support.ports import reserve_address
-from support.real_kudu.oracle import wait_for
 from support.servers.steady_writer import SteadyWriter
+from support.waiting import wait_until
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
@@ -33,10 +33,10 @@ def shared():
 def cluster(shared):
     """Clients with cached locations write to both tables throughout the test, and no write may fail."""
     with SteadyWriter(shared, "replicated") as one, SteadyWriter(shared, "single") as other:
-        wait_for("the first writes", lambda: one.longest_write_s and other.longest_write_s)
+        wait_until(lambda: one.longest_write_s and other.longest_write_s, "the first writes")
         yield shared
         shared.restore()
-        wait_for("the stored configurations to have the new addresses", lambda: is_settled(shared))
+        wait_until(lambda: is_settled(shared), "the stored configurations to have the new addresses")
 
 
 def free_port():
@@ -61,7 +61,7 @@ def is_settled(cluster):
 def test_one_server_moves_while_the_leader_master_fails(cluster):
     cluster.kill_leader()
     move(cluster, {cluster.leader("replicated"): free_port()})
-    wait_for("the new address to be stored", lambda: is_settled(cluster))
+    wait_until(lambda: is_settled(cluster), "the new address to be stored")
 
 
 def test_all_servers_move_while_all_masters_are_down(cluster):
@@ -74,10 +74,10 @@ def test_two_servers_swap_their_addresses_and_keep_their_replicas(cluster):
     ports = one.port, other.port
     cluster.kill(other)
     move(cluster, {one: ports[1]})
-    wait_for("a leader to find the wrong server",
-             lambda: any("has moved to this address" in server.log() for server in cluster.tservers))
+    wait_until(lambda: any("has moved to this address" in server.log() for server in cluster.tservers),
+             "a leader to find the wrong server")
     move(cluster, {other: ports[0]})
-    wait_for("the new addresses to be stored", lambda: is_settled(cluster))
+    wait_until(lambda: is_settled(cluster), "the new addresses to be stored")
     assert not [master for master in cluster.masters if "evicting" in master.log()]
 
 

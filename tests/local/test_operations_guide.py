@@ -17,9 +17,9 @@ from pathlib import Path
 import pytest
 from support.commands import Ended, run_ours, succeeds
 from support.ports import reserve_address
-from support.real_kudu.oracle import wait_for
 from support.servers.both_engines import ENGINES, create_events, new_cluster, wait_for_ksck
 from support.servers.steady_writer import SteadyWriter
+from support.waiting import wait_until
 
 from kudu_servers.local.engines import find_engine
 
@@ -135,7 +135,7 @@ def test_the_unit_starts_servers_that_pass_the_health_checks_and_exit_as_the_pag
             command = shlex.split(localized(unit["Service"]["ExecStart"]).replace("%i", kind))
             servers.append(stack.enter_context(subprocess.Popen(command, stderr=subprocess.PIPE, text=True)))
             stack.callback(servers[-1].kill)
-        wait_for("the tablet server", lambda: tserver in run_ours("tserver", "list", master).stdout)
+        wait_until(lambda: tserver in run_ours("tserver", "list", master).stdout, "the tablet server")
         run_script(SCRIPTS["Health checks"], SERVER=tserver)
         assert subprocess.run(command, capture_output=True).returncode == 1       # its directory is locked
         for server in servers:

@@ -10,7 +10,7 @@ from typing import Any
 
 import pyarrow
 import pytest
-from support.real_kudu.oracle import wait_for
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -201,7 +201,7 @@ def test_a_background_session_writes_after_its_interval(empty: Store) -> None:
     session = empty.session("background")
     session.set_mutation_buffer_flush_interval(1)
     session.apply(empty.table.new_insert(ROWS[0]))
-    wait_for("the row", lambda: empty.rows() == ROWS[:1])
+    wait_until(lambda: empty.rows() == ROWS[:1], "the row")
     session.close()
 
 

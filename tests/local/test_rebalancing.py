@@ -10,8 +10,9 @@ from collections import Counter
 
 import pytest
 from support.commands import refusal, run_ours, succeeds
-from support.real_kudu.oracle import require_kudu, wait_for
+from support.real_kudu.oracle import require_kudu
 from support.servers.steady_writer import SteadyWriter
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -56,7 +57,7 @@ def maintenance(cluster, change, server):
 
 
 def wait_healthy(cluster):
-    wait_for("a healthy cluster", lambda: run_ours("cluster", "ksck", cluster.master_addresses).returncode == 0)
+    wait_until(lambda: run_ours("cluster", "ksck", cluster.master_addresses).returncode == 0, "a healthy cluster")
 
 
 def create_unevenly(cluster, *tables, spared=1):
@@ -195,9 +196,9 @@ def test_a_move_that_cannot_finish_is_given_up_and_does_not_keep_its_target_in_t
                 run_ours("tablet", "leader_step_down", masters, tablet, f"--new_leader_uuid={staying[0].uuid}")
             return counts(cluster, roles="L") == [3, 0, 0, 0]
 
-        wait_for("all leaders on one server", gather_leaders)
+        wait_until(gather_leaders, "all leaders on one server")
         cluster.set_flag(cluster.masters[0], "auto_leader_rebalancing_enabled", True)
-        wait_for("even leaders", lambda: counts(cluster, roles="L") == [1, 1, 1, 0])
+        wait_until(lambda: counts(cluster, roles="L") == [1, 1, 1, 0], "even leaders")
 
 
 def test_a_tablet_without_a_majority_prevents_a_decommission():
@@ -223,7 +224,7 @@ def test_a_second_rebalancer_is_refused_and_an_interrupted_one_can_be_run_again(
 
         set_eviction(False)
         with start("--max_moves_per_server=1") as first:
-            wait_for("the first move", lambda: counts(cluster)[-1] == 1)
+            wait_until(lambda: counts(cluster)[-1] == 1, "the first move")
             first.send_signal(signal.SIGINT)
             assert "run the command again" in first.communicate()[1] and first.returncode == 1
         assert "has not finished" in refusal(*rebalance, "--max_staleness_interval_sec=0")
@@ -269,12 +270,12 @@ def test_the_master_balances_replicas_and_leaders_once_the_cluster_is_healthy():
         cluster.kill(cluster.tservers[0])
         for name in ("auto_rebalancing_enabled", "auto_leader_rebalancing_enabled"):
             cluster.set_flag(master, name, True)
-        wait_for("a round that does not begin", lambda: "rebalancing is paused" in log.read_text())
+        wait_until(lambda: "rebalancing is paused" in log.read_text(), "a round that does not begin")
         assert counts(cluster) == [8, 8, 8, 0]
         with SteadyWriter(cluster, "events"):
             cluster.restart(cluster.tservers[0])
-            wait_for("even replicas and leaders",
-                     lambda: (counts(cluster), counts(cluster, roles="L")) == ([6] * 4, [2] * 4))
+            wait_until(lambda: (counts(cluster), counts(cluster, roles="L")) == ([6] * 4, [2] * 4),
+                     "even replicas and leaders")
         assert log.read_text().count("rebalancing moves the replica") == 6
 
 

@@ -12,8 +12,7 @@ from itertools import islice
 from typing import Any
 
 import pytest
-from support.real_kudu.oracle import wait_for
-from support.waiting import WAIT_S, in_loop, until
+from support.waiting import WAIT_S, in_loop, until, wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -189,12 +188,13 @@ def kept_alive(monkeypatch: pytest.MonkeyPatch) -> list[KeepAlive]:
 
 
 def wait_for_keep_alives_to_stop(client: kudu.Client) -> None:
-    wait_for("the keeper's thread to be stopped", lambda: keep_alive_thread_of(client)._stop is None)
+    wait_until(lambda: keep_alive_thread_of(client)._stop is None, "the keeper's thread to be stopped")
 
 
 def test_scanners_are_kept_alive_while_the_reader_pauses(scanner: kudu.Scanner, kept_alive: list[KeepAlive]) -> None:
     first = next(iter(scanner))
-    wait_for("two keep-alives for each tablet", lambda: sum(kept_alive.count(one) > 1 for one in set(kept_alive)) == 4)
+    wait_until(lambda: sum(kept_alive.count(one) > 1 for one in set(kept_alive)) == 4,
+               "two keep-alives for each tablet")
     assert sorted([first, *scanner]) == ROWS
     wait_for_keep_alives_to_stop(scanner.table.client)
 

@@ -3,8 +3,9 @@ from __future__ import annotations
 
 import pytest
 from support.commands import refusal, run_ours, succeeds
-from support.real_kudu.oracle import require_kudu, wait_for
+from support.real_kudu.oracle import require_kudu
 from support.servers.secured import SERVICE, running_realm
+from support.waiting import wait_until
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
@@ -25,7 +26,7 @@ def test_only_an_administrator_changes_a_secured_cluster(engine, tmp_path, monke
                 create_table(client, "t", {"id": "int64 key"}, buckets=2, replicas=1)
                 tablet = client.table("t").scan_token_builder().build()[0].tablet().id()
             succeeds("tserver", "state", "exit_maintenance", masters, empty.uuid)
-            wait_for("a healthy cluster", lambda: run_ours("cluster", "ksck", masters).returncode == 0)
+            wait_until(lambda: run_ours("cluster", "ksck", masters).returncode == 0, "a healthy cluster")
             rebalance = ("cluster", "rebalance", masters, "--move_single_replicas=enabled")
 
             realm.log_in(user="alice")
@@ -45,6 +46,6 @@ def test_only_an_administrator_changes_a_secured_cluster(engine, tmp_path, monke
             realm.log_in(user="admin")
             assert "(moved 1 replicas)" in succeeds(*rebalance)
             succeeds("tserver", "decommission", masters, full.uuid)
-            wait_for("a healthy cluster", lambda: run_ours("cluster", "doctor", masters).returncode == 0)
+            wait_until(lambda: run_ours("cluster", "doctor", masters).returncode == 0, "a healthy cluster")
             assert full.uuid not in succeeds("tserver", "list", masters)
             assert tablet in succeeds("remote_replica", "list", empty.address)

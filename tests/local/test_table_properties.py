@@ -7,7 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from support.commands import refusal, run_ours, succeeds
-from support.real_kudu.oracle import require_kudu, wait_for
+from support.real_kudu.oracle import require_kudu
+from support.waiting import wait_until
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
@@ -121,7 +122,7 @@ def test_replicas_follow_the_replication_factor(cluster):
             roles = [line.split()[0] for line in listed.splitlines() if line.startswith("    ")]
             return sorted(roles) == ["L"] * 2 + ["V"] * 2 * (factor - 1)
 
-        wait_for(f"{factor} replicas of each tablet", has_followed)
+        wait_until(has_followed, f"{factor} replicas of each tablet")
 
 
 def test_only_real_masters_take_write_limits(cluster):
@@ -151,7 +152,7 @@ def test_a_table_is_in_flight_until_its_tablets_have_leaders(cluster):
     with ThreadPoolExecutor(1) as pool:
         try:
             creating = pool.submit(create, cluster, "{slow}", 3)
-            wait_for("the table", lambda: "{slow}" in succeeds("table", "list_in_flight", cluster.master_addresses))
+            wait_until(lambda: "{slow}" in succeeds("table", "list_in_flight", cluster.master_addresses), "the table")
             assert " name:{slow}, num_tablets:2 num_tablets_in_flight:2 state:RUNNING\n" in listed("pretty")
             assert json.loads(listed("json")) == json.loads(listed("json_compact"))
         finally:

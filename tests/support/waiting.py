@@ -1,5 +1,6 @@
-"""How tests in an event loop wait: for the very condition that they go on to rely on, and never for a length of time.
+"""How tests wait: for the very condition that they go on to rely on, and never for a length of time.
 
+A thread polls with wait_until(). A task polls with until_answer(), or with until() if the condition is no coroutine.
 A deadline only ends a test that has failed, so it is far beyond what a loaded machine with slow syncs needs.
 """
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Any, TypeVar
 WAIT_S = 60.0
 TEST_S = 300.0
 POLL_S_MIN, POLL_S_MAX = 0.001, 0.02
+THREAD_POLL_S_MIN, THREAD_POLL_S_MAX = 0.02, 0.5
 _T = TypeVar("_T")
 
 
@@ -30,6 +32,20 @@ def in_loop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., Non
                     raise AssertionError(strays) from strays[0].get("exception")
 
     return run
+
+
+def wait_until(condition: Callable[[], _T | None], what: str = "", deadline_s: float = WAIT_S) -> _T:
+    """The first value of the condition that is neither None nor False. So 0 and an empty list end the wait too."""
+    began = time.monotonic()
+    while True:
+        asked = time.monotonic()
+        if (value := condition()) is not None and value is not False:
+            return value
+        now = time.monotonic()
+        if now - began >= deadline_s:
+            raise AssertionError(f"waited {deadline_s:g} s for {what or 'a condition'}")
+        # A condition that starts a program would otherwise take a CPU from the servers that it waits for.
+        time.sleep(min(max(THREAD_POLL_S_MIN, 2 * (now - asked), (now - began) / 10), THREAD_POLL_S_MAX))
 
 
 async def until_answer(ask: Callable[[], Awaitable[_T]], holds: Callable[[_T], object] = bool, what: str = "",

@@ -30,7 +30,13 @@ def probe(server: Server, function: Callable[..., _T], *arguments: Any) -> _T | 
 
 def get_page(server: Server, path: str, query: str = "") -> Any:
     """A web page as JSON, straight from the server's ASGI app. Returns None as probe() does, and for an HTTP error."""
-    return _call(server, _get_page, path, query)
+    text = get_text(server, path, f"format=json&{query}")
+    return text and json.loads(text)
+
+
+def get_text(server: Server, path: str, query: str = "") -> str | None:
+    """Like get_page(), but the page's text in the format that the query asks for."""
+    return _call(server, _get_text, path, query)
 
 
 def _call(server: Server, function: Callable[..., _T], *arguments: Any) -> _T | None:
@@ -50,7 +56,7 @@ def _running_server() -> Any:
     return server
 
 
-def _get_page(path: str, query: str) -> Any:
+def _get_text(path: str, query: str) -> str | None:
     async def send(message: dict[str, Any]) -> None:
         sent.update(message)
 
@@ -58,8 +64,8 @@ def _get_page(path: str, query: str) -> Any:
         return None
     sent: dict[str, Any] = {}
     asyncio.run(server.pages()({"type": "http", "method": "GET", "path": f"/{path}", "headers": [],
-                                "query_string": f"format=json&{query}".encode()}, None, send))
-    return json.loads(sent["body"]) if sent["status"] == 200 else None
+                                "query_string": query.encode()}, None, send))
+    return sent["body"].decode() if sent["status"] == 200 else None
 
 
 def _call_on_loop(function: Callable[..., _T], arguments: tuple[Any, ...]) -> _T | None:

@@ -20,10 +20,10 @@ from support.files.crash_disk import scratch_root
 import kudu_storage
 from sim.cluster.kernel.build import library
 from sim.cluster.line_coverage import Arcs, saved_arcs
-from sim.cluster.plan import Plan
+from sim.cluster.plan import Plan, Settings
 
 TESTS = Path(__file__).parents[2]
-REAL_TIMEOUT_S = 600
+REAL_TIMEOUT_S, SCRIPT_REAL_TIMEOUT_S = 600, 200
 _ADDR_NO_RANDOMIZE = 0x0040000
 
 
@@ -60,9 +60,11 @@ def worker_environment(product: Path | None = None) -> dict[str, str]:
 class Runner:
     """A worker process. All threads of its simulations share one CPU, since only one of them runs at a time."""
 
-    def __init__(self, cpu: int | None = None, product: Path | None = None, *, measures_coverage: bool = False) -> None:
+    def __init__(self, cpu: int | None = None, product: Path | None = None, *, measures_coverage: bool = False,
+                 runs_scripts: bool = False) -> None:
         """product: a directory whose top-level packages are run instead of the installed ones."""
-        command = [sys.executable, "-m", "sim.cluster.worker", *(["--coverage"] if measures_coverage else [])]
+        command = [sys.executable, "-m", "sim.cluster.worker", *["--coverage"] * measures_coverage,
+                   *["--scripts"] * runs_scripts]
         environment = worker_environment(product)
         self._cpu = cpu
         libc = ctypes.CDLL(None)
@@ -85,10 +87,19 @@ class Runner:
 
     def run(self, plan: Plan, keep: Path | None = None) -> Result:
         """keep: a new directory into which the hosts' files are moved afterwards."""
+        return self._run(plan, b"", keep)
+
+    def run_script(self, script: bytes, seed: int) -> Result:
+        """Run a pickled test (see script.py), whose failure is the violation. This needs `runs_scripts`."""
+        return self._run(Plan(seed, 0, Settings(), ()), script, None)
+
+    def _run(self, plan: Plan, script: bytes, keep: Path | None) -> Result:
         directory = Path(tempfile.mkdtemp(prefix="cluster-", dir=scratch_root()))
         try:
             (directory / "plan.json").write_text(plan.to_json())
-            has_ended = self._simulate(directory)
+            if script:
+                (directory / "script.pickle").write_bytes(script)
+            has_ended = self._simulate(directory, SCRIPT_REAL_TIMEOUT_S if script else REAL_TIMEOUT_S)
             timeline = (directory / "timeline").read_text(errors="replace").replace(f"{directory}/hosts", "")
             if not (directory / "result.json").exists():
                 violation = "the simulator crashed" if has_ended else "the simulation hangs or spins in real time"
@@ -100,7 +111,7 @@ class Runner:
                 shutil.move(directory, keep)
             shutil.rmtree(directory, ignore_errors=True)
 
-    def _simulate(self, directory: Path) -> bool:
+    def _simulate(self, directory: Path, timeout_s: float) -> bool:
         worker = self._worker
         os.sched_setaffinity(worker.pid, {ctypes.CDLL(None).sched_getcpu() if self._cpu is None else self._cpu})
         worker.stdin.write(os.fsencode(directory) + b"\n")
@@ -108,7 +119,7 @@ class Runner:
             raise RuntimeError("the simulation's worker has exited; its error is above")
         group = int(line)
         try:
-            has_ended = bool(select.select([worker.stdout], [], [], REAL_TIMEOUT_S)[0])
+            has_ended = bool(select.select([worker.stdout], [], [], timeout_s)[0])
             if not has_ended:
                 os.killpg(group, signal.SIGUSR1)        # each process writes its threads' stacks to the timeline
                 time.sleep(1)

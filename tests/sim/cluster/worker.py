@@ -2,7 +2,8 @@
 
 Each line of its input is a directory that holds `plan.json`. It prints the process group of the run, which writes
 `timeline` and `result.json` there, and prints another line when the run has ended. runner.py is the other side.
-With `--coverage`, each process of the run leaves the lines that it reached there too.
+With `--coverage`, each process of the run leaves the lines that it reached there too. With `--scripts`, the directory
+also holds `script.pickle`, a test function that runs in place of the plan's cluster and steps.
 """
 # ruff: noqa: E402
 from __future__ import annotations
@@ -16,7 +17,6 @@ import functools
 import gc
 import importlib
 import json
-import logging
 import os
 import pkgutil
 import random
@@ -42,7 +42,11 @@ from sim.cluster.kernel import kernel, nanoseconds
 from sim.cluster.plan import Plan
 from sim.cluster.processes import before_death
 from sim.cluster.run import Run
-from sim.cluster.world import now
+from sim.cluster.world import log_to_timeline, now
+
+_RUNS_SCRIPTS = "--scripts" in sys.argv
+if _RUNS_SCRIPTS:
+    from sim.cluster import script
 
 # An import in the middle of a run would take another course depending on which bytecode is cached.
 _PACKAGES = ("kudu_storage", "consensus", "kudu_servers")
@@ -88,6 +92,7 @@ def _simulate(directory: Path) -> NoReturn:
             os.dup2(file.fileno(), fd)
     if _tracer is not None:
         before_death.append(functools.partial(_save_coverage, directory))
+    test = script.Script(directory) if _RUNS_SCRIPTS else None
     imported = set(sys.modules)
     gc.freeze()
     gc.collect()        # resets the counts that decide when the next collection comes
@@ -99,8 +104,9 @@ def _simulate(directory: Path) -> NoReturn:
 
     def end(violation: str | None) -> NoReturn:
         ending.acquire()
-        result = {"violation": violation, "simulated_s": run.elapsed_s(), "skipped_s": now() - run.elapsed_s(),
-                  "digest": kernel.digest(), "switch_count": kernel.switch_count(), "counts": run.counts,
+        elapsed_s, counts = (now(), {}) if test else (run.elapsed_s(), run.counts)
+        result = {"violation": violation, "simulated_s": elapsed_s, "skipped_s": now() - elapsed_s,
+                  "digest": kernel.digest(), "switch_count": kernel.switch_count(), "counts": counts,
                   "late_imports": sorted(set(sys.modules) - imported), "cpu_s": kernel.cpu_ns() / 1e9}
         try:
             for server in run.cluster.servers if before_death else ():
@@ -111,8 +117,10 @@ def _simulate(directory: Path) -> NoReturn:
         finally:
             _die()
 
+    if test:
+        test.execute(end)
     run = Run(plan, directory, end)
-    logging.basicConfig(level=logging.INFO, format="%(levelname).1s %(module)s] %(message)s")      # of the clients
+    log_to_timeline()
     run.execute()
 
 
@@ -122,6 +130,8 @@ def main() -> None:
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
     _import_everything()
     stand_ins.install()
+    if _RUNS_SCRIPTS:
+        script.preload()
     for line in sys.stdin:
         if (pid := os.fork()) == 0:
             try:

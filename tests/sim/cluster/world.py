@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import ipaddress
 import itertools
+import logging
 import os
 import random
 import shutil
@@ -27,6 +28,11 @@ def now() -> float:
 def note(text: str) -> None:
     """Add a line to the timeline."""
     os.write(2, f"* {text}\n".encode())
+
+
+def log_to_timeline() -> None:
+    """Add the log of this process's clients to the timeline. Call it once the launcher has been forked."""
+    logging.basicConfig(level=logging.INFO, format="%(levelname).1s %(module)s] %(message)s")
 
 
 class Disk:

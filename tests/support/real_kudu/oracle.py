@@ -23,7 +23,6 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -32,7 +31,7 @@ from typing import Any, TypeVar
 
 from support.ports import reserve_address
 from support.real_kudu.fork_server import ForkServer
-from support.waiting import Seldom
+from support.waiting import Seldom, wait_until
 
 VERSION = "1.18.1"
 PROGRAMS = ("kudu", "kudu-master", "kudu-tserver")
@@ -61,8 +60,6 @@ SHORT_KEYS = (SHORT_KEY, "--ipki_ca_key_size=1024", "--tsk_num_rsa_bits=1024")
 JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")  # for short programs: less work for the compiler
 READY_SECONDS = 60.0  # a loaded two-core machine starts a server in two to five
 STOP_SECONDS = 20.0
-POLL_SECONDS = 0.02
-POLL_SECONDS_MAX = 0.5
 ELECTIONS_MAX = 3  # that may disturb one checksum scan: on a loaded machine a healthy tablet changes its leader, too
 HOW_TO_GET = "run .ci/fetch-kudu, or set KUDU_BIN_DIR to a folder that holds an executable bin/kudu"
 
@@ -176,17 +173,8 @@ def require_kudu() -> KuduBinaries:
 
 
 def wait_for(what: str, condition: Callable[[], _Value | None], deadline_s: float = READY_SECONDS) -> _Value:
-    """Poll until the condition gives something other than None or False."""
-    end = time.monotonic() + deadline_s
-    while True:
-        began = time.monotonic()
-        value = condition()
-        if value is not None and value is not False:
-            return value
-        if time.monotonic() >= end:
-            raise OracleError(f"waited {deadline_s:g} s for {what}")
-        # A condition that starts a program would otherwise take a processor from the servers that it waits for.
-        time.sleep(min(max(POLL_SECONDS, 2 * (time.monotonic() - began)), POLL_SECONDS_MAX))
+    """wait_until() with the description first, as the benchmarks call it."""
+    return wait_until(condition, what, deadline_s)
 
 
 class Server:
@@ -237,7 +225,7 @@ class Server:
         return self.folder / f"{self.name}.info.json"
 
     def wait_ready(self, deadline_s: float = READY_SECONDS) -> None:
-        info = wait_for(f"{self.name} to report its address", self._read_info, deadline_s)
+        info = wait_until(self._read_info, f"{self.name} to report its address", deadline_s)
         address = info["bound_rpc_addresses"][0]
         self.address = f"127.0.0.1:{address['port']}"
         self.uuid = info["node_instance"]["permanent_uuid"]
@@ -366,7 +354,7 @@ class MiniCluster:
         for server in idle:
             server.wait_ready()
         wanted = {server.uuid for server in self.tservers}
-        wait_for("the tablet servers to register", lambda: wanted <= self._live_uuids())
+        wait_until(lambda: wanted <= self._live_uuids(), "the tablet servers to register")
 
     def _live_uuids(self) -> set[str]:
         for server in self.servers:
@@ -422,7 +410,7 @@ class MiniCluster:
                                   f"-new_leader_uuid={successor.uuid}")
             return leads()
 
-        wait_for("the successor to lead", is_done)
+        wait_until(is_done, "the successor to lead")
 
     def checksums(self, timeout_s: float = 600.0, *, at: int | None = None) -> dict[str, int]:
         """Tablet id -> checksum over all rows, by `ksck --checksum_scan`. Replicas that differ are an OracleError.
@@ -436,7 +424,7 @@ class MiniCluster:
 
 
 def wait_healthy(binaries: KuduBinaries, masters: str, deadline_s: float = READY_SECONDS) -> None:
-    wait_for("a healthy cluster", lambda: binaries.run("cluster", "ksck", masters).returncode == 0, deadline_s)
+    wait_until(lambda: binaries.run("cluster", "ksck", masters).returncode == 0, "a healthy cluster", deadline_s)
 
 
 def checksums(binaries: KuduBinaries, masters: str, timeout_s: float = 600.0, at: int | None = None) -> dict[str, int]:
@@ -551,7 +539,7 @@ class ReplicaServer:
             self.server.raise_if_ended()
             log = parse_bootstrap_log(self.server.log_text(), tablet_id)
             return log if log.ended else None
-        return wait_for(f"the bootstrap of tablet {tablet_id}", ended, deadline_s)
+        return wait_until(ended, f"the bootstrap of tablet {tablet_id}", deadline_s)
 
     def list_replicas(self) -> str:
         assert self.server.address is not None
@@ -565,7 +553,7 @@ class ReplicaServer:
         def rows() -> list[str] | None:
             done = self.binaries.run("remote_replica", "dump", address, tablet_id)
             return done.stdout.splitlines() if done.returncode == 0 else None
-        return wait_for(f"a scan of tablet {tablet_id}", rows)
+        return wait_until(rows, f"a scan of tablet {tablet_id}")
 
 
 @contextlib.contextmanager

@@ -3,7 +3,8 @@ from __future__ import annotations
 
 import pytest
 from support.commands import run_ours
-from support.real_kudu.oracle import REAL_FLAGS, require_kudu, wait_for
+from support.real_kudu.oracle import REAL_FLAGS, require_kudu
+from support.waiting import wait_until
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
@@ -32,7 +33,7 @@ def wait_for_ksck(cluster: LocalCluster, *flags: str) -> str:
         return last.returncode == 0
 
     try:
-        wait_for("a healthy cluster", is_healthy)
+        wait_until(is_healthy, "a healthy cluster")
     except AssertionError as error:
         error.add_note(str(last and last.stdout + last.stderr))
         raise

@@ -1,0 +1,71 @@
+"""The client's writes, scans and change streams while a leader is lost."""
+from __future__ import annotations
+
+import pytest
+from support.models.mirror import Mirror
+from support.servers.both_engines import create_events, wait_for_ksck, write_events
+from support.servers.steady_writer import SteadyWriter
+from support.waiting import wait_until
+
+from kudu_servers.local.tables import create_table
+from kudu_storage.changes import Checkpoint
+from sim.cluster.local_cluster import SimulatedCluster
+
+
+def keys_of(table):
+    return sorted(key for key, in table.scanner().set_read_mode("snapshot").read_all_tuples())
+
+
+@pytest.mark.parametrize("fault", ["kill", "stop", "pause", "partition"])
+def test_each_insert_is_applied_once_while_the_leader_is_lost(cluster, client, fault):
+    table = create_table(client, "events", {"id": "int64 key"}, replicas=3)
+    leader = cluster.leader(table)
+    with SteadyWriter(cluster, "events", pause_s=0.2):
+        wait_until(lambda: table.count() > 0, "the first rows")
+        getattr(cluster, fault)(leader)
+        assert cluster.leader(table) is not leader
+        with cluster.connect() as other:
+            count = other.table("events").count()
+            wait_until(lambda: other.table("events").count() > count + 20, "rows from the new leader")
+    cluster.restore()
+    wait_for_ksck(cluster, "--checksum_scan")
+
+
+@pytest.mark.parametrize("cluster", [SimulatedCluster(1, masters=3)], ids=["three masters"])
+def test_a_client_follows_the_leader_master(cluster, client):
+    create_events(cluster, replicas=1)
+    cluster.kill_leader()
+    create_table(client, "later", {"id": "int64 key"})
+    assert sorted(client.list_tables()) == ["events", "later"]
+    assert keys_of(client.table("events")) == list(range(100))
+
+
+@pytest.mark.parametrize("cluster", [SimulatedCluster(tserver_flags={"scanner_batch_size_rows": 10})], ids=["batches"])
+def test_a_fault_tolerant_scan_resumes_on_another_replica_at_its_snapshot(cluster, client):
+    table = create_table(client, "events", {"id": "int64 key"}, replicas=3)
+    write_events(cluster, range(200))
+    rows = iter(table.scanner().set_fault_tolerant().set_selection("leader").set_batch_size_bytes(80))
+    first = next(rows)
+    write_events(cluster, range(200, 210))
+    cluster.kill_leader(table)
+    cluster.restart(cluster.kill_leader(table), wait=False)
+    assert [first, *rows] == [(key,) for key in range(200)]
+
+
+def test_a_change_stream_misses_nothing_while_the_leader_is_lost(cluster, client):
+    create_events(cluster)
+    table, mirror = client.table("events"), Mirror()
+    with table.changes() as stream:
+        mirror.apply_until(stream, Checkpoint)
+        assert mirror.rows() == [(key,) for key in range(100)]
+        write_events(cluster, range(100, 110))
+        cluster.kill_leader(table)
+        session = client.new_session(timeout_ms=60_000)
+        for key in range(10):
+            session.apply(table.new_delete({"id": key}))
+        session.flush()
+        while mirror.rows() != [(key,) for key in range(10, 110)]:
+            mirror.apply_until(stream, Checkpoint)
+    write_events(cluster, range(110, 120))
+    mirror.catch_up(table)
+    assert mirror.rows() == [(key,) for key in range(10, 120)]
