@@ -1,4 +1,4 @@
-"""The scripted runbooks on real Kudu, and those that start other programs on our servers too."""
+"""The scripted runbooks on real Kudu, and a few also on real processes of ours."""
 from __future__ import annotations
 
 import pytest
@@ -9,7 +9,6 @@ from sim.cluster.scripted.test_runbooks import (  # noqa: F401
     test_a_data_directory_is_added_and_removed,
     test_a_file_system_layout_is_rebuilt,
     test_a_server_recovers_from_full_disks,
-    test_a_server_survives_a_failed_disk_and_uses_its_replacement,
     test_a_tablet_server_is_decommissioned_step_by_step,
     test_ksck_checks_a_cluster_that_is_given_by_name,
     test_physical_backups_restore_one_server_or_all,
@@ -40,6 +39,11 @@ def cluster(shared):
 def test_masters_are_added_replaced_moved_and_removed():
     with new_cluster("real", 1) as cluster:
         scripted.test_masters_are_added_replaced_moved_and_removed(cluster)
+
+
+@pytest.mark.parametrize("shared", ENGINES[::-1], indirect=True)
+def test_a_server_survives_a_failed_disk_and_uses_its_replacement(cluster, tmp_path):
+    scripted.test_a_server_survives_a_failed_disk_and_uses_its_replacement(cluster, tmp_path)
 
 
 @pytest.mark.parametrize("shared", ENGINES[::-1], indirect=True)
