@@ -8,6 +8,7 @@ import os
 import platform
 import random
 import socket
+from collections.abc import Callable
 
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
@@ -28,6 +29,13 @@ def _rsa_key(p: int, q: int) -> rsa.RSAPrivateKey:
     return numbers.private_key(unsafe_skip_rsa_key_validation=True)
 
 
+def _statvfs(path: str | int | os.PathLike[str], of_disk: Callable[..., os.statvfs_result] = os.statvfs
+             ) -> os.statvfs_result:
+    """The kernel reports a disk's space for any path on it. A server relies on an error once its directory is gone."""
+    os.stat(path)
+    return of_disk(path)
+
+
 def install() -> None:
     # The simulation is pinned to one CPU, and the sizes of thread pools must not depend on the machine.
     os.sched_getaffinity = lambda _: _CPUS
@@ -36,6 +44,7 @@ def install() -> None:
     memory.default_budget_bytes = memory.machine_bytes = lambda: 1 << 30
     lifecycle.ProcessMemory = lambda: None
     served_scan.RESIDENT_BYTES_MAX = 0      # what the kernel has cached
+    os.statvfs = _statvfs
     platform.node = socket.gethostname
     # Each command looks its entry point up, which reads a file of every package that is installed.
     commands = importlib.metadata.entry_points(group=ENTRY_POINTS)
