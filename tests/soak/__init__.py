@@ -1,1 +1,1 @@
-"""A group of real processes under faults, for as long as one likes."""
+"""Real processes under faults, for as long as one likes. See "On real processes" in docs/internals/simulation.md."""
