@@ -233,7 +233,6 @@ def test_a_data_directory_is_added_and_removed(cluster, tmp_path):
     wait_for_equal_replicas(cluster)
 
 
-@pytest.mark.xfail(run=False, reason="is_shortage() loops forever on a DiskError that is its own cause")
 def test_a_server_survives_a_failed_disk_and_uses_its_replacement(cluster, tmp_path):
     server, disk = cluster.tservers[1], tmp_path / "disk"
     change_directories(cluster, server, disk, flags=EAGER_FLUSHES)
