@@ -53,7 +53,7 @@ def pytest_cmdline_main(config: pytest.Config) -> Any:
             os.environ["LD_PRELOAD"] = former
         else:
             del os.environ["LD_PRELOAD"]
-        wanted, option.numprocesses = getattr(option, "numprocesses", None), 0      # -n counts forks, not xdist's workers
+        wanted, option.numprocesses = getattr(option, "numprocesses", None), 0      # -n counts forks here.
         count = max(wanted, 1) if isinstance(wanted, int) else len(os.sched_getaffinity(0))
         config.pluginmanager.register(_Runner(1 if option.capture == "no" else count))
     return (yield)
@@ -104,11 +104,16 @@ def _is_simulated(item: pytest.Item) -> bool:
 
 
 def _batches(session: pytest.Session) -> deque[list[pytest.Item]]:
-    """The tests of each fork, longest file first."""
+    """The tests of each fork, longest first."""
     batches, seconds = defaultdict(list), durations.recorded(session.config)
     for item in session.items:
-        batches[durations.file_of(item.nodeid), _is_simulated(item)].append(item)
-    return deque(batches[key] for key in sorted(batches, key=lambda key: -seconds[key[0]]))
+        place = item.path.parent if item.get_closest_marker("shared_fork") else item.path
+        batches[place, _is_simulated(item)].append(item)
+
+    def seconds_of(items: list[pytest.Item]) -> int:
+        return sum(seconds[file] for file in {durations.file_of(item.nodeid) for item in items})
+
+    return deque(sorted(batches.values(), key=seconds_of, reverse=True))
 
 
 class _Fork:
@@ -169,7 +174,7 @@ class _Fork:
         item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
 
 
-# -- in a fork -----------------------------------------------------------------------------------------------------------
+# -- in a fork ---------------------------------------------------------------------------------------------------------
 class _Recorder:
     """Keeps the reports and warnings of the current test. Its durations are real, not simulated."""
 

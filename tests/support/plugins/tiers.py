@@ -21,16 +21,20 @@ MARKERS = {
     "real_time": "full tier only: depends on real timers, servers or sockets",
     "slow": "full tier only: a search, or a test that needs more than a few seconds of CPU time",
     "simulated": "first tier only: depends on timers that a stall of a real machine would fire",
+    "shared_fork": "first tier: the files of its directory run in one fork, because they share an expensive fixture",
 }
-# All tests in these directories have the marker real_time.
-REAL_TIME_DIRECTORIES = ("cluster", "cluster_soak", "differential", "interop", "local", "soak")
+# The markers that all tests in a directory have. Scripted tests start their own simulations, from one worker.
+DIRECTORY_MARKERS = {
+    "differential": "real_time", "interop": "real_time", "local": "real_time", "soak": "real_time",
+    "sim/cluster/scripted": "real_kernel simulated shared_fork",
+}
 _PROCESS_EVENTS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.posix_spawn", "os.system"}
 _LEFT_OUT_COUNT = pytest.StashKey[int]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--full", action="store_true", help="run the full tier: all tests, on the real kernel")
-    parser.addoption("--no-skips", action="store_true", help="fail tests that skip, unless tests/skips.txt has the reason")
+    parser.addoption("--no-skips", action="store_true", help="fail a skip whose reason is not in tests/skips.txt")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -39,8 +43,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    if item.path.is_relative_to(TESTS) and item.path.relative_to(TESTS).parts[0] in REAL_TIME_DIRECTORIES:
-        item.add_marker("real_time")
+    for directory, names in DIRECTORY_MARKERS.items():
+        if item.nodeid.startswith(f"tests/{directory}/"):
+            for name in names.split():
+                item.add_marker(name)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -59,7 +65,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
         terminalreporter.write_line(f"{count} deselected tests run only {how} --full")
 
 
-# -- what a test of the first tier may not do ---------------------------------------------------------------------------
+# -- what a test of the first tier may not do --------------------------------------------------------------------------
 class Guard:
     """A plugin for one process of the first tier. It fails a test that needs another marker than it has."""
 
@@ -103,7 +109,7 @@ class Guard:
             self._violations.clear()
 
 
-# -- skips ---------------------------------------------------------------------------------------------------------------
+# -- skips -------------------------------------------------------------------------------------------------------------
 def _expected_skips() -> Iterator[str]:
     return (line for line in (TESTS / "skips.txt").read_text().splitlines() if line and not line.startswith("#"))
 
