@@ -39,6 +39,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.wal.options import check_log_options
 from kudu_storage.wal.reader import open_segment
 from kudu_storage.wal.retention import RetentionPolicy
 from kudu_storage.wal.tools.verify import verify
@@ -51,13 +52,6 @@ def payloads(log: Log, start: int | None = None) -> list[bytes]:
 def run(script: str, *arguments: object, **options: Any) -> subprocess.CompletedProcess[str]:
     return subprocess.run([sys.executable, "-c", script, *map(str, arguments)], check=True, text=True,
                           capture_output=True, timeout=120, **options)
-
-
-def until(condition: Any, deadline_s: float = 30.0) -> None:
-    end = time.monotonic() + deadline_s
-    while not condition():
-        assert time.monotonic() < end
-        os.sched_yield()
 
 
 @contextlib.contextmanager
@@ -73,8 +67,11 @@ def hanging_disk(log: Log, disk: RecordingDisk) -> Iterator[None]:
 
 
 # -- opening -----------------------------------------------------------------------------------------------------------
-@pytest.mark.parametrize("size", ["16KiB", "16 KiB", "16k", 16384, "0.5MiB", "1g", 1 << 30, "16384"])
-def test_segment_sizes_are_bytes_or_text(size: int | str, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("size", "size_bytes"), [
+    ("16KiB", 16384), ("16 KiB", 16384), ("16k", 16384), (16384, 16384), ("0.5MiB", 1 << 19), ("1g", 1 << 30),
+    (1 << 30, 1 << 30), ("16384", 16384)])
+def test_segment_sizes_are_bytes_or_text(size: int | str, size_bytes: int, tmp_path: Path) -> None:
+    assert check_log_options(segment_size=size).segment_bytes == size_bytes
     Log.open(tmp_path, create=True, segment_size=size).close()
 
 
