@@ -9,7 +9,7 @@ from typing import get_args
 import pytest
 from click.testing import CliRunner
 from support.files.containers import CMETA, METADATA, REPLAY, SUPERBLOCK, metadata_files
-from support.fixtures import fixtures_root
+from support.fixtures import fixtures_root, needs_recordings
 
 from kudu_storage.cli.pbc import pbc
 from kudu_storage.errors import BadChecksum, ForeignFile, KuduStorageError, NewerVersion, Truncated
@@ -57,7 +57,7 @@ def test_dump_is_the_real_tools_byte_for_byte(dump: Path) -> None:
     assert dumped(source_of(dump), format_of(dump)) == dump.read_bytes()
 
 
-@pytest.mark.skipif(not STORED, reason="no stored tablets of real servers (KUDU_STORAGE_SHARED)")
+@needs_recordings
 def test_all_stored_dumps_are_the_real_tools_byte_for_byte() -> None:
     different = []
     for dump in STORED:

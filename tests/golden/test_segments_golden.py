@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.fixtures import fixtures_root
+from support.fixtures import fixtures_root, recorded
 from support.wal.segments import COUNTS, GOLDEN, golden
 
 from kudu_storage._native.wal.entry import EntryTally
@@ -61,11 +61,7 @@ def replicas(truth: Path) -> Iterator[tuple[Path, dict[str, Any]]]:
                     yield folder, known
 
 
-needs_stored_replicas = pytest.mark.skipif(not truths(), reason="no stored replicas: set KUDU_STORAGE_SHARED")
-
-
-@needs_stored_replicas
-@pytest.mark.parametrize("truth", truths(), ids=lambda path: path.parents[1].name)
+@pytest.mark.parametrize("truth", recorded(truths()), ids=lambda path: path.parents[1].name)
 def test_every_stored_replica_has_the_known_segments_and_operations(truth: Path) -> None:
     checked = 0
     for folder, known in replicas(truth):
@@ -94,8 +90,7 @@ def test_every_stored_replica_has_the_known_segments_and_operations(truth: Path)
     assert checked
 
 
-@needs_stored_replicas
-@pytest.mark.parametrize("truth", truths(), ids=lambda path: path.parents[1].name)
+@pytest.mark.parametrize("truth", recorded(truths()), ids=lambda path: path.parents[1].name)
 def test_no_problem_is_found_in_an_undamaged_log(truth: Path) -> None:
     for folder, _ in replicas(truth):
         report = verify(folder)
@@ -112,8 +107,7 @@ def damaged_copies() -> list[dict[str, Any]]:
     return copies
 
 
-@needs_stored_replicas
-@pytest.mark.parametrize("copy", damaged_copies(), ids=lambda copy: copy["name"])
+@pytest.mark.parametrize("copy", recorded(damaged_copies()), ids=lambda copy: copy["name"])
 def test_damaged_segments_give_as_many_entries_as_the_real_tool_and_its_verdict(copy: dict[str, Any]) -> None:
     root = fixtures_root()
     assert root is not None

@@ -11,14 +11,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.fixtures import fixtures_root
+from support.fixtures import fixtures_root, recorded
 
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.wal.tools.dump import dump_segment
 
 ROOT = fixtures_root()
 FIXTURES = ROOT / "kudu-fixtures" if ROOT is not None else None
-pytestmark = pytest.mark.skipif(FIXTURES is None, reason="no stored tablets of real servers (KUDU_STORAGE_SHARED)")
 
 
 def stored_dumps() -> list[Path]:
@@ -30,7 +29,7 @@ def name_of(path: Path) -> str:
     return f"{case.split('_')[0]}-{server}-{tablet[:6]}-{file.split('.txt')[0]}"
 
 
-@pytest.mark.parametrize("stored", stored_dumps(), ids=name_of)
+@pytest.mark.parametrize("stored", recorded(stored_dumps()), ids=name_of)
 def test_dump_is_the_real_tools_byte_for_byte(stored: Path) -> None:
     case, _, _, server, tablet, file = stored.parts[-6:]
     segment, mode = file.split(".")[:2]
@@ -47,7 +46,7 @@ def damages() -> list[tuple[str, str, dict[str, Any]]]:
     return [(d["name"], file, verdict) for d in stored for file, verdict in d["tool"].items() if "/wal-" in file]
 
 
-@pytest.mark.parametrize(("name", "file", "verdict"), damages(), ids=[d[0] for d in damages()])
+@pytest.mark.parametrize(("name", "file", "verdict"), recorded([pytest.param(*d, id=d[0]) for d in damages()], 3))
 def test_a_damaged_segment_prints_the_same_entries_and_fails_when_the_real_tool_fails(
         name: str, file: str, verdict: dict[str, Any]) -> None:
     assert FIXTURES is not None

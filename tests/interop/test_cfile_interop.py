@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from support.files import cfiles
 from support.files.blocks import column
+from support.fixtures import NO_RECORDINGS, fixtures_root
 from support.real_kudu import oracle
 
 from kudu_storage._native.base.disk import Disk
@@ -163,7 +164,7 @@ def test_stopped_servers_files_are_printed_as_the_real_tool_prints_them(kudu: or
                                                                         tmp_path: Path) -> None:
     servers = cfiles.stopped_servers()
     if servers is None:
-        pytest.skip("no archives of stopped servers beside this checkout, or no zstd")
+        pytest.skip(NO_RECORDINGS if fixtures_root() is None else "needs the program zstd")
     root = shutil.copytree(servers / "leader-pending-kill9", tmp_path / "copy")
     found = 0
     for block in cfiles.stored_blocks(root / "data"):

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.fixtures import fixtures_root
+from support.fixtures import NO_RECORDINGS, fixtures_root, recorded
 
 from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.columns.row_checksum import checksum
@@ -51,7 +51,7 @@ def told() -> dict[str, dict[int, int]]:
     return found
 
 
-TABLETS = sorted(told()) or [pytest.param("", marks=pytest.mark.skip(reason="no stored directories"))]
+TABLETS = recorded(sorted(told()))
 
 
 @pytest.fixture(scope="module")
@@ -59,7 +59,7 @@ def unpacked(tmp_path_factory: pytest.TempPathFactory) -> Path:
     shared = fixtures_root()
     archive = shared / "kudu-fixtures-disk" / f"{CASE}.tar.zst" if shared else None
     if archive is None or not archive.exists():
-        pytest.skip("no stored directories of real servers")
+        pytest.skip(NO_RECORDINGS)
     root = tmp_path_factory.mktemp(CASE)
     done = subprocess.run(["tar", "--zstd", "-xf", archive, "-C", root], capture_output=True, text=True)
     if done.returncode:

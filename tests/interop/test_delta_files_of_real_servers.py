@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.fixtures import fixtures_root
+from support.fixtures import NO_RECORDINGS, fixtures_root, recorded
 
 from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.columns.block import ColumnBlock
@@ -68,7 +68,7 @@ def stored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StoredServer]:
     shared = fixtures_root()
     archive = shared / "kudu-fixtures-disk" / f"{CASE}.tar.zst" if shared else None
     if archive is None or not archive.exists():
-        pytest.skip("no stored directories of real servers")
+        pytest.skip(NO_RECORDINGS)
     root = tmp_path_factory.mktemp(CASE)
     unpacked = subprocess.run(["tar", "--zstd", "-xf", archive, "-C", root], capture_output=True, text=True)
     if unpacked.returncode:
@@ -113,8 +113,7 @@ def parts_of(schema: Schema, rows: list[tuple[Any, ...]]) -> Iterator[tuple[int,
         yield first, ColumnBlock.from_tuples(schema, rows[first:first + BATCH_ROWS])
 
 
-@pytest.mark.parametrize(("tablet_id", "at", "expected"), snapshots_of(fixtures_root()) or
-                         [pytest.param("", 0, 0, marks=pytest.mark.skip(reason="no stored directories"))])
+@pytest.mark.parametrize(("tablet_id", "at", "expected"), recorded(snapshots_of(fixtures_root()), 3))
 def test_older_snapshots_have_the_checksums_that_ksck_reported(stored: StoredServer, tablet_id: str, at: int,
                                                                expected: int) -> None:
     superblock = stored.superblock(tablet_id)

@@ -1,4 +1,4 @@
-"""Replicas with flushed stores, logs collected behind them and schemas changed over them, beside the repository."""
+"""Replicas with flushed stores, logs collected behind them and schemas changed over them, from the recordings."""
 from __future__ import annotations
 
 import json
@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from support.files import truth
-from support.fixtures import fixtures_root
+from support.fixtures import NO_RECORDINGS, fixtures_root
 
 from kudu_storage.replay.log_replay import replay
 
@@ -17,7 +17,7 @@ def cases() -> list[Any]:
     root = fixtures_root()
     manifest = root / "kudu-fixtures" / "manifest.json" if root is not None else None
     if manifest is None or not manifest.exists():
-        return [pytest.param({}, manifest, marks=pytest.mark.skip(reason="no stored replicas"))]
+        return [pytest.param({}, manifest, marks=pytest.mark.skip(reason=NO_RECORDINGS))]
     return [pytest.param(case, manifest.parent, id=case["case"])
             for case in json.loads(manifest.read_text(encoding="utf-8"))["cases"] if case.get("data_dirs_kept")]
 

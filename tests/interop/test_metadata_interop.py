@@ -11,7 +11,7 @@ from typing import Any, get_args
 import pytest
 from click.testing import CliRunner, Result
 from support.files.containers import CMETA, SUPERBLOCK, container, old_container, one_file, split
-from support.fixtures import fixtures_root
+from support.fixtures import NO_RECORDINGS, fixtures_root
 from support.real_kudu import oracle
 
 from kudu_storage.cli.local_replica import local_replica
@@ -154,7 +154,7 @@ def stopped(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     """The unpacked directories of a stopped server, and the flags that name them."""
     archive = None if STOPPED is None else STOPPED / f"{request.param}.tar.zst"
     if archive is None or not archive.exists():
-        pytest.skip("no directories of stopped servers (KUDU_STORAGE_SHARED)")
+        pytest.skip(NO_RECORDINGS)
     folder = tmp_path_factory.mktemp(str(request.param))
     command = ["tar", "--zstd", "-xf", str(archive), "-C", str(folder)]
     unpacked = subprocess.run(command, capture_output=True, check=False)

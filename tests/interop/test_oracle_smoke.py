@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.fixtures import fixtures_root
+from support.fixtures import NO_RECORDINGS, fixtures_root
 from support.real_kudu import oracle
 
 CASE = "s10_concurrent_writers"
@@ -18,7 +18,7 @@ def replica() -> Path:
     """One stored replica, `wals/` and its neighbours."""
     root = fixtures_root()
     if root is None or not (root / "kudu-fixtures" / CASE / "t1").is_dir():
-        pytest.skip(f"needs the stored Kudu replicas (kudu-fixtures/{CASE}); set KUDU_STORAGE_SHARED to their folder")
+        pytest.skip(NO_RECORDINGS)
     return root / "kudu-fixtures" / CASE / "t1"
 
 

@@ -53,7 +53,7 @@ def golden_servers() -> list[StoppedServer]:
 
 
 def shared_servers() -> list[StoppedServer]:
-    """Those beside it that are not in it; none where there is no such folder, or no zstd."""
+    """Those of the recordings that are not in the repository; none without the recordings or without zstd."""
     root = fixtures_root()
     if root is None or shutil.which("zstd") is None:
         return []

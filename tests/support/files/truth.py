@@ -44,7 +44,7 @@ def golden_replicas() -> Iterator[Replica]:
 
 
 def stored_replicas() -> Iterator[Replica]:
-    """Those beside the repository that are not in it; none where there is no such folder."""
+    """Those of the recordings that are not in the repository; none without the recordings."""
     root = fixtures_root()
     if root is None or not (root / "kudu-fixtures" / "manifest.json").exists():
         return

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from support.files import cfiles
+from support.fixtures import NO_RECORDINGS, fixtures_root
 
 from kudu_storage._native.cfile.block_sink import BlockSink
 from kudu_storage._native.cfile.cursor import ColumnCursor
@@ -24,7 +25,7 @@ SERVERS = ["file-bm-clean", "leader-pending-kill9", "many-rowsets-kill9"]
 def data_root(request: pytest.FixtureRequest) -> Path:
     servers = cfiles.stopped_servers()
     if servers is None:
-        pytest.skip("no archives of stopped servers beside this checkout, or no zstd")
+        pytest.skip(NO_RECORDINGS if fixtures_root() is None else "needs the program zstd")
     return servers / request.param / "data"
 
 

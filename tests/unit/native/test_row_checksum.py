@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, one_column, rows_of, truth_tables
-from support.fixtures import fixtures_root
+from support.fixtures import NO_RECORDINGS, fixtures_root
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.columns.block import ColumnBlock
@@ -52,7 +52,7 @@ def test_an_empty_block_adds_nothing() -> None:
 def test_checksums_of_stored_tables_are_those_that_ksck_reported() -> None:
     root = fixtures_root()
     if root is None:
-        pytest.skip("no stored tablets: set KUDU_STORAGE_SHARED")
+        pytest.skip(NO_RECORDINGS)
     tables = [table for table in truth_tables(root) if table.checksum is not None]
     assert tables
     assert {t.name: checksum(t.block()) for t in tables} == {t.name: t.checksum for t in tables}

@@ -19,7 +19,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, as_single, one_column, rows_of, truth_tables
-from support.fixtures import fixtures_root
+from support.fixtures import NO_RECORDINGS, fixtures_root
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.text import csv, csv_header, csv_pieces, jsonl, jsonl_pieces
@@ -315,7 +315,7 @@ def test_the_one_float_that_a_64_bit_parse_would_round_twice_has_a_digit_more() 
 def test_rows_of_stored_tables_equal_their_truth_files() -> None:
     root = fixtures_root()
     if root is None:
-        pytest.skip("no stored tablets: set KUDU_STORAGE_SHARED")
+        pytest.skip(NO_RECORDINGS)
     tables = truth_tables(root)
     assert tables
     for table in tables:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.fixtures import fixtures_root
+from support.fixtures import fixtures_root, needs_recordings, recorded
 from support.wal import wal_format as spec
 from support.wal.random_log import random_log
 from support.wal.reference_replay import Replayed, replay
@@ -68,15 +68,13 @@ REPLICAS = manifest()
 WHOLE = [r for r in REPLICAS if r["log_starts_at_index"] == 1 and not r["case"].startswith(("s15", "s16"))
          and r["segments"]]
 PARTIAL = [r for r in REPLICAS if r["case"].startswith(("s15", "s16"))]
-needs_fixtures = pytest.mark.skipif(ROOT is None, reason="no stored tablets of real servers (KUDU_STORAGE_SHARED)")
 
 
 def _name(replica: dict[str, Any]) -> str:
     return f"{replica['case'].split('_')[0]}-{replica['server']}-{replica['tablet'][:6]}"
 
 
-@needs_fixtures
-@pytest.mark.parametrize("replica", WHOLE, ids=_name)
+@pytest.mark.parametrize("replica", recorded(WHOLE), ids=_name)
 def test_counts_are_those_of_the_real_log(replica: dict[str, Any]) -> None:
     replayed = replay(*read_log(_fixtures() / replica["wal_dir"]))
     assert dict(replayed.ops_by_type) == replica["ops_by_type"]
@@ -86,8 +84,7 @@ def test_counts_are_those_of_the_real_log(replica: dict[str, Any]) -> None:
     assert [str(opid) for opid in replayed.pending] == [_opid_text(o) for o in replica["uncommitted_at_tail"]]
 
 
-@needs_fixtures
-@pytest.mark.parametrize("replica", WHOLE, ids=_name)
+@pytest.mark.parametrize("replica", recorded(WHOLE), ids=_name)
 def test_rows_of_every_whole_log_are_those_of_the_real_scan(replica: dict[str, Any]) -> None:
     # A table's rows are those of all its tablets; the replicas of one server together hold them.
     same_table = [r for r in WHOLE if (r["case"], r["server"]) == (replica["case"], replica["server"])
@@ -101,8 +98,7 @@ def test_rows_of_every_whole_log_are_those_of_the_real_scan(replica: dict[str, A
     assert sorted(rows) == sorted(truth_rows(_fixtures() / replica["rows_file"], replayed.schema))
 
 
-@needs_fixtures
-@pytest.mark.parametrize("replica", PARTIAL, ids=_name)
+@pytest.mark.parametrize("replica", recorded(PARTIAL), ids=_name)
 def test_a_log_that_is_not_whole_shows_only_right_rows(replica: dict[str, Any]) -> None:
     replayed = replay(*read_log(_fixtures() / replica["wal_dir"]), include_pending=True)
     rows = json_rows(replayed)
@@ -113,7 +109,7 @@ def test_a_log_that_is_not_whole_shows_only_right_rows(replica: dict[str, Any]) 
     assert (sorted(rows) == sorted(truth)) or not replayed.whole
 
 
-@needs_fixtures
+@needs_recordings
 def test_a_snapshot_at_the_end_of_time_is_the_last_state_and_one_at_its_start_is_empty() -> None:
     replica = next(r for r in WHOLE if r["case"].startswith("s10"))
     entries, schema = read_log(_fixtures() / replica["wal_dir"])
@@ -124,7 +120,7 @@ def test_a_snapshot_at_the_end_of_time_is_the_last_state_and_one_at_its_start_is
     assert len(replayed.rows) == 170
 
 
-@needs_fixtures
+@needs_recordings
 def test_a_commit_without_its_replicate_is_refused() -> None:
     entries, schema = read_log(_fixtures() / WHOLE[0]["wal_dir"])
     last = next(e for e in reversed(entries) if e.type == 2)
@@ -132,7 +128,7 @@ def test_a_commit_without_its_replicate_is_refused() -> None:
         replay([*entries, last], schema)
 
 
-@needs_fixtures
+@needs_recordings
 def test_an_operation_that_is_missing_is_noticed() -> None:
     entries, schema = read_log(_fixtures() / WHOLE[0]["wal_dir"])
     gone = [e for e in entries if (e.replicate.id.index if e.type == 1 else e.commit.commited_op_id.index) != 9]
@@ -140,7 +136,7 @@ def test_an_operation_that_is_missing_is_noticed() -> None:
         replay(gone, schema)
 
 
-@needs_fixtures
+@needs_recordings
 def test_an_insert_that_the_log_says_happened_twice_is_a_contradiction() -> None:
     replica = next(r for r in WHOLE if r["case"].startswith("s10"))
     entries, schema = read_log(_fixtures() / replica["wal_dir"])

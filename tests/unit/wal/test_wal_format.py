@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.fixtures import fixtures_root
+from support.fixtures import fixtures_root, needs_recordings, recorded
 from support.wal import wal_format as spec
 from support.wal.random_log import random_log
 from support.wal.wal_format import Codec, Ending
@@ -15,7 +15,6 @@ from kudu_storage.errors import BadFormat, ForeignFile, LimitExceeded, NewerVers
 from kudu_storage.protos import message_class
 
 ROOT = fixtures_root()
-needs_fixtures = pytest.mark.skipif(ROOT is None, reason="no stored tablets of real servers (KUDU_STORAGE_SHARED)")
 
 
 def header(**fields: Any) -> Any:
@@ -131,7 +130,7 @@ def test_random_logs_read_as_they_were_made(seed: int) -> None:
     assert read == log.entries
 
 
-@needs_fixtures
+@needs_recordings
 def test_segments_of_the_real_server_come_out_byte_for_byte_when_written_again() -> None:
     """But for LZ4, whose compressor may choose other matches."""
     again = 0
@@ -157,8 +156,7 @@ def damages() -> list[tuple[str, str, dict[str, Any]]]:
     return [(d["name"], file, verdict) for d in stored for file, verdict in d["tool"].items() if "/wal-" in file]
 
 
-@needs_fixtures
-@pytest.mark.parametrize(("name", "file", "verdict"), damages(), ids=[d[0] for d in damages()])
+@pytest.mark.parametrize(("name", "file", "verdict"), recorded([pytest.param(*d, id=d[0]) for d in damages()], 3))
 def test_damaged_segments_end_where_the_real_tool_ends(name: str, file: str, verdict: dict[str, Any]) -> None:
     data = (_fixtures() / "damaged" / name / file).read_bytes()
     try:
