@@ -1,0 +1,97 @@
+"""The previous release's public-API tests and documentation samples pass on this build (README.md)."""
+from __future__ import annotations
+
+import io
+import os
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+from typing import NamedTuple
+from xml.etree import ElementTree
+
+import pytest
+from released.public_tests import PACKAGES, reduce_to_public_tests
+
+import kudu_storage
+
+pytestmark = pytest.mark.real_time
+
+PREVIOUS_RELEASE = "d5244c03"       # 0.3.0
+# Test id -> reason. The only valid reason is that the test expects a wrong result, which has been corrected since.
+NO_LONGER_APPLY: dict[str, str] = {}
+
+HERE = Path(__file__).resolve().parent
+BUILD = Path(kudu_storage.__file__).resolve().parents[1]
+
+
+class Group(NamedTuple):
+    pattern: str            # A file belongs to the first group that matches it.
+    cases_min: int          # A fault in the selection must not leave a group nearly empty.
+    markers: str = "not interop"
+
+
+GROUPS = {
+    "samples": Group("tests/unit/docs/test_*.py", 1),
+    "embedded": Group("tests/unit/embedded/test_*.py", 1),
+    "unit": Group("tests/unit/**/test_*.py", 1),
+    "local": Group("tests/local/test_*.py", 1),
+    "client": Group("tests/interop/test_client*.py", 1, "interop"),
+}
+GUARD = f'''
+import importlib
+import importlib.machinery
+from pathlib import Path
+
+import pytest
+
+
+@pytest.fixture(scope="session", autouse=True)
+def product_is_the_build_under_test(pytestconfig):
+    for name in {(*PACKAGES, "pytest_kudu_storage")!r}:
+        assert importlib.machinery.PathFinder.find_spec(name, [str(pytestconfig.rootpath)]) is None
+        assert Path(importlib.import_module(name).__file__).resolve().is_relative_to({str(BUILD)!r})
+'''
+
+
+class Release(NamedTuple):
+    tree: Path
+    files: dict[str, list[Path]]        # by group
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory: pytest.TempPathFactory) -> Release:
+    try:
+        archive = subprocess.run(["git", "archive", PREVIOUS_RELEASE], cwd=HERE.parents[1], capture_output=True,
+                                 check=True).stdout
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        pytest.skip(f"needs git and the git history with the previous release, commit {PREVIOUS_RELEASE}")
+    tree = tmp_path_factory.mktemp("release")
+    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+        files.extractall(tree, filter="data")
+    left = set(reduce_to_public_tests(tree, [group.pattern for group in GROUPS.values()], HERE.glob("*/api.json")))
+    (tree / "tests/build_guard.py").write_text(GUARD)
+    by_group = {}
+    for name, group in GROUPS.items():
+        by_group[name] = sorted(left.intersection(tree.glob(group.pattern)))
+        left.difference_update(by_group[name])
+    return Release(tree, by_group)
+
+
+@pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.interop] if group.markers == "interop" else [])
+                                  for name, group in GROUPS.items()])
+def test_public_tests_of_the_previous_release_pass(name: str, release: Release,
+                                                   tmp_path_factory: pytest.TempPathFactory) -> None:
+    assert release.files[name], "no test was selected"
+    directory = tmp_path_factory.mktemp(name)
+    environment = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-n0", "-q", "--tb=short", "-p", "build_guard", "-m", GROUPS[name].markers,
+         f"--basetemp={directory / 't'}", f"--junitxml={directory / 'results.xml'}",
+         *(f"--deselect={test}" for test in NO_LONGER_APPLY), *release.files[name]],
+        cwd=release.tree, env=environment, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+    results = ElementTree.parse(directory / "results.xml")
+    if reasons := {skipped.attrib["message"] for skipped in results.iter("skipped")}:
+        pytest.skip("; ".join(sorted(reasons)))
+    assert len(list(results.iter("testcase"))) >= GROUPS[name].cases_min, done.stdout
