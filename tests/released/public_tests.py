@@ -7,6 +7,7 @@ A top-level statement of a test module, a conftest.py or a support module is pri
 3. It uses a name or a fixture that a private statement defines.
 
 Private statements are blanked, and so are tests that do not use the product at all. All other lines keep their numbers.
+To keep the run short, statements of test modules that draw random histories or stop servers are treated as private too.
 """
 from __future__ import annotations
 
@@ -66,6 +67,7 @@ LIBRARY_NAMES = (bytes, dict, list, set, str, BaseException, Future, Path, Threa
 USE_IN_TEXT = re.compile(rf"{'|'.join(PACKAGES)}|docs/\w+\.md")        # a command, a program or a page's samples
 DOTTED_NAME = re.compile(rf"(?<![\w./-])(?:{'|'.join(PACKAGES)})(?:\.\w+)+")
 FROM_IMPORT = re.compile(rf"\bfrom ((?:{'|'.join(PACKAGES)})[\w.]*) import (\w+(?:, \w+)*)")
+COSTLY = re.compile(r"random\.Random|cluster\.(kill|kill_leader|partition|pause|restart|stop)")
 DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 
 
@@ -238,6 +240,8 @@ class Suite:
                 origins = [one.imported for one in module.definitions.get(head, []) if one.imported]
                 for origin in origins:
                     self._use(statement, f"{origin}.{rest}")
+                if module.path.name.startswith("test_") and COSTLY.fullmatch(attribute):
+                    statement.private_names.add(attribute)
                 name = rest.rpartition(".")[2]
                 if name in self._interface.private_attributes and name not in own_members \
                         and all(origin.partition(".")[0] in PACKAGES for origin in origins):

@@ -35,7 +35,8 @@ GROUPS = {
     "samples": Group("tests/unit/docs/test_*.py", 1),
     "embedded": Group("tests/unit/embedded/test_*.py", 1),
     "unit": Group("tests/unit/**/test_*.py", 1),
-    "local": Group("tests/local/test_*.py", 1),
+    "local-a-to-l": Group("tests/local/test_[a-l]*.py", 1),
+    "local-m-to-z": Group("tests/local/test_*.py", 1),
     "client": Group("tests/interop/test_client*.py", 1, "interop"),
 }
 GUARD = f'''
