@@ -66,8 +66,10 @@ LIBRARY_NAMES = (bytes, dict, list, set, str, BaseException, Future, Path, Threa
                  threading.Semaphore, threading.Thread)
 USE_IN_TEXT = re.compile(rf"{'|'.join(PACKAGES)}|docs/\w+\.md")        # a command, a program or a page's samples
 DOTTED_NAME = re.compile(rf"(?<![\w./-])(?:{'|'.join(PACKAGES)})(?:\.\w+)+")
-FROM_IMPORT = re.compile(rf"\bfrom ((?:{'|'.join(PACKAGES)})[\w.]*) import (\w+(?:, \w+)*)")
-COSTLY = re.compile(r"random\.Random|cluster\.(kill|kill_leader|partition|pause|restart|stop)")
+FROM_IMPORT = re.compile(r"\bfrom (\w[\w.]*) import (\w+(?:, \w+)*)")
+STOPS_SERVERS = re.compile(r".*\.(kill|kill_leader|pause|restart|SIGSTOP)|cluster\.(partition|stop)")
+# For each directory of tests, the attributes by which they stop servers or draw random histories.
+COSTLY = {"interop": STOPS_SERVERS, "local": STOPS_SERVERS, "unit": re.compile(r"random\.Random")}
 DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 
 
@@ -220,6 +222,7 @@ class Suite:
             return
         conftests = [self._module(path) for parent in module.path.parents if parent.is_relative_to(self._tests)
                      if (path := parent / "conftest.py").exists()]
+        costly = COSTLY.get(module.path.relative_to(self._tests).parts[0])
         if statement.is_test:
             statement.uses += [one for other in (module, *conftests) for one in other.statements
                                if one.applies_to_all_tests]
@@ -234,13 +237,14 @@ class Suite:
             elif isinstance(node, ast.Constant) and isinstance(node.value, str):
                 for dotted in names_in_text(node.value):
                     self._use(statement, dotted)
+                    statement.uses += module.definitions.get(dotted.removeprefix(f"{module.path.stem}."), [])
                 statement.uses_product |= bool(USE_IN_TEXT.search(node.value))
             if attribute := attribute_of(node):
                 head, _, rest = attribute.partition(".")
                 origins = [one.imported for one in module.definitions.get(head, []) if one.imported]
                 for origin in origins:
                     self._use(statement, f"{origin}.{rest}")
-                if module.path.name.startswith("test_") and COSTLY.fullmatch(attribute):
+                if costly and costly.fullmatch(attribute):
                     statement.private_names.add(attribute)
                 name = rest.rpartition(".")[2]
                 if name in self._interface.private_attributes and name not in own_members \

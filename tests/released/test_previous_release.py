@@ -32,12 +32,12 @@ class Group(NamedTuple):
 
 
 GROUPS = {
-    "samples": Group("tests/unit/docs/test_*.py", 1),
-    "embedded": Group("tests/unit/embedded/test_*.py", 1),
-    "unit": Group("tests/unit/**/test_*.py", 1),
-    "local-a-to-l": Group("tests/local/test_[a-l]*.py", 1),
-    "local-m-to-z": Group("tests/local/test_*.py", 1),
-    "client": Group("tests/interop/test_client*.py", 1, "interop"),
+    "samples": Group("tests/unit/docs/test_*.py", 14),
+    "embedded": Group("tests/unit/embedded/test_*.py", 300),
+    "unit": Group("tests/unit/**/test_*.py", 100),
+    "local-a-to-l": Group("tests/local/test_[a-l]*.py", 40),
+    "local-m-to-z": Group("tests/local/test_*.py", 50),
+    "client": Group("tests/interop/test_client*.py", 15, "interop"),
 }
 GUARD = f'''
 import importlib
@@ -93,6 +93,6 @@ def test_public_tests_of_the_previous_release_pass(name: str, release: Release,
         cwd=release.tree, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
     results = ElementTree.parse(directory / "results.xml")
-    if reasons := {skipped.attrib["message"] for skipped in results.iter("skipped")}:
-        pytest.skip("; ".join(sorted(reasons)))
     assert len(list(results.iter("testcase"))) >= GROUPS[name].cases_min, done.stdout
+    if reasons := {skipped.attrib["message"] for skipped in results.iter("skipped")}:
+        pytest.skip(f"no test failed, but some were skipped: {'; '.join(sorted(reasons))}")
