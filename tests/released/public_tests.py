@@ -4,7 +4,7 @@ A top-level statement of a test module, a conftest.py or a support module is pri
 
 1. It uses a name of the product that no api.json records. A program in a string counts too.
 2. It uses an attribute that a class of the product has, but that is neither recorded nor named in the documentation.
-3. It uses a name or a fixture that a private statement defines.
+3. It uses a name or a fixture that a private statement defines, or it reads the source of its own module.
 
 Private statements are blanked, and so are tests that do not use the product at all. All other lines keep their numbers.
 To keep the run short, statements of test modules that draw random histories or stop servers are treated as private too.
@@ -246,6 +246,8 @@ class Suite:
                     self._use(statement, f"{origin}.{rest}")
                 if costly and costly.fullmatch(attribute):
                     statement.private_names.add(attribute)
+                if attribute == ".read_text" and ast.unparse(node) == "Path(__file__).read_text":
+                    statement.private_names.add("__file__")
                 name = rest.rpartition(".")[2]
                 if name in self._interface.private_attributes and name not in own_members \
                         and all(origin.partition(".")[0] in PACKAGES for origin in origins):
