@@ -13,12 +13,12 @@ import decimal
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.unicode cimport PyUnicode_DecodeUTF8
-from libc.stdint cimport int8_t, int16_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy, memset
 
 from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
 from kudu_storage._native.base.buffer_pool cimport pool_give, pool_grow, pool_take, pool_take_zeroed
+from kudu_storage._native.columns.integer_cells cimport integer_cell
 
 from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, Unsupported
 
@@ -151,22 +151,8 @@ cdef inline bint is_null(const ColumnBuffers* column, int64_t row) noexcept nogi
 cdef object integer_at(const ColumnBuffers* column, int64_t row):
     """The little-endian two's complement number of a fixed cell."""
     cdef const uint8_t* cell = column.values + row * column.width
-    cdef int8_t tiny
-    cdef int16_t small
-    cdef int32_t normal
-    cdef int64_t big
-    if column.width == 8:
-        memcpy(&big, cell, 8)
-        return big
-    if column.width == 4:
-        memcpy(&normal, cell, 4)
-        return normal
-    if column.width == 2:
-        memcpy(&small, cell, 2)
-        return small
-    if column.width == 1:
-        memcpy(&tiny, cell, 1)
-        return tiny
+    if column.width in (1, 2, 4, 8):
+        return integer_cell(column, row)
     return int.from_bytes(PyBytes_FromStringAndSize(<const char*> cell, column.width), "little", signed=True)
 
 

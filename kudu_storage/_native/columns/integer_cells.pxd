@@ -1,4 +1,4 @@
-"""Reads a fixed-width cell of one to eight bytes as a C integer, for code that prints rows without the GIL."""
+"""Reads a fixed-width cell of one to eight bytes as a C integer. It does not need the GIL."""
 from libc.stdint cimport int8_t, int16_t, int32_t, int64_t, uint8_t
 from libc.string cimport memcpy
 

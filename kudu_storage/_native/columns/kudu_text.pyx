@@ -13,21 +13,13 @@ from libc.string cimport memcpy
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free, buffer_room
 from kudu_storage._native.columns.block cimport BlockBuffers, ColumnBlock, ColumnBuffers
 from kudu_storage._native.columns.integer_cells cimport integer_cell
+from kudu_storage._native.columns.text_forms cimport (
+    FORM_BOOL, FORM_BYTES, FORM_DATE, FORM_DECIMAL, FORM_DOUBLE, FORM_FLOAT, FORM_INTEGER, FORM_TEXT, FORM_TIME, Form,
+)
 from kudu_storage._native.encoding.numbers cimport NUMBER_TEXT_BYTES_MAX, write_decimal, write_int64
 
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.errors import InvalidArgument
-
-cdef enum Form:
-    FORM_INTEGER
-    FORM_BOOL
-    FORM_FLOAT
-    FORM_DOUBLE
-    FORM_DECIMAL
-    FORM_DATE
-    FORM_TIME
-    FORM_TEXT
-    FORM_BYTES
 
 cdef enum:
     # Of the years 1 to 9999, in days since 1970.

@@ -13,23 +13,15 @@ from libc.string cimport memcpy, memset
 
 from kudu_storage._native.columns.block cimport BlockBuffers, ColumnBlock, ColumnBuffers
 from kudu_storage._native.columns.integer_cells cimport integer_cell
+from kudu_storage._native.columns.text_forms cimport (
+    FORM_BOOL, FORM_BYTES, FORM_DATE, FORM_DECIMAL, FORM_DOUBLE, FORM_FLOAT, FORM_INTEGER, FORM_TEXT, FORM_TIME, Form,
+)
 from kudu_storage._native.encoding.numbers cimport (
     NUMBER_TEXT_BYTES_MAX, write_decimal, write_double, write_float, write_int64,
 )
 from kudu_storage._native.encoding.utf8 cimport utf8_step
 
 from kudu_storage.errors import BadFormat, InvalidArgument
-
-cdef enum Form:
-    FORM_INTEGER
-    FORM_BOOL
-    FORM_FLOAT
-    FORM_DOUBLE
-    FORM_DECIMAL
-    FORM_DATE
-    FORM_TIME
-    FORM_TEXT
-    FORM_BYTES
 
 cdef enum:
     OUT_BYTES_FIRST = 65536
