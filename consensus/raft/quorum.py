@@ -1,10 +1,9 @@
 """Majority arithmetic. Pure."""
 from __future__ import annotations
 
+from kudu_storage.common.majority import majority_size
 
-def majority_size(voter_count: int) -> int:
-    """Return the smallest majority of `voter_count` voters."""
-    return voter_count // 2 + 1
+__all__ = ["majority_size", "majority_value"]
 
 
 def majority_value(values: list[int]) -> int:

@@ -19,6 +19,7 @@ from kudu_servers.base.flags import text_of
 from kudu_servers.local.engines import GivenFlags, arguments_of, find_engine
 from kudu_servers.local.layout import LocalServer, plan_servers, server_names
 from kudu_servers.local.supervisor.handle import Supervisor
+from kudu_storage.common.majority import is_majority
 from kudu_storage.errors import InvalidArgument, ServerFailed, Timeout, WrongType
 from kudu_storage.process import own_process
 
@@ -319,7 +320,7 @@ class LocalCluster:
     async def _ready(self, probe: Probe, started: list[LocalServer]) -> None:
         await probe.listening(started)
         masters = _responsive(self.masters)
-        if 2 * len(masters) > len(self.masters) and not self._sides:
+        if is_majority(len(masters), len(self.masters)) and not self._sides:
             await probe.joined(masters, _responsive(self.tservers))
         for server in started:
             if server.kind == "tserver":

@@ -16,6 +16,7 @@ from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.shared_loop import SharedLoop
+from kudu_storage.common.majority import majority_size
 from kudu_storage.errors import ClusterError, KuduNotAuthorized, Timeout
 from kudu_storage.protos import enum_name
 
@@ -86,7 +87,7 @@ class Probe:
                 if len({sides[one.name] for one in (server, leader) if one.name in sides}) < 2:
                     followers[state.current_term, leader.uuid] += 1
                 if leader is server:
-                    needed[state.current_term, leader.uuid] = len(voters) // 2 + 1
+                    needed[state.current_term, leader.uuid] = majority_size(len(voters))
         for reign, majority in needed.items():
             if followers[reign] >= majority:
                 return by_uuid[reign[1]]

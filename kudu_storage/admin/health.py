@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX
+from kudu_storage.common.majority import is_majority
 from kudu_storage.protos import pb
 
 TIME_SOURCE, UNUSUAL = "time_source", "unusual"     # categories of flags
@@ -174,7 +175,8 @@ class TabletReport:
     @property
     def has_majority(self) -> bool:
         """Whether a majority of the voters is running."""
-        return 2 * sum(one.is_voter and one.is_running for one in self.replicas) > len(self.master_members.voters)
+        running_count = sum(one.is_voter and one.is_running for one in self.replicas)
+        return is_majority(running_count, len(self.master_members.voters))
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.servers import MASTER
+from kudu_storage.common.majority import is_majority
 from kudu_storage.errors import ClusterError
 from kudu_storage.protos import pb
 
@@ -73,7 +74,7 @@ class MasterGroup:
 
     async def _require_majority(self, voters: Sequence[Member], removed: Address) -> None:
         troubles = await self._troubles(voters)
-        if 2 * (len(voters) - len(troubles)) <= len(voters):
+        if not is_majority(len(voters) - len(troubles), len(voters)):
             raise statuses.cluster_error(
                 statuses.ILLEGAL_STATE, f"without master {removed}, only {len(voters) - len(troubles)} of "
                 f"{len(voters)} masters would be running, which is not a majority: {'; '.join(troubles)}",

@@ -19,6 +19,7 @@ from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage.common.arguments import path
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.limits import BLOCK_CACHE_BYTES
+from kudu_storage.common.majority import is_majority
 from kudu_storage.directories.catalog import read_catalog
 from kudu_storage.directories.replicas import ReplaySettings, Replica, find_replicas, metadata_stamp, replica_stamp
 from kudu_storage.directories.scan_source import CurrentSource, LazyTablet, TableSource, missing_text
@@ -187,7 +188,7 @@ class _Tables:
         layout = layout_by_replicas(superblocks) if known is None else layout_by_catalog(known, superblocks)
         tablets = [self._tablets[part.tablet_id] for part in layout.present]
         warnings = [missing_text(name, layout.missing)] if allow_missing and layout.missing else []
-        if few := sum(2 * len(tablet.replicas) <= len(tablet.replicas[0].voters()) for tablet in tablets):
+        if few := sum(not is_majority(len(tablet.replicas), len(tablet.replicas[0].voters())) for tablet in tablets):
             warnings.append(f"table {name!r} may lack its latest writes: these directories have no majority of the "
                             f"replicas of {few} of its {len(tablets)} tablets")
         return TableSource(name, layout, tablets, allow_missing, warnings)

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage.common.majority import is_majority
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.directories.servers import Server
@@ -123,7 +124,7 @@ def committed_index(end: LogEnd, ends: Iterable[LogEnd]) -> int:
     """Return the index up to which a log is known to be committed, given the ends of all replicas' logs (B2). Pure."""
     holders = {other.uuid for other in ends if other.uuid in end.voters and other.last.index >= end.last.index
                and other.last.term == other.current_term == end.last.term}
-    return end.last.index if 2 * len(holders) > len(end.voters) else end.commit_index
+    return end.last.index if is_majority(len(holders), len(end.voters)) else end.commit_index
 
 
 def open_best(replicas: Sequence[Replica], settings: ReplaySettings) -> FixedRows:

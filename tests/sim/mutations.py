@@ -27,7 +27,7 @@ class Mutation:
 
 
 CORE = [
-    Mutation("R1", "a majority is half of the voters", "quorum.py", "voter_count // 2 + 1", "max(1, voter_count // 2)",
+    Mutation("R1", "a majority is half of the voters", "kudu_storage/common/majority.py", "voter_count // 2 + 1", "max(1, voter_count // 2)",
              "isolated_candidates"),
     Mutation("R2", "a request with a lower term is accepted", "follower_role.py", "    if request.term < s.term:\n        s.reply",
              "    if request.term < 0:\n        s.reply", "old_leader_speaks"),

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from kudu_storage.common.majority import is_majority
 from kudu_storage.protos import pb
 
 
@@ -116,7 +117,7 @@ def _voter_may_go(voter: Replica, rest: list[Replica], factor: int, facts: Facts
         (is_coming or (facts.has_spare and voter.server not in facts.in_maintenance))
     if voter.health != Health.FAILED_UNRECOVERABLE or will_be_replaced:     # E2
         return False
-    return len(voters) > factor // 2 or voter.server in facts.dead or voter.server in facts.failed      # E4
+    return is_majority(len(voters), factor) or voter.server in facts.dead or voter.server in facts.failed      # E4
 
 
 def _badness(one: Replica) -> tuple[bool, ...]:
@@ -129,4 +130,4 @@ def _good_count(replicas: Sequence[Replica]) -> int:
 
 def _can_commit(replicas: Sequence[Replica]) -> bool:
     healths = [one.health for one in replicas if one.votes]
-    return healths.count(Health.HEALTHY) > len(healths) // 2
+    return is_majority(healths.count(Health.HEALTHY), len(healths))

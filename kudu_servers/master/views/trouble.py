@@ -13,6 +13,7 @@ from kudu_servers.base.generic import printable
 from kudu_servers.master.views.servers import SeenServer, address_text
 from kudu_servers.master.views.tables import SeenTablet
 from kudu_servers.pages.site import Row
+from kudu_storage.common.majority import majority_size
 
 WARNING: Final = "WARNING"
 _NAMES_MAX: Final = 3
@@ -84,7 +85,8 @@ def _since(seen: SeenTablet, down_since: Mapping[bytes, float]) -> float | None:
     losses = sorted(filter(None, (down_since.get(uuid, seen.degraded_at) for uuid in seen.lost)))
     if not losses:
         return seen.degraded_at or None
-    fatal_count = (len(seen.tablet.known.members) + 1) // 2
+    member_count = len(seen.tablet.known.members)
+    fatal_count = member_count - majority_size(member_count) + 1
     return losses[:fatal_count][-1] if seen.health == "UNAVAILABLE" else losses[0]
 
 

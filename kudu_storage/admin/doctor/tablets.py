@@ -11,6 +11,7 @@ from enum import Enum, auto
 
 from kudu_storage.admin.doctor.findings import Command, Evidence, Finding, Step, counted, listed
 from kudu_storage.admin.health import ReplicaReport, ServerHealth, TabletHealth, TabletReport
+from kudu_storage.common.majority import is_majority
 from kudu_storage.protos import enum_name
 
 _Tablets = Sequence[TabletReport]
@@ -80,7 +81,7 @@ class _Doctor:
             return [(self.unreported, ())]
         if not tablet.has_majority:
             if any(replica.is_running and replica.members is not None and
-                   2 * len(replica.members.voters.intersection(running)) > len(replica.members.voters)
+                   is_majority(len(replica.members.voters.intersection(running)), len(replica.members.voters))
                    for replica in tablet.replicas):
                 return [(self.reconfigured, ())]
             # A replica that is about to run may complete the majority, or turn out to have the longest log.
