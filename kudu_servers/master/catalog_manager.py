@@ -42,6 +42,7 @@ from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_servers.tablet_manager.replica import Host
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import TabletOptions
+from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
@@ -256,7 +257,7 @@ class CatalogManager:
             self._leader, self._disk_error = None, ""
         pause_s = 0.02
         while not self.cluster_id:
-            await asyncio.sleep(pause_s := min(2 * pause_s, _TICK_S))
+            await asyncio.sleep(pause_s := doubled_s(pause_s, _TICK_S))
             self.cluster_id = "".join(entry.cluster_id for entry in (await rows.read(Entry.CLUSTER_ID)).values())
         await self._refresh_keys_forever(rows, False)
 

@@ -24,6 +24,7 @@ from kudu_servers.tablet_copy.wire import (
     decode_piece,
     offers_results,
 )
+from kudu_storage.common.backoff import doubled_s
 from kudu_storage.common.tablet_files import FileId
 from kudu_storage.errors import (
     AuthenticationRefused,
@@ -140,7 +141,7 @@ class RemoteSource:
                 self._succeeded_at, self._failing_since = self._loop.time(), None
                 return answer
             await asyncio.sleep(pause_s)
-            pause_s = min(pause_s * 2, _PAUSE_S_MAX)
+            pause_s = doubled_s(pause_s, _PAUSE_S_MAX)
 
     def _may_retry(self, pause_s: float) -> bool:
         """Return whether a retry after this pause is within the time limit (C1)."""

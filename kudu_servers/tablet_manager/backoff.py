@@ -4,6 +4,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
+from kudu_storage.common.backoff import doubled_s
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import DirectoryFailed, NotFound
 
@@ -39,6 +40,6 @@ class Backoff:
         elif now > self._attempt_at + _RESET_AFTER_S:
             self._delay_s = FIRST_DELAY_S
         else:
-            self._delay_s = min(2 * self._delay_s, DELAY_MAX_S)
+            self._delay_s = doubled_s(self._delay_s, DELAY_MAX_S)
         self._attempt_at = now + self._delay_s
         return self._delay_s

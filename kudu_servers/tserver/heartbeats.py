@@ -21,6 +21,7 @@ from kudu_servers.tserver.clock_check import ClockCheck
 from kudu_servers.tserver.relocation import Relocation
 from kudu_servers.tserver.reports import Reports
 from kudu_servers.tserver.vitals import VitalsMonitor
+from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
@@ -77,7 +78,7 @@ class Heartbeater:
                 if not isinstance(error, KuduStorageError) and trouble != said:
                     _log.exception("failed to build a heartbeat to the master")
             interval_s = self._base.flags["heartbeat_interval_ms"] / 1000
-            pause_s = _PAUSE_S if trouble is None else min(2 * pause_s, interval_s)
+            pause_s = _PAUSE_S if trouble is None else doubled_s(pause_s, interval_s)
             if trouble is not None:
                 self._is_registered, self._full_at = False, 0.0
                 if trouble != said:

@@ -20,6 +20,7 @@ from kudu_storage.admin.single_server import (
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.tablet_scan import block_of
+from kudu_storage.common.backoff import doubled_s
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import enum_name, pb
@@ -205,7 +206,7 @@ class RemoteReplicas:
                     advice="the destination's log; the master deletes replicas that are not in the configuration")
             progress(status.last_status)
             await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, _POLL_S_MAX)
+            pause_s = doubled_s(pause_s, _POLL_S_MAX)
 
     async def _start_copy(self, request: pb.StartTabletCopyRequestPB) -> bool:
         """Start the copy. Returns False if the replica is busy, for example with the copy of an interrupted run."""

@@ -27,6 +27,7 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage.common.backoff import backoff_s
 from kudu_storage.common.opid import OpId
 from kudu_storage.embedded_tablet.read_api import TabletReading
 from kudu_storage.errors import (
@@ -200,7 +201,7 @@ def take_rows(roots: ServerRoots, tablet_id: str, cache: BlockCache, history_sec
             if not isinstance(error, _Replaced) and _find(roots, tablet_id)[1] == found:
                 raise
         with interruptible:
-            time.sleep(min(0.001 * 2**attempt, _PAUSE_MAX_S))
+            time.sleep(backoff_s(0.001, attempt, _PAUSE_MAX_S))
     raise ViewOutdated(f"the tablet's files were rewritten {_TRIES} times while they were read",
                        path=str(roots.wal_root), advice="retry when the writer flushes less often")
 

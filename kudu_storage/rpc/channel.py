@@ -17,6 +17,7 @@ import logging
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from kudu_storage.common.backoff import backoff_s
 from kudu_storage.errors import ConnectionClosed, NegotiationFailed
 from kudu_storage.rpc.connection import Call, ClientConnection, OnDone, Reply, State
 from kudu_storage.rpc.core.framing import Method, Payload
@@ -113,8 +114,8 @@ class Channel:
         if (watch := self._watches.pop(connection, None)) is not None:
             watch.stop()
         if not connection.was_open:
-            self._not_before = self._loop.time() + min(BACK_OFF_S_MIN * 2**self._failures, BACK_OFF_S_MAX)
-            self._failures = min(self._failures + 1, 16)
+            self._not_before = self._loop.time() + backoff_s(BACK_OFF_S_MIN, self._failures, BACK_OFF_S_MAX)
+            self._failures += 1
         elif connection is self._connection:
             self._abandon_replacement()
             self._failures, self._not_before = 0, 0.0

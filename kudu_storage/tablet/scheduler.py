@@ -45,6 +45,7 @@ from typing import Any, Final, Protocol, get_args
 
 from kudu_storage._native.base.step_lock import StepCondition, StepLock
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import InternalError, InvalidArgument, KuduStorageError, MemoryBackpressure, TabletClosed
 from kudu_storage.process.tracebacks import drop_tracebacks
@@ -595,8 +596,8 @@ class Scheduler:
     def _failed_again(self, before: _Failure | None, error: str, after_shortage: bool, *, failed: bool = True
                       ) -> _Failure:
         attempts = 1 if before is None else before.attempts + 1
-        delay = min(RETRY_AFTER_SHORTAGE_MAX_S if after_shortage else RETRY_AFTER_MAX_S,
-                    RETRY_AFTER_S * 2 ** min(attempts - 1, 30))
+        delay = backoff_s(RETRY_AFTER_S, attempts - 1,
+                          RETRY_AFTER_SHORTAGE_MAX_S if after_shortage else RETRY_AFTER_MAX_S)
         return _Failure(error, attempts, self._clock.now() + delay, failed)
 
     # -- threads -------------------------------------------------------------------------------------------------------
@@ -613,7 +614,7 @@ class Scheduler:
             with self._condition:
                 if ran is None and not self._woken:
                     self._clock.wait(self._condition, self._idle_s)
-                    self._idle_s = min(max(INTERVAL_MAX_S, self._interval_s), 2 * self._idle_s)
+                    self._idle_s = doubled_s(self._idle_s, max(INTERVAL_MAX_S, self._interval_s))
                 if ran is not None or self._woken:
                     self._idle_s = self._interval_s
 

@@ -18,6 +18,7 @@ from consensus.transport.codes import TabletError
 from kudu_servers.base.server import ServerBase
 from kudu_servers.master.leader.signal import Signal
 from kudu_servers.master.state.tservers import TServer, TServers
+from kudu_storage.common.backoff import backoff_s
 from kudu_storage.errors import ConnectionLost, KuduStorageError
 from kudu_storage.former_names import logger_name
 from kudu_storage.rpc.channel import Channel
@@ -64,7 +65,7 @@ class RetryingTasks:
                     failures += 1
                     if failures == _QUIET_FAILURES:
                         _log.warning("%s has failed %d times and will be retried: %s", name, failures, error)
-                    pause_s = min(_PAUSE_S_MIN * 2 ** min(failures - 1, 16), _PAUSE_S_MAX)
+                    pause_s = backoff_s(_PAUSE_S_MIN, failures - 1, _PAUSE_S_MAX)
                     await asyncio.sleep(least_s := min(pause_s, _PAUSE_S_MAX_WHEN_ASKED))
                     await asked.until(lambda: name in self._next, pause_s - least_s)
                     self._next.setdefault(name, attempt)

@@ -10,6 +10,7 @@ import asyncio
 import random
 from typing import Final
 
+from kudu_storage.common.backoff import backoff_s
 from kudu_storage.errors import KuduTimedOut
 
 PAUSE_S_MIN: Final = 0.01
@@ -48,7 +49,7 @@ class Deadline:
     async def pause(self, trouble: object, what: str, *, at_most_s: float = PAUSE_S_MAX) -> None:
         """Back off before the next attempt. Raises KuduTimedOut if that would pass the deadline."""
         self.last_trouble = trouble
-        wait_s = min(PAUSE_S_MIN * 2**min(self._pauses, 16), at_most_s) * random.uniform(0.5, 1.0)
+        wait_s = backoff_s(PAUSE_S_MIN, self._pauses, at_most_s) * random.uniform(0.5, 1.0)
         self._pauses += 1
         if self._loop.time() + wait_s >= self.at:
             raise self.expired(what)
