@@ -22,8 +22,10 @@ from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_storage._native.base import arena, buffer_pool, heap
 from kudu_storage.common.limits import MIB
 from kudu_storage.former_names import logger_name
+from kudu_storage.process.machine_memory import machine_bytes
 from kudu_storage.rpc.large_frames import LargeFrames
-from kudu_storage.tablet.scheduler import Scheduler, default_budget_bytes, machine_bytes
+from kudu_storage.tablet.scheduler import Scheduler
+from kudu_storage.tablet.scheduling.memory_budget import default_budget_bytes
 
 if TYPE_CHECKING:
     from kudu_servers.tablet_replica.shared import Shared

@@ -22,7 +22,7 @@ S9  Each poll examines at most LOOK_COUNT tablets, plus the few that use the mos
 S10 Under memory pressure a flush does not wait for other actions. If they occupy all threads, one more thread flushes.
 
 Lock order: `_choosing`, then that of `_condition`. Neither is held while an action runs. May not touch: files, or
-tablets except through Maintained.
+tablets except through Maintained. The memory budget, the records and their JSON are in scheduling/.
 """
 from __future__ import annotations
 
@@ -34,25 +34,22 @@ import math
 import os
 import random
 import threading
-import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import Callable
 from operator import attrgetter
-from pathlib import Path
-from typing import Any, Final, Protocol, get_args
+from typing import Any, Final, get_args
 
 from kudu_storage._native.base.step_lock import StepCondition, StepLock
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import InternalError, InvalidArgument, KuduStorageError, MemoryBackpressure, TabletClosed
+from kudu_storage.process.machine_memory import machine_bytes
 from kudu_storage.process.tracebacks import drop_tracebacks
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.tablet.maintenance.facts import MemoryFacts, TabletFacts
 from kudu_storage.tablet.maintenance.op_scores import Kind
-from kudu_storage.tablet.maintenance.plans import Plan
 from kudu_storage.tablet.maintenance.policies import (
     NOTHING_WITHHELD,
     Action,
@@ -62,6 +59,13 @@ from kudu_storage.tablet.maintenance.policies import (
     withheld_while_running,
 )
 from kudu_storage.tablet.maintenance.scan_bursts import ScanBursts
+from kudu_storage.tablet.scheduling.memory_budget import MemoryBudget, default_budget_bytes
+from kudu_storage.tablet.scheduling.ports import Clock, Maintained, SystemClock
+from kudu_storage.tablet.scheduling.records import FLUSHES, EndedAction, Failure, RegisteredTablet, RunningAction, Total
+from kudu_storage.tablet.scheduling.stats import ended_json, failures_json, memory_json, running_json, totals_json
+
+__all__ = ["Clock", "Maintained", "Scheduler", "SystemClock", "default_budget_bytes", "machine_bytes",
+           "process_scheduler", "wait_for_dropped"]
 
 INTERVAL_S: Final = 0.25            # Kudu's --maintenance_manager_polling_interval_ms
 # Looks that find nothing to do are twice as far apart each time, up to this: what is urgent wakes the thread.
@@ -75,126 +79,9 @@ RETRY_AFTER_MAX_S: Final = 300.0
 RETRY_AFTER_SHORTAGE_MAX_S: Final = 10.0    # writers may be waiting for the flush once the shortage has passed
 _FORGET_AFTER_S: Final = 2 * RETRY_AFTER_MAX_S
 _WARN_EVERY_S: Final = 60.0
-_PRESSURE_SHARE_MIN: Final = 0.6    # Kudu's --memory_pressure_percentage
-_PRESSURE_SHARE_MAX: Final = 0.9
-_FLUSHES: Final[frozenset[Kind]] = frozenset({"flush_memrowset", "flush_deltas"})
-_ALL_BUT_FLUSHES: Final = Withheld(frozenset(get_args(Kind)) - _FLUSHES)
-_DEFAULT_MEMORY_SHARE: Final = 0.5  # of the machine's
-_LEAST_BUDGET_BYTES: Final = 64 << 20
-_OWN_GROUPS: Final = Path("/proc/self/cgroup")
-_GROUPS_ROOT: Final = Path("/sys/fs/cgroup")
-_GROUP_LIMIT_FILES: Final = {"": "memory.max", "memory": "memory.limit_in_bytes"}    # by controller: versions 2 and 1
+_ALL_BUT_FLUSHES: Final = Withheld(frozenset(get_args(Kind)) - FLUSHES)
 
 _log = logging.getLogger(__name__)
-
-
-class Maintained(Protocol):
-    """The scheduler's interface to a tablet. It is called from the scheduler's threads, and must allow weak references.
-    """
-
-    @property
-    def tablet_id(self) -> str: ...
-
-    def facts(self) -> TabletFacts | None:
-        """Return current statistics, or None if no maintenance will ever be possible. Must be fast: it runs several
-        times a second.
-        """
-
-    def plan(self, action: Action) -> Plan:
-        """Return what the action will do. Called once, before it runs."""
-
-    def run(self, action: Action) -> bool:
-        """Run the action to completion. Returns False if there was nothing left to do. Errors are reported and retried.
-        """
-
-
-class Clock(Protocol):
-    """A monotonic clock in seconds, with a way to wait."""
-
-    def now(self) -> float: ...
-
-    def wait(self, condition: threading.Condition, seconds: float) -> None:
-        """Wait until notified or for this long. The caller holds the condition's lock."""
-
-
-class SystemClock:
-    """The real monotonic clock."""
-
-    def now(self) -> float:
-        return time.monotonic()
-
-    def wait(self, condition: threading.Condition, seconds: float) -> None:
-        condition.wait(seconds)
-
-
-@dataclass(slots=True, eq=False)
-class _Running:
-    member: _Member
-    action: Action
-    started: float
-    thread: int
-    plan: Plan | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class _Ended:
-    action: Action
-    plan: Plan | None
-    seconds: float
-    ended: float
-    outcome: str                    # "done", "nothing", "failed"
-    error: str                      # of a failure
-
-
-@dataclass(slots=True)
-class _Failure:
-    """The failure of one kind of action on one rowset, or on none. It is withheld for a time, and remembered a little
-    longer.
-    """
-
-    error: str
-    attempts: int
-    until: float
-    failed: bool = True         # False: there was nothing to do
-
-
-@dataclass(slots=True)
-class _Total:
-    done: int = 0
-    nothing: int = 0
-    failed: int = 0
-    seconds: float = 0.0
-
-
-@dataclass(slots=True, eq=False)
-class _Member:
-    """A registered tablet. It compares by identity, because replicas may share a tablet id."""
-
-    tablet_id: str
-    tablet: weakref.ref[Maintained]
-    failures: dict[tuple[Kind, int | None], _Failure] = field(default_factory=dict)
-    facts_failure: _Failure | None = None
-    memory_bytes: int = 0
-    log_bytes: int = 0
-    due: float = 0.0                # when it is to be asked again (S9)
-    has_told: bool = False          # its weight, since it was last asked
-
-    def flush_failure(self, now: float) -> _Failure | None:
-        """Return the failed flush, not yet retried, that keeps memory from being freed, if there is one."""
-        return next((failure for (kind, _), failure in self.failures.items()
-                     if kind in _FLUSHES and failure.failed and failure.until > now), None)
-
-    def withheld(self, now: float) -> Withheld:
-        """Return what failed recently. withheld_while_running covers what is running."""
-        late = [key for key, failure in self.failures.items() if failure.until > now]
-        return Withheld(frozenset(kind for kind, rowset_id in late if rowset_id is None), frozenset(),
-                        frozenset((kind, rowset_id) for kind, rowset_id in late if rowset_id is not None))
-
-    def all_failures(self) -> Iterator[tuple[Kind | None, int | None, _Failure]]:
-        if self.facts_failure is not None:
-            yield None, None, self.facts_failure
-        for (kind, rowset_id), failure in self.failures.items():
-            yield kind, rowset_id, failure
 
 
 class Scheduler:
@@ -215,10 +102,9 @@ class Scheduler:
             raise InvalidArgument("the maintenance manager needs at least one thread and a polling interval "
                                   "greater than 0")
         self.policy = policy or Policy()
-        self._budget_bytes = default_budget_bytes() if memory_budget_bytes is None else memory_budget_bytes
-        MemoryFacts(0, self._budget_bytes)              # refuses a budget that is none
+        self._memory = MemoryBudget(default_budget_bytes() if memory_budget_bytes is None else memory_budget_bytes,
+                                    is_counted_elsewhere=bool(used_bytes))
         self._used_bytes = used_bytes
-        self._budget_for: Callable[[int], int] | None = None
         self._thread_count = thread_count
         self._interval_s = interval_s
         self._clock = clock or SystemClock()
@@ -231,21 +117,17 @@ class Scheduler:
         self._choosing = StepLock("the maintenance manager's choice of the next operation", held_long=True)
         self._condition = StepCondition()
         # All below are read and written under the condition's lock.
-        self._members: dict[int, _Member] = {}      # by id() of the tablet
-        self._member_bytes = 0                  # their memory_bytes together
-        self._largest_bytes = 0                 # of one of them, since the last poll
-        self._peak_bytes = 0
-        self._running: list[_Running] = []
+        self._members: dict[int, RegisteredTablet] = {}      # by id() of the tablet
+        self._memory.reset()
+        self._running: list[RunningAction] = []
         self._threads: set[threading.Thread] = set()
         self._flusher: threading.Thread | None = None       # S10
-        self._ended: deque[_Ended] = deque(maxlen=HISTORY_COUNT)
-        self._totals: dict[Kind, _Total] = {}
-        self._memory: MemoryFacts | None = None
+        self._ended: deque[EndedAction] = deque(maxlen=HISTORY_COUNT)
+        self._totals: dict[Kind, Total] = {}
         self._trouble: str | None = None        # why the last choice could not be made
         self._woken = False
         self._idle_s = self._interval_s
         self.is_full = False                    # S6
-        self._counted_bytes = 0                 # by used_bytes(), last
         self._waiting_count = 0                 # writers
         self._warn_at = -math.inf
         self._scan_bursts = ScanBursts()
@@ -260,7 +142,8 @@ class Scheduler:
                 raise InvalidArgument("the maintenance manager was stopped")
             if self._member_of(tablet) is not None:
                 raise InvalidArgument(f"tablet {tablet.tablet_id} is already registered with the maintenance manager")
-            self._members[id(tablet)] = _Member(tablet.tablet_id, weakref.ref(tablet), due=self._clock.now())
+            self._members[id(tablet)] = RegisteredTablet(tablet.tablet_id, weakref.ref(tablet),
+                                                         due=self._clock.now())
             self._start_threads()
             if len(self._members) <= LOOK_COUNT or not len(self._members) % LOOK_COUNT:     # a look takes that many
                 self._wake()
@@ -312,13 +195,12 @@ class Scheduler:
     # -- memory (S6) ---------------------------------------------------------------------------------------------------
     @property
     def memory_budget_bytes(self) -> int:
-        return self._budget_bytes
+        return self._memory.budget_bytes
 
     @memory_budget_bytes.setter
     def memory_budget_bytes(self, size: int) -> None:
-        MemoryFacts(0, size)
         with uninterrupted, self._condition:
-            self._budget_bytes, self._budget_for = size, None
+            self._memory.set_budget(size)
             self._count_memory()
             self._wake()
 
@@ -327,7 +209,7 @@ class Scheduler:
         tablets use, is called from any thread, and must not block.
         """
         with uninterrupted, self._condition:
-            self._budget_for = budget_for
+            self._memory.budget_for = budget_for
             self.recount()
 
     def note_scan(self) -> None:
@@ -343,12 +225,12 @@ class Scheduler:
     @property
     def used_bytes(self) -> int:
         """The memory that tablets use, as last counted."""
-        return self._counted_bytes
+        return self._memory.used_bytes
 
     @property
     def peak_bytes(self) -> int:
         """The highest memory use ever counted."""
-        return self._peak_bytes
+        return self._memory.peak_bytes
 
     def weighed(self, tablet: Maintained, memory_bytes: int, log_bytes: int) -> None:
         """Report a tablet's memory and log size. If that calls for a flush, it starts at once instead of after the
@@ -369,17 +251,18 @@ class Scheduler:
     @property
     def share_bytes(self) -> int:
         """The budget divided by the number of tablets."""
-        return self._budget_bytes // max(len(self._members), 1)
+        return self._memory.budget_bytes // max(len(self._members), 1)
 
     @property
     def is_short(self) -> bool:
         """Whether memory was so short at the last count that flushes come first."""
-        return self._memory is not None and self._memory.is_short
+        memory = self._memory.facts
+        return memory is not None and memory.is_short
 
     @property
     def is_flushing(self) -> bool:
         """Whether a flush is running. It takes no lock."""
-        return any(running.action.kind in _FLUSHES for running in self._running.copy())
+        return any(running.action.kind in FLUSHES for running in self._running.copy())
 
     @property
     def has_room(self) -> bool:
@@ -410,38 +293,28 @@ class Scheduler:
         why = f"a flush failed: {failure.error}" if failure else ("flushes did not free enough memory within "
                                                                   f"{timeout} s")
         raise MemoryBackpressure(
-            f"the tablets of this process hold {used} bytes in memory, and their budget is {self._budget_bytes}; {why}",
+            f"the tablets of this process hold {used} bytes in memory, and their budget is "
+            f"{self.memory_budget_bytes}; {why}",
             intact="everything in the log is intact",
             advice="retry later, or use a smaller flush_bytes or a larger memory_budget_bytes")
 
-    def _record_size(self, member: _Member, memory_bytes: int, log_bytes: int) -> None:
+    def _record_size(self, member: RegisteredTablet, memory_bytes: int, log_bytes: int) -> None:
         """Record a tablet's memory and log size. The caller holds the condition's lock."""
         if self._has(member):
-            self._member_bytes += memory_bytes - member.memory_bytes
+            self._memory.resize(member.memory_bytes, memory_bytes)
             member.memory_bytes, member.log_bytes = memory_bytes, log_bytes
-            self._largest_bytes = max(self._largest_bytes, memory_bytes)
 
     def _count_memory(self, counted: int | None = None) -> MemoryFacts:
         """Update and return the memory use. The caller holds the condition's lock. `counted` is from used_bytes()."""
-        if counted is None:
-            counted = self._counted_bytes if self._used_bytes else self._member_bytes
-        self._counted_bytes, self._peak_bytes = counted, max(self._peak_bytes, counted)
-        pressure_share = _PRESSURE_SHARE_MIN
-        if self._budget_for is not None:
-            self._budget_bytes = self._budget_for(counted)
-            # A flush starts as late as it can: writers add up to half of a tablet's size while that is flushed.
-            pressure_share = max(pressure_share,
-                                 min(1 - self._largest_bytes / 2 / self._budget_bytes, _PRESSURE_SHARE_MAX))
-        was_full, self.is_full = self.is_full, counted >= self._budget_bytes
+        memory = self._memory.count(counted)
+        was_full, self.is_full = self.is_full, memory.used_bytes >= memory.budget_bytes
         if self.is_full and not was_full and (now := self._clock.now()) >= self._warn_at:
             self._warn_at = now + _WARN_EVERY_S
             _log.warning("memory pressure: tablets hold %d bytes in memory, and their budget is %d; writes are "
-                         "throttled until flushes free memory", counted,
-                         self._budget_bytes)
+                         "throttled until flushes free memory", memory.used_bytes, memory.budget_bytes)
         elif was_full and not self.is_full:
             self._condition.notify_all()
-        self._memory = MemoryFacts(counted, self._budget_bytes, pressure_share)
-        return self._memory
+        return memory
 
     def stop(self) -> None:
         """Stop permanently, and wait for all actions and threads to end. From within an action, it does not wait for
@@ -489,7 +362,7 @@ class Scheduler:
                 self._note_end(running, outcome, error, after_shortage=lacked)
             return running.action
 
-    def _choose(self, unwanted: Withheld) -> tuple[Maintained, _Running] | None:
+    def _choose(self, unwanted: Withheld) -> tuple[Maintained, RunningAction] | None:
         """Choose and claim the next action, or return None. The caller holds _choosing."""
         now = self._clock.now()
         tablets, withheld = self._look(now, unwanted)
@@ -510,17 +383,18 @@ class Scheduler:
             if chosen is None or self._stopped or not self._has(chosen[0]):
                 return None
             member, action = chosen
-            running = _Running(member, action, self._clock.now(), threading.get_ident())
+            running = RunningAction(member, action, self._clock.now(), threading.get_ident())
             self._running.append(running)
             return tablets[member], running
 
-    def _look(self, now: float, unwanted: Withheld) -> tuple[dict[_Member, Maintained], dict[_Member, Withheld]]:
+    def _look(self, now: float, unwanted: Withheld
+              ) -> tuple[dict[RegisteredTablet, Maintained], dict[RegisteredTablet, Withheld]]:
         """Return the tablets to poll, and for each the actions that must not be chosen now."""
         with self._condition:
             self._forget_collected()
-            self._largest_bytes = max((member.memory_bytes for member in self._all()), default=0)
+            self._memory.largest_bytes = max((member.memory_bytes for member in self._all()), default=0)
             tablets = {}
-            withheld: dict[_Member, Withheld] = {}
+            withheld: dict[RegisteredTablet, Withheld] = {}
             for member in self._to_ask(now):
                 member.has_told = False
                 tablet = member.tablet()
@@ -532,7 +406,7 @@ class Scheduler:
                 _withhold(withheld, running.member, withheld_while_running(running.action))
             return tablets, withheld
 
-    def _to_ask(self, now: float) -> list[_Member]:
+    def _to_ask(self, now: float) -> list[RegisteredTablet]:
         """Choose the tablets to poll in this round (S9). The caller holds the condition's lock."""
         members = self._all()
         if len(members) <= LOOK_COUNT:
@@ -546,14 +420,14 @@ class Scheduler:
                                    *heapq.nlargest(HEAVIEST_COUNT, urgent, key=attrgetter("memory_bytes")),
                                    *heapq.nlargest(HEAVIEST_COUNT, urgent, key=attrgetter("log_bytes")))))
 
-    def _rest_s(self, member: _Member, facts: TabletFacts | None, now: float) -> float:
+    def _rest_s(self, member: RegisteredTablet, facts: TabletFacts | None, now: float) -> float:
         """Return how long a tablet with nothing to do is not polled (S9)."""
         waits = [failure.until - now for *_, failure in member.all_failures()]
         if facts is not None:
             waits += [store.anchor.since + self.policy.maintenance.flush_after_s - facts.now for store in facts.stores]
         return min([REST_S * len(self._members), *(wait for wait in waits if wait >= 0)])
 
-    def _facts_of(self, member: _Member, tablet: Maintained) -> TabletFacts | None:
+    def _facts_of(self, member: RegisteredTablet, tablet: Maintained) -> TabletFacts | None:
         error, lacked = None, False
         try:
             facts = tablet.facts()
@@ -571,15 +445,15 @@ class Scheduler:
                                   max((store.anchor.log_bytes for store in stores), default=0))
         return facts
 
-    def _note_end(self, running: _Running, outcome: str, error: str, *, after_shortage: bool) -> None:
+    def _note_end(self, running: RunningAction, outcome: str, error: str, *, after_shortage: bool) -> None:
         with self._condition:
             if running not in self._running:
                 return                                  # a fork came in between (S7)
             self._running.remove(running)
             action, now = running.action, self._clock.now()
             seconds = now - running.started
-            self._ended.appendleft(_Ended(action, running.plan, seconds, now, outcome, error))
-            total = self._totals.setdefault(action.kind, _Total())
+            self._ended.appendleft(EndedAction(action, running.plan, seconds, now, outcome, error))
+            total = self._totals.setdefault(action.kind, Total())
             setattr(total, outcome, getattr(total, outcome) + 1)
             total.seconds += seconds
             member = running.member
@@ -593,12 +467,12 @@ class Scheduler:
                                     for key in _units(action)}
             self._wake()
 
-    def _failed_again(self, before: _Failure | None, error: str, after_shortage: bool, *, failed: bool = True
-                      ) -> _Failure:
+    def _failed_again(self, before: Failure | None, error: str, after_shortage: bool, *, failed: bool = True
+                      ) -> Failure:
         attempts = 1 if before is None else before.attempts + 1
         delay = backoff_s(RETRY_AFTER_S, attempts - 1,
                           RETRY_AFTER_SHORTAGE_MAX_S if after_shortage else RETRY_AFTER_MAX_S)
-        return _Failure(error, attempts, self._clock.now() + delay, failed)
+        return Failure(error, attempts, self._clock.now() + delay, failed)
 
     # -- threads -------------------------------------------------------------------------------------------------------
     def _work(self) -> None:
@@ -631,7 +505,7 @@ class Scheduler:
 
     def _is_flush_blocked(self) -> bool:
         return (self.is_short
-                and sum(running.action.kind not in _FLUSHES for running in self._running) >= self._thread_count)
+                and sum(running.action.kind not in FLUSHES for running in self._running) >= self._thread_count)
 
     def _try(self, run: Callable[[], Action | None]) -> Action | None:
         ran, trouble = None, None
@@ -666,20 +540,20 @@ class Scheduler:
     def _remove(self, key: int) -> None:
         member = self._members.pop(key, None)
         if member is not None:
-            self._member_bytes -= member.memory_bytes
+            self._memory.resize(member.memory_bytes, 0)
 
-    def _all(self) -> list[_Member]:
+    def _all(self) -> list[RegisteredTablet]:
         """Return a copy of the member list, because a finalizer may unregister a tablet during a loop over it."""
         return list(self._members.values())
 
-    def _member_of(self, tablet: Maintained) -> _Member | None:
+    def _member_of(self, tablet: Maintained) -> RegisteredTablet | None:
         member = self._members.get(id(tablet))
         return member if member is not None and member.tablet() is tablet else None
 
-    def _has(self, member: _Member | None) -> bool:
+    def _has(self, member: RegisteredTablet | None) -> bool:
         return member is not None and self._members.get(id(member.tablet())) is member
 
-    def _own_action(self) -> _Running | None:
+    def _own_action(self) -> RunningAction | None:
         me = threading.get_ident()
         with self._condition:
             return next((running for running in self._running if running.thread == me), None)
@@ -695,14 +569,10 @@ class Scheduler:
                 "tablets": sorted(member.tablet_id for member in self._all()), "threads": len(self._threads),
                 "stopped": self._stopped, "trouble": self._trouble,
                 "memory": self._memory_json(),
-                "running": [{**_said(r.action, r.plan), "seconds": now - r.started} for r in self._running],
-                "ended": [{**_said(e.action, e.plan), "seconds": e.seconds, "seconds_ago": now - e.ended,
-                           "outcome": e.outcome, "error": e.error or None} for e in self._ended],
-                "failures": [_failure_json(member.tablet_id, kind, rowset_id, failure, now)
-                             for member in self._all()
-                             for kind, rowset_id, failure in member.all_failures()],
-                "totals": {kind: {"done": t.done, "nothing": t.nothing, "failed": t.failed, "seconds": t.seconds}
-                           for kind, t in sorted(self._totals.items())},
+                "running": [running_json(running, now) for running in self._running],
+                "ended": [ended_json(ended, now) for ended in self._ended],
+                "failures": [failure for member in self._all() for failure in failures_json(member, now)],
+                "totals": totals_json(self._totals),
             }
 
     def stats_of(self, tablet: Maintained) -> dict[str, Any]:
@@ -710,17 +580,13 @@ class Scheduler:
         """
         with self._condition:
             now, member = self._clock.now(), self._member_of(tablet)
-            failures = [] if member is None else list(member.all_failures())
             return {
                 "running": [r.action.kind for r in self._running if r.member is member],
-                "failures": [_failure_json(tablet.tablet_id, kind, rowset_id, failure, now)
-                             for kind, rowset_id, failure in failures],
+                "failures": [] if member is None else failures_json(member, now),
                 "trouble": self._trouble, "memory": self._memory_json()}
 
     def _memory_json(self) -> dict[str, Any] | None:
-        return None if self._memory is None else {
-            "used_bytes": self._memory.used_bytes, "budget_bytes": self._memory.budget_bytes,
-            "short": self._memory.is_short, "full": self.is_full, "writers_waiting": self._waiting_count}
+        return memory_json(self._memory.facts, self.is_full, self._waiting_count)
 
     def check(self) -> None:
         """Verify S1, S2 and S6. Raises InternalError."""
@@ -728,10 +594,10 @@ class Scheduler:
             if len(self._threads) > self._thread_count:
                 raise InternalError(f"S1: the maintenance manager has {len(self._threads)} threads, but its limit is "
                                     f"{self._thread_count}")
-            if self._member_bytes != sum(member.memory_bytes for member in self._all()):
-                raise InternalError(f"S6: the maintenance manager's total of {self._member_bytes} bytes is not the sum "
-                                    "of its tablets' memory usage")
-            claimed: dict[_Member, Withheld] = {}
+            if self._memory.tablet_bytes != sum(member.memory_bytes for member in self._all()):
+                raise InternalError(f"S6: the maintenance manager's total of {self._memory.tablet_bytes} bytes is not "
+                                    "the sum of its tablets' memory usage")
+            claimed: dict[RegisteredTablet, Withheld] = {}
             for running in self._running:
                 action = running.action
                 before = claimed.get(running.member, Withheld())
@@ -746,57 +612,12 @@ def _units(action: Action) -> set[tuple[Kind, int | None]]:
     return {(action.kind, rowset_id) for rowset_id in action.rowset_ids} or {(action.kind, None)}
 
 
-def _failure_json(tablet_id: str, kind: Kind | None, rowset_id: int | None, failure: _Failure, now: float
-                  ) -> dict[str, Any]:
-    """Describe a failure for json.dumps. `kind` is None if collecting the tablet's statistics failed."""
-    return {"tablet_id": tablet_id, "kind": kind, "rowset_id": rowset_id, "error": failure.error,
-            "attempts": failure.attempts, "retry_in_seconds": max(0.0, failure.until - now)}
-
-
-def _withhold(withheld: dict[_Member, Withheld], member: _Member, more: Withheld) -> None:
+def _withhold(withheld: dict[RegisteredTablet, Withheld], member: RegisteredTablet, more: Withheld) -> None:
     withheld[member] = withheld.get(member, Withheld()).joined(more)
-
-
-def _said(action: Action, plan: Plan | None) -> dict[str, Any]:
-    return {"action": action.to_json(), "plan": None if plan is None else plan.lines()}
 
 
 def _text_of(error: Exception) -> str:
     return f"{type(error).__name__}: {error}"
-
-
-def default_budget_bytes() -> int:
-    """Return half of the machine's memory, or of the limit of this process's control group."""
-    return max(_LEAST_BUDGET_BYTES, int(machine_bytes() * _DEFAULT_MEMORY_SHARE))
-
-
-def machine_bytes() -> int:
-    """Return the machine's memory, or the limit of this process's control group if that is lower. 0: it is unknown."""
-    try:
-        total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    except (OSError, ValueError):
-        total = 0
-    return min(total, _group_limit_bytes() or total)
-
-
-def _group_limit_bytes() -> int | None:
-    """Return the lowest memory limit of this process's control group and its ancestors, or None if none can be read.
-
-    A systemd service has its limit in a nested group. A container sees its own group as the root, even if the path
-    that the kernel reports is the host's.
-    """
-    groups = dict.fromkeys(_GROUP_LIMIT_FILES, "/")
-    with contextlib.suppress(OSError, ValueError):
-        for line in _OWN_GROUPS.read_text().splitlines():
-            _, controller, path = line.split(":", 2)
-            groups[controller] = path
-    limits = []
-    for controller, name in _GROUP_LIMIT_FILES.items():
-        own = Path(groups[controller].lstrip("/"))
-        for group in (own, *own.parents):
-            with contextlib.suppress(OSError, ValueError):      # "max" is no limit
-                limits.append(int((_GROUPS_ROOT / controller / group / name).read_text()))
-    return min(filter(None, limits), default=None)
 
 
 # -- one for the process -----------------------------------------------------------------------------------------------

@@ -37,7 +37,7 @@ _BEYOND_INDEX: Final = 1 << 62      # no closed segment holds an operation from 
 
 
 class MaintainedTablet:
-    """Implements tablet.scheduler.Maintained. `clock` returns seconds since 1970, and is the clock of the log's
+    """Implements scheduling.ports.Maintained. `clock` returns seconds since 1970, and is the clock of the log's
     anchors.
     """
 

@@ -15,7 +15,7 @@ from kudu_servers.base.flags import Flags
 from kudu_servers.base.process_memory import Usage
 from kudu_servers.tablet_replica.memory_gate import HOLD_S
 from kudu_storage.common.limits import MIB
-from kudu_storage.tablet import scheduler as scheduler_module
+from kudu_storage.process import machine_memory
 from kudu_storage.tablet.scheduler import Scheduler
 
 LIMIT = 1000 * MIB
@@ -110,8 +110,8 @@ def test_without_the_flag_the_limit_follows_the_control_group(tmp_path, monkeypa
     (tmp_path / "cgroup").write_text(f"{line}\n")
     (tmp_path / file).parent.mkdir(parents=True)
     (tmp_path / file).write_text(f"{400 * MIB}\n")
-    monkeypatch.setattr(scheduler_module, "_OWN_GROUPS", tmp_path / "cgroup")
-    monkeypatch.setattr(scheduler_module, "_GROUPS_ROOT", tmp_path)
+    monkeypatch.setattr(machine_memory, "_OWN_GROUPS", tmp_path / "cgroup")
+    monkeypatch.setattr(machine_memory, "_GROUPS_ROOT", tmp_path)
 
     async def main():
         async with started(0) as server:

@@ -23,6 +23,7 @@ from support.tablet.maintained import (
 
 import kudu_storage.tablet.scheduler as scheduler_module
 from kudu_storage.errors import DiskError, InvalidArgument, MemoryBackpressure, TabletClosed
+from kudu_storage.process import machine_memory
 from kudu_storage.tablet.maintenance.facts import TabletFacts
 from kudu_storage.tablet.maintenance.policies import Action
 from kudu_storage.tablet.scheduler import RETRY_AFTER_MAX_S, Scheduler, default_budget_bytes, process_scheduler
@@ -677,7 +678,7 @@ def test_a_budget_that_is_none_is_refused(clock: ManualClock) -> None:
 def test_the_budget_is_of_what_a_container_may_use(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     whole = default_budget_bytes()
     limit = tmp_path / "memory.max"
-    monkeypatch.setattr(scheduler_module, "_GROUPS_ROOT", tmp_path)
+    monkeypatch.setattr(machine_memory, "_GROUPS_ROOT", tmp_path)
     for text, budget in (("max\n", None), (str(1 << 60), None), ("536870912\n", 256 * MIB), ("1", 64 * MIB),
                          ("", None)):
         limit.write_text(text)
@@ -690,8 +691,8 @@ def test_the_budget_is_of_what_a_container_may_use(tmp_path: Path, monkeypatch: 
                                                   ("4:memory:", "memory/{}/memory.limit_in_bytes")])
 def test_the_budget_follows_the_lowest_limit_of_nested_control_groups(tmp_path, monkeypatch, line, limit_file):
     (own := tmp_path / "cgroup").write_text(f"5:cpu,cpuacct:/other\n{line}/system.slice/kudu.service\n")
-    monkeypatch.setattr(scheduler_module, "_OWN_GROUPS", own)
-    monkeypatch.setattr(scheduler_module, "_GROUPS_ROOT", tmp_path)
+    monkeypatch.setattr(machine_memory, "_OWN_GROUPS", own)
+    monkeypatch.setattr(machine_memory, "_GROUPS_ROOT", tmp_path)
     for group, limit_mib, budget_mib in (("system.slice/kudu.service", 512, 256), ("system.slice", 1024, 256),
                                          ("system.slice", 256, 128), ("other", 128, 128)):
         (path := tmp_path / limit_file.format(group)).parent.mkdir(parents=True, exist_ok=True)
