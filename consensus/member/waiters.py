@@ -6,8 +6,8 @@ import math
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from consensus.member.timeouts import seconds_of
 from consensus.raft.refusals import Refusal
-from consensus.replica.arguments import seconds_of
 from kudu_storage.errors import Timeout, WrongLoop
 
 _T = TypeVar("_T")

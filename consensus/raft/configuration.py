@@ -197,3 +197,13 @@ class Configs:
         indexes = [c.opid_index for c in (self.committed, *self.pending)]
         assert indexes == sorted(set(indexes)), f"C2: {indexes}"
         assert self.active is (self.pending[-1] if self.pending else self.committed), "C2"
+
+
+def members_text(config: Config) -> str:
+    """Describe a config: its voters, its learners, and the operation that introduced it."""
+    def names(kind: MemberType) -> str:
+        return ", ".join(p.peer_id + (f" at {p.address}" if p.address else "") for p in config.peers
+                         if p.member_type is kind)
+    learners = names(MemberType.NON_VOTER)
+    since = "initial config" if config.opid_index < 0 else f"operation {config.opid_index}"
+    return names(MemberType.VOTER) + (f"; learners: {learners}" if learners else "") + f" ({since})"

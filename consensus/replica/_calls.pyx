@@ -14,7 +14,8 @@ from consensus.member.rounds cimport Call, new_call
 import asyncio
 
 from consensus.replica._state_machine import THIS_CALLBACK
-from consensus.replica.arguments import payload_of, payloads_of, seconds_of
+from consensus.member.timeouts import seconds_of
+from consensus.replica.arguments import payload_of, payloads_of
 from consensus.replica.status import Life
 from kudu_storage.errors import WithinStateMachine
 

@@ -4,13 +4,11 @@ For compatibility, a payload may be any buffer and a timeout any kind of number.
 """
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterable
 from typing import Any
 
 from consensus.raft.timing import Timing
-from kudu_storage.common import arguments
-from kudu_storage.errors import InvalidArgument, Timeout, WrongType
+from kudu_storage.errors import InvalidArgument, WrongType
 
 
 def payload_of(payload: Any, what: str = "a payload") -> bytes:
@@ -42,20 +40,6 @@ def payloads_of(payloads: Iterable[Any]) -> list[bytes]:
         raise WrongType(f"payloads must be a list of bytes, not {_kind(payloads)}") from None
     # If all are bytes, no Python code runs per payload.
     return found if set(map(type, found)) <= {bytes} else [payload_of(payload) for payload in found]
-
-
-def seconds_of(timeout: Any) -> float | None:
-    """Return a request's timeout in seconds, or None for no timeout.
-
-    A replica is stricter than common.arguments.seconds(): it rejects a bool, and raises Timeout for a negative timeout
-    before anything is proposed.
-    """
-    if isinstance(timeout, bool):
-        raise WrongType(f"timeout must be a number of seconds or None, not {timeout}")
-    seconds = arguments.seconds(timeout, "timeout")
-    if seconds is not None and seconds < 0:
-        raise Timeout(f"the timeout expired {-seconds:g} s ago, so nothing was done", maybe_applied=False)
-    return None if seconds == math.inf else seconds
 
 
 def check_group(group: Any) -> None:

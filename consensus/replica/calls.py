@@ -12,7 +12,9 @@ from typing import Any, Final
 
 from consensus.member.failures import PeerFailures
 from consensus.member.member import Member
+from consensus.member.peer_lag import lag
 from consensus.member.ports import Network
+from consensus.member.timeouts import seconds_of
 from consensus.member.waiters import Watchers, check_loop
 from consensus.raft.configuration import Change
 from consensus.raft.inputs import ChangeConfig, FirstStart, Input, StepDown, Transfer, UnsafeChangeConfig
@@ -22,13 +24,12 @@ from consensus.raft.state import State
 from consensus.raft.status import Status
 from consensus.raft.timing import Timing
 from consensus.replica._calls import TIMEOUT_S, ReplicaBase
-from consensus.replica.arguments import seconds_of
 from consensus.replica.changes import ConfigPlan, known_name, names_of, wanted_changes
 from consensus.replica.first_start import absent_members
 from consensus.replica.membership import Membership
 from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.state_machine import MachineApplier
-from consensus.replica.status import Life, ReplicaStatus, Transferred, lag
+from consensus.replica.status import Life, ReplicaStatus, Transferred
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import (

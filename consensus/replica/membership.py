@@ -11,12 +11,12 @@ from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
 from consensus.member.failures import PeerFailures
-from consensus.raft.configuration import Change, Config
+from consensus.raft.configuration import Change, Config, members_text
 from consensus.raft.status import Status
 from consensus.replica.address_book import AddressBook, book_path, open_book, save_book
 from consensus.replica.changes import ConfigPlan, checked_changes, plan_of
 from consensus.replica.recovery import Found
-from consensus.replica.trail import TrailFile, members_text
+from consensus.replica.trail import TrailFile
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs import Disk
 

@@ -9,9 +9,10 @@ import contextlib
 import hashlib
 import os
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from consensus.member.metadata import MetadataFile, make_directory
+from consensus.member.recovery import recovered_from
 from consensus.raft.configuration import Config, Peer
 from consensus.raft.state import Recovered
 from consensus.replica.snapshots import StateSnapshot, read_snapshot, snapshot_path
@@ -20,7 +21,7 @@ from consensus.transport.configs import config_before, record_config
 from consensus.transport.names import Names, is_uuid
 from kudu_storage import Log
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
-from kudu_storage.errors import BadFrame, CorruptionError, InvalidArgument
+from kudu_storage.errors import BadFrame, InvalidArgument
 from kudu_storage.fs import Disk
 from kudu_storage.fs.instance import Instance, read_instance, write_instance
 from kudu_storage.wal.log_scan import LogScan, scan_log
@@ -78,7 +79,7 @@ def open_replica(folder: str, me: str, tablet_id: str, first: Config, names: Nam
             log = open_log(wal, begin)
             scan = scan_log(log.path)
         oldest = _members_of(scan, names)
-        return Found(log, metadata, snapshot, recovered_from(metadata, snapshot, scan, log, names), scan.timestamp,
+        return Found(log, metadata, snapshot, recovered_from(metadata, begin, scan, log, names), scan.timestamp,
                      log.first_index, oldest)
     except BaseException:
         log.close()
@@ -130,36 +131,3 @@ def _check_instance(path: str, uuid: str, me: str, disk: Disk) -> None:
     if found.uuid != uuid:
         raise InvalidArgument(f"this directory belongs to {found.format_stamp or found.uuid}, not to replica {me}",
                               path=path, advice="give each replica its own directory")
-
-
-def recovered_from(metadata: MetadataFile, snapshot: StateSnapshot | None, scan: LogScan, log: Log,
-                   names: Names) -> Recovered:
-    last = log.last
-    applied = MINIMUM_OPID if snapshot is None else snapshot.last
-    base = _base(scan, applied)
-    if metadata.term < last.term:
-        raise CorruptionError(f"the consensus metadata is stale: it has term {metadata.term}, but the log ends with "
-                              f"operation {last}",
-                              path=metadata.path,
-                              advice="rebuild this replica from a healthy one; it could otherwise vote twice in a term")
-    ends = [*(first - 1 for _, first in scan.spans[1:]), last.index]
-    spans = tuple((term, max(first, base.index + 1)) for (term, first), end in zip(scan.spans, ends, strict=False)
-                  if end > base.index)
-    configs: list[Any] = [record_config(record, index, names) for index, record in scan.configs if index > base.index]
-    return Recovered(metadata.config, metadata.term, metadata.voted_for, base, spans, max(last.index, base.index),
-                     tuple(configs), min(max(scan.commit_index, applied.index), max(last.index, base.index)),
-                     origin=metadata.origin)
-
-
-def _base(scan: LogScan, applied: OpId) -> OpId:
-    """Return the operation from which the core knows the log. Log GC has removed those before it."""
-    first = scan.first_index
-    if first == 1 or (first == 0 and applied.index == 0):
-        return MINIMUM_OPID
-    if 0 < first <= applied.index:
-        return OpId(scan.spans[0][0], first)
-    if first in (0, applied.index + 1):
-        return applied
-    raise CorruptionError(f"operations are missing: the snapshot ends with operation {applied}, but the log starts at "
-                          f"index {first}",
-                          advice="rebuild this replica from a healthy one")

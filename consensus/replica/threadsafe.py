@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
-from consensus.replica.arguments import seconds_of
+from consensus.member.timeouts import seconds_of
 from consensus.replica.changes import ConfigPlan
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ReplicaClosed, Timeout, WrongLoop

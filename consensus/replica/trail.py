@@ -22,7 +22,6 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from typing import Final
 
-from consensus.raft.configuration import Config, MemberType
 from consensus.raft.effects import Role, RoleChanged
 from kudu_storage.errors import DiskError
 
@@ -155,13 +154,3 @@ def role_text(change: RoleChanged) -> str:
     if change.role is Role.CANDIDATE:
         return f"starting an election as candidate of term {term}"
     return f"{change.role.value} in term {term}, " + (f"the leader is {leader}" if leader else "no leader is known")
-
-
-def members_text(config: Config) -> str:
-    """Describe a config: its voters, its learners, and the operation that introduced it."""
-    def names(kind: MemberType) -> str:
-        return ", ".join(p.peer_id + (f" at {p.address}" if p.address else "") for p in config.peers
-                         if p.member_type is kind)
-    learners = names(MemberType.NON_VOTER)
-    since = "initial config" if config.opid_index < 0 else f"operation {config.opid_index}"
-    return names(MemberType.VOTER) + (f"; learners: {learners}" if learners else "") + f" ({since})"

@@ -4,8 +4,8 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any
 
+from consensus.member.peer_lag import lag
 from consensus.raft.status import Status
-from consensus.replica.status import lag
 from kudu_servers.base.generic import printable
 from kudu_servers.pages.site import Row
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet

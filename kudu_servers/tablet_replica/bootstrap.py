@@ -5,11 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from consensus.member.metadata import MetadataFile
+from consensus.member.recovery import recovered_from
 from consensus.raft.state import Recovered
-from consensus.replica.recovery import recovered_from
-from consensus.replica.snapshots import StateSnapshot
 from kudu_servers.tablet_replica.shared import Shared
-from kudu_storage.common.opid import OpId
+from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import MissingOperations
 from kudu_storage.tablet_replica_files.store import ReplicaStore
 
@@ -38,7 +37,7 @@ def open_tablet(shared: Shared, tablet_id: str) -> OpenedTablet:
     try:
         metadata = MetadataFile(str(store.cmeta_path), store.consensus.message, names, store.disk,
                                 waits_for_space=False)
-        recovered = recovered_from(metadata, _rows_as_snapshot(store), store.scan, store.log, names)
+        recovered = recovered_from(metadata, _last_flushed(store), store.scan, store.log, names)
     except BaseException:
         store.close()
         raise
@@ -46,15 +45,15 @@ def open_tablet(shared: Shared, tablet_id: str) -> OpenedTablet:
     return OpenedTablet(store, metadata, replace(recovered, floor=shared.clock.resume()))
 
 
-def _rows_as_snapshot(store: ReplicaStore) -> StateSnapshot | None:
-    """Present the rows as a snapshot: like one, they replace the part of the log that log GC has removed."""
+def _last_flushed(store: ReplicaStore) -> OpId:
+    """Return the last operation in the flushed rows. Like a snapshot, they replace what log GC has removed."""
     index = store.rows.applied_index
     if index == 0:
-        return None
+        return MINIMUM_OPID
     terms = [term for term, first in store.scan.spans if first <= index]
     if not terms:
         raise MissingOperations(f"tablet bootstrap failed: the flushed data ends at operation {index}, but the log "
                                 "starts after it",
                                 path=store.log.path,
                                 advice="replace this replica with a tablet copy from a healthy one")
-    return StateSnapshot(OpId(terms[-1], index), b"", b"")
+    return OpId(terms[-1], index)

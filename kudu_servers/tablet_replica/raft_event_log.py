@@ -8,12 +8,11 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from consensus.raft.configuration import Config
+from consensus.raft.configuration import Config, members_text
 from consensus.raft.effects import Role, RoleChanged
 from consensus.raft.election import Mode
 from consensus.raft.progress import Health
 from consensus.raft.state import State
-from consensus.replica.trail import members_text
 from kudu_storage.former_names import logger_name
 
 REPEAT_US: Final = 60_000_000

@@ -14,9 +14,9 @@ from support.waiting import in_loop, until, until_answer
 
 import kudu_storage.client as kudu
 from consensus.member.log_marks import LogMarks
+from consensus.member.peer_lag import lag
 from consensus.raft.progress import Progress
 from consensus.raft.status import PeerStatus
-from consensus.replica.status import lag
 from consensus.transport.vitals import LAGS_MAX, Lag, Vitals, put_vitals, vitals_of
 from kudu_servers.master import Master
 from kudu_servers.master.state import load_history, tservers

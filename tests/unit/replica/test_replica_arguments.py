@@ -14,8 +14,9 @@ import pytest
 from support.replicas.replica_group import Group, Register
 
 from consensus import MemoryNetwork, RaftReplica, Timeout
+from consensus.member.timeouts import seconds_of
 from consensus.raft import Timing
-from consensus.replica.arguments import payload_of, payloads_of, seconds_of
+from consensus.replica.arguments import payload_of, payloads_of
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
 
 
