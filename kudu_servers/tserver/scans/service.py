@@ -12,6 +12,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -44,6 +45,17 @@ UNSENT_BYTES_MAX: Final = 256 * MIB
 # A wait ends this long before the RPC's deadline, so that the client receives the reason.
 _ANSWER_S: Final = 0.01
 _DEFAULTS: Final = ScanOptions()
+
+
+@dataclass(slots=True)
+class _Attempt:
+    """The result of trying to serve a scan in the event loop (C2)."""
+
+    sidecars: Sequence[Sidecar] | None      # of the response, or None if the scan was not served
+    validated: NewScan | None               # a scan that was not served, if it was validated already
+
+
+_NOT_ATTEMPTED: Final = _Attempt(None, None)
 
 
 class ScanService:
@@ -114,34 +126,30 @@ class ScanService:
         await self._scanners.close()
 
     # -- the calls: each fills its response, and gives the sidecars ----------------------------------------------------
-    def _scan_at_once(self, call: Request, request: pb.ScanRequestPB,
-                      response: pb.ScanResponsePB) -> Sequence[Sidecar] | NewScan | None:
-        """Serve a short scan in the event loop (C2). Any other RPC, and any error, is left to _scan().
-
-        Returns the sidecars, or else the validated scan if it got that far.
-        """
+    def _scan_at_once(self, call: Request, request: pb.ScanRequestPB, response: pb.ScanResponsePB) -> _Attempt:
+        """Serve a short scan in the event loop (C2). Any other RPC, and any error, is left to _scan()."""
         size_bytes = self._batch_bytes(request)
         if (len(call.message) > _SMALL_REQUEST_BYTES or request.call_seq_id or request.HasField("scanner_id")
                 or self.quiescing or call.peer.unsent_bytes > UNSENT_BYTES_MAX or not size_bytes
                 or self._options.scanner_inject_latency_on_each_batch_ms):
-            return None
+            return _NOT_ATTEMPTED
         received_ns, asked = time.monotonic_ns(), request.new_scan_request
         try:
             tablet = self._tablet(call, asked.tablet_id)
             if must_catch_up(asked, tablet):
-                return None
+                return _NOT_ATTEMPTED
             new = NewScan(asked, tablet, False, key_of(asked, tablet.rows.schema))
             at = new.pick_timestamp(self._clock)
             batch = new.at_once(at, size_bytes) if at is None or at <= tablet.clean_time else None
         except (TabletRefusal, *READ_ERRORS):
-            return None
+            return _NOT_ATTEMPTED
         if batch is None:
-            return new
+            return _Attempt(None, new)
         tablet.scan_counts.started += 1
         _count(tablet.scan_counts, batch, len(asked.projected_columns))
         if at is not None:
             response.snap_timestamp = at
-        return self._answer(batch, received_ns, response)
+        return _Attempt(self._answer(batch, received_ns, response), None)
 
     async def _scan(self, call: Request, request: pb.ScanRequestPB, response: pb.ScanResponsePB,
                     new: NewScan | None) -> Sequence[Sidecar]:
@@ -345,18 +353,18 @@ class ScanService:
 
 
 def _handler(name: str, serve: Callable[..., Awaitable[Sequence[Sidecar]]],
-             at_once: Callable[[Request, Any, Any], object] | None = None) -> Handler:
-    """`at_once` returns a list of sidecars, or what `serve` gets as a further argument."""
+             at_once: Callable[[Request, Any, Any], _Attempt] | None = None) -> Handler:
+    """`at_once` is tried first. If it does not serve the RPC, `serve` gets its validated scan as a further argument."""
     request_type, response_type = (message_class(f"kudu.tserver.{name}{kind}PB") for kind in ("Request", "Response"))
 
     def handle(call: Request) -> Answer | Awaitable[Answer]:
         request, response = parse_message(request_type, call), response_type()
         if at_once is None:
             return later(call, request, response)
-        done = at_once(call, request, response)
-        if isinstance(done, list):
-            return Response(response.SerializeToString(), done)
-        return later(call, request, response, done)
+        attempt = at_once(call, request, response)
+        if attempt.sidecars is not None:
+            return Response(response.SerializeToString(), attempt.sidecars)
+        return later(call, request, response, attempt.validated)
 
     async def later(call: Request, request: Message, response: Message, *more: object) -> Answer:
         try:
