@@ -10,10 +10,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from enum import Enum, IntEnum
+from enum import IntEnum
 from typing import Final, NamedTuple
 
 from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
+from kudu_storage.admin.tablet_health import TabletHealth as TabletHealth
+from kudu_storage.admin.tablet_health import tablet_health
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX
 from kudu_storage.common.majority import is_majority
@@ -47,16 +49,6 @@ class ServerHealth(IntEnum):
     UNAUTHORIZED = 1
     UNAVAILABLE = 2
     WRONG_SERVER_UUID = 3
-
-
-class TabletHealth(Enum):
-    """A tablet's health. A table has that of its worst tablet."""
-
-    HEALTHY = "healthy"
-    RECOVERING = "recovering"
-    UNDER_REPLICATED = "under-replicated"
-    UNAVAILABLE = "unavailable"
-    CONSENSUS_MISMATCH = "conflicted"
 
 
 # -- what was asked for ------------------------------------------------------------------------------------------------
@@ -423,22 +415,11 @@ def _judge_replica(tablet_id: str, replica: PlacedReplica, server: SurveyedServe
 
 
 def _verdict(replicas: Sequence[ReplicaReport], members: Members, num_replicas: int) -> tuple[TabletHealth, str]:
-    voters = sum(replica.is_voter for replica in replicas)
-    running = sum(replica.is_running and replica.is_voter for replica in replicas)
-    copying = sum(not (replica.is_running and replica.is_voter) and replica.status is not None
-                  and replica.status.tablet_data_state == _COPYING for replica in replicas)
-    if copying:
-        return TabletHealth.RECOVERING, f"{copying} on-going tablet copies"
-    if running < voters // 2 + 1:
-        return TabletHealth.UNAVAILABLE, f"{voters - running} replica(s) not RUNNING"
-    if running < voters:
-        return TabletHealth.UNDER_REPLICATED, f"{voters - running} replica(s) not RUNNING"
-    if voters < num_replicas:
-        return TabletHealth.UNDER_REPLICATED, f"configuration has {voters} replicas vs desired {num_replicas}"
-    if sum(replica.is_leader for replica in replicas) != 1:
-        return TabletHealth.UNAVAILABLE, "expected one LEADER replica"
-    conflicts = sum(replica.members is not None and not replica.members.agrees(members) for replica in replicas)
-    if conflicts:
-        return (TabletHealth.CONSENSUS_MISMATCH,
-                f"{conflicts} replicas' active configs disagree with the leader master's")
-    return TabletHealth.HEALTHY, ""
+    return tablet_health(
+        replication_factor=num_replicas,
+        voter_count=sum(replica.is_voter for replica in replicas),
+        running_count=sum(replica.is_running and replica.is_voter for replica in replicas),
+        copying_count=sum(not (replica.is_running and replica.is_voter) and replica.status is not None
+                          and replica.status.tablet_data_state == _COPYING for replica in replicas),
+        leader_count=sum(replica.is_leader for replica in replicas),
+        conflict_count=sum(replica.members is not None and not replica.members.agrees(members) for replica in replicas))

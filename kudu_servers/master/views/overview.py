@@ -53,7 +53,8 @@ class Overview:
         leader_address = None if replica is None or replica.status is None else \
             address_of(replica.status, replica.leader)
         health = trouble.verdict(findings, leads=catalog is not None,
-                                 has_leader=catalog is not None or leader_address is not None)
+                                 has_leader=catalog is not None or leader_address is not None,
+                                 unavailable_count=sum(row["unavailable"] for row in rows.values()))
         leader_url = next((row["url"] for row in masters if row["address"] == leader_address), None)
         return {
             "health": {**health, "leader_address": leader_address, "leader_url": leader_url, "checked_at": now},

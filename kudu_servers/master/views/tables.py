@@ -1,10 +1,9 @@
-"""The health of tablets and tables, by the rules of ksck (admin/health.py), from heartbeats alone.
+"""The health of tablets and tables, by the rule of ksck (admin/tablet_health.py), from heartbeats alone.
 
 Catalog entries are replaced and never modified, so the event loop passes them to the web threads without copying.
 """
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 from urllib.parse import quote
@@ -16,6 +15,8 @@ from kudu_servers.master.rules.replication import Health
 from kudu_servers.master.state.tservers import TServers
 from kudu_servers.master.views.servers import address_text
 from kudu_servers.pages.site import Row, Site, paced
+from kudu_storage.admin.tablet_health import tablet_health
+from kudu_storage.common.majority import is_majority
 from kudu_storage.protos import enum_name, pb
 from kudu_storage.schema.partition import PartitionSchema
 
@@ -34,6 +35,7 @@ class SeenTablet(NamedTuple):
     health: str
     lost: tuple[bytes, ...] = ()    # servers that are unavailable, or whose replica has failed or is not running
     is_short: bool = False          # it is available, but lacks a voter; it may be RECOVERING
+    is_unavailable: bool = False    # it has no majority or no leader; it may be RECOVERING too
 
 
 def see_tablets(site: Site, tservers: TServers, tablets: Callable[[], Iterable[Tablet]]) -> list[SeenTablet]:
@@ -57,34 +59,37 @@ def see_tables(site: Site, tservers: TServers, catalog: Catalog) -> dict[Table, 
     return found
 
 
-def _health(tablet: Tablet, up: set[bytes], live: set[bytes]) -> tuple[str, tuple[bytes, ...], bool]:
+def _health(tablet: Tablet, up: set[bytes], live: set[bytes]) -> tuple[str, tuple[bytes, ...], bool, bool]:
     if tablet.entry.state in CREATING_STATES:
-        return "CREATING", (), False
+        return "CREATING", (), False, False
     known, factor = tablet.known, tablet.table.entry.num_replicas
     if known.leader and len(known.members) == factor and up.issuperset(known.members) and \
             not (tablet.replicas or tablet.failed or tablet.not_running):       # as most are
-        return "HEALTHY", (), False
+        return "HEALTHY", (), False, False
     failed = tablet.failed.union(tablet.not_running, (one.server for one in tablet.replicas if one.health in _FAILED))
     voters = {peer.permanent_uuid for peer in tablet.entry.consensus_state.committed_config.peers
               if peer.member_type == peer.VOTER}
     lost = tuple(one for one in known.members if one not in up or one in failed)
     sound = voters.difference(lost)
-    # A majority replaces a lost leader within seconds. It has failed to if the leader's server is presumed dead by now.
-    if 2 * len(sound) <= len(voters) or not known.leader or known.leader not in live:
-        return "UNAVAILABLE", lost, False
-    is_short = len(sound) < max(factor, len(voters))
-    if any(one in tablet.copying and one in up for one in known.members):
-        return "RECOVERING", lost, is_short
-    return "UNDER_REPLICATED" if is_short else "HEALTHY", lost, is_short
+    # A majority replaces a lost leader within seconds. If the leader's server is presumed dead by now, it has failed
+    # to. Voters without a leader do not count as running: heartbeats cannot show whether they reach each other.
+    has_leader = bool(known.leader) and known.leader in live
+    running_count = len(sound) if has_leader else 0
+    health, _ = tablet_health(
+        replication_factor=factor, voter_count=len(voters), running_count=running_count, leader_count=int(has_leader),
+        copying_count=sum(one in tablet.copying and one in up for one in known.members), conflict_count=0)
+    is_available = is_majority(running_count, len(voters))
+    return health.name, lost, is_available and len(sound) < max(factor, len(voters)), not is_available
 
 
 def table_row(table: Table, tablets: list[SeenTablet]) -> Row:
-    entry, healths, rows = table.entry, Counter(seen.health for seen in tablets), [seen.row_count for seen in tablets]
+    entry, healths, rows = table.entry, {seen.health for seen in tablets}, [seen.row_count for seen in tablets]
     state = "SOFT_DELETED" if is_soft_deleted(entry) else enum_name("kudu.master.SysTablesEntryPB.State", entry.state)
     return {"table_id": printable(table.id), "table_name": table.name, "state": state,
             "health": min(healths, key=WORST_FIRST.index, default=None), "replication_factor": entry.num_replicas,
             "tablets": len(tablets), "under_replicated": sum(seen.is_short for seen in tablets),
-            "unavailable": healths["UNAVAILABLE"], "rows": None if None in rows else sum(filter(None, rows)),
+            "unavailable": sum(seen.is_unavailable for seen in tablets),
+            "rows": None if None in rows else sum(filter(None, rows)),
             "on_disk_bytes": sum(seen.disk_bytes for seen in tablets)}
 
 

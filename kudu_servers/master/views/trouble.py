@@ -90,15 +90,20 @@ def _since(seen: SeenTablet, down_since: Mapping[bytes, float]) -> float | None:
     return losses[:fatal_count][-1] if seen.health == "UNAVAILABLE" else losses[0]
 
 
-def verdict(findings: Sequence[Row], *, leads: bool, has_leader: bool) -> Row:
-    """Sum the findings up. Only the leader master knows the tables, so a follower never says HEALTHY."""
+def verdict(findings: Sequence[Row], *, leads: bool, has_leader: bool, unavailable_count: int = 0) -> Row:
+    """Sum the findings up. Only the leader master knows the tables, so a follower never says HEALTHY.
+
+    `unavailable_count` counts the tablets without a majority or a leader, also those that are RECOVERING.
+    """
     errors = [row for row in findings if row["health"] != WARNING]
     lost_tables = [row for row in errors if (row["kind"], row["health"]) == ("table", "UNAVAILABLE")]
-    state = "UNAVAILABLE" if lost_tables or not has_leader else "DEGRADED" if errors else \
+    state = "UNAVAILABLE" if lost_tables or unavailable_count or not has_leader else "DEGRADED" if errors else \
         "HEALTHY" if leads else "UNKNOWN"
     counts = Counter((row["kind"], row["health"]) for row in errors)
     sentences = [f"{counted(count, kind)} {_is(count)} {_ADJECTIVES[health]}."
                  for (kind, health), count in counts.items()]
+    if unavailable_count and not lost_tables:
+        sentences.append(f"{counted(unavailable_count, 'tablet')} {_is(unavailable_count)} unavailable meanwhile.")
     if not has_leader:
         sentences.insert(0, "This master knows no leader master, so clients cannot open or change tables.")
     elif not errors:

@@ -74,7 +74,9 @@ async def test_a_replica_that_is_not_running_degrades_its_table_until_it_runs(tm
         page = await report(second, "INITIALIZED", "TABLET_DATA_COPYING")
         assert trouble_in(page) == [("table", "RECOVERING")] and page["cluster"]["under_replicated"] == 1
         assert page["health"]["since_at"] == first["health"]["since_at"] > 0
-        assert (await report(leader, "BOOTSTRAPPING"))["health"]["state"] == "UNAVAILABLE"
+        page = await report(leader, "BOOTSTRAPPING")
+        assert page["health"]["state"] == "UNAVAILABLE" and page["cluster"]["unavailable"] == 1
+        assert trouble_in(page) == [("table", "RECOVERING")]       # as ksck says during a copy, even without a majority
         await report(leader, "RUNNING")     # which differs from its last report in nothing else
         assert (await report(second, "RUNNING"))["health"]["state"] == "HEALTHY"
         assert (await report(third, "STOPPED"))["health"]["since_at"] > first["health"]["since_at"]
