@@ -8,6 +8,7 @@ from __future__ import annotations
 import inspect
 import logging
 import sys
+from abc import ABCMeta
 from functools import cache
 from typing import Final
 
@@ -25,7 +26,8 @@ def scan_base() -> type | None:
 @cache
 def _is_as_expected(base: type) -> bool:
     members = {name for name in dir(base) if not name.startswith("_")}
-    if members <= {*PROTOCOL_METHODS, *PROTOCOL_FIELDS} and all(
+    # Another metaclass would conflict with that of Scannable in joined_class().
+    if type(base) in (type, ABCMeta) and members <= {*PROTOCOL_METHODS, *PROTOCOL_FIELDS} and all(
             name in members and list(inspect.signature(getattr(base, name)).parameters) == parameters
             for name, parameters in PROTOCOL_METHODS.items()):
         return True

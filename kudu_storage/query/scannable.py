@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from kudu_storage.common.listing import UnlistedInClass, unlisted
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.duckdb_protocol import PROTOCOL_FIELDS, PROTOCOL_METHODS, joined_class, scan_base
 
@@ -16,7 +17,8 @@ if TYPE_CHECKING:
     from kudu_storage.query.source import Source
 
 
-class Scannable:
+@unlisted(*PROTOCOL_METHODS, *PROTOCOL_FIELDS)
+class Scannable(metaclass=UnlistedInClass):
     """Rows that DuckDB, polars and pyarrow can read with push-down."""
 
     def _scan_source(self) -> Source:
@@ -47,9 +49,6 @@ class Scannable:
         from kudu_storage._native.columns.arrow import ArrowStream
 
         return ArrowStream(self._scan_source().schema, ()).__arrow_c_schema__()
-
-    def __dir__(self) -> Iterable[str]:
-        return [name for name in super().__dir__() if not isinstance(vars(Scannable).get(name), _DuckDbMember)]
 
     if not TYPE_CHECKING:       # to type checkers, `__class__` is the real class
         @property
