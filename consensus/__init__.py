@@ -1,4 +1,4 @@
-"""The Raft layer above kudu_storage: the Raft core, its transport, and replicas of a state machine.
+"""The Raft layer above kudu_storage: the core, its transport, a group's members, and replicated state machines.
 
 Public names are imported on first use, so importing this package does not load asyncio. The servers and
 tablet copy are in kudu_servers; their names here are those of earlier releases.

@@ -1,6 +1,6 @@
 """The native base of Driver, which runs for each batch: it offers inputs to the fast path and performs its effects.
 
-driver.py has the other half, and its invariants (replica/driver.D1 to replica/driver.D5) hold for both.
+driver.py has the other half, and its invariants (member/driver.D1 to member/driver.D5) hold for both.
 docs/internals/fast_path.md has a diagram.
 
 Y1  The fast path is offered an input only when the core could take one: no step is running, no effect is waiting, and
@@ -130,7 +130,7 @@ cdef class DriverBase(FastPathEntry):
         if leader_id in self._ahead or not self.may_offer(update.count > 0):
             return False
         latest = <object> max(update.time_floor, update.last_timestamp, update.safe_time)
-        if not self._clock.believes(latest):        # replica/driver.D5
+        if not self._clock.believes(latest):        # member/driver.D5
             return False
         if not self.fast_path.update(self._now_us, self._random.draw(), leader_id, update.term, update.preceding_index,
                                      update.count, update.size_bytes, update.committed_index,

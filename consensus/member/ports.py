@@ -225,4 +225,4 @@ class Owner(Protocol):
     def alerted(self, text: str) -> None: ...
 
     def failed(self, error: BaseException) -> None:
-        """The disk or this program failed. The driver has stopped (replica/driver.D3)."""
+        """The disk or this program failed. The driver has stopped (member/driver.D3)."""

@@ -1,5 +1,5 @@
-"""The Raft core: `Raft.step(input) -> effects`. It imports only OpId, opens nothing, and uses no clock, random source
-or thread."""
+"""The Raft core: `Raft.step(input) -> effects`. It imports only OpId and majorities, opens nothing, and uses no
+clock, random source or thread."""
 from consensus.raft.configuration import (
     INITIAL_OPID_INDEX,
     VOTERS_MAX,

@@ -111,9 +111,13 @@ class RaftReplica(ReplicaCalls):
         by_wire = transport is None or isinstance(transport, KrpcTransport)
         peers = checked_members(me, peers, by_wire)
         self.name = me
+        """This replica's name in its group."""
         self.folder = arguments.folder(dir, "dir must be the path of a directory")
+        """The replica's directory."""
         self.tablet_id = tablet_id_of(group)
+        """The group's id in file names and RPCs."""
         self.machine = sm
+        """The state machine."""
         self._has_snapshots = sm.has_snapshots()
         self._first = first_config(me, peers, join)
         self._peers = peers
@@ -128,6 +132,7 @@ class RaftReplica(ReplicaCalls):
         self._clock = clock
         self._random = random
         self.failure: BaseException | None = None
+        """The error that stopped this replica, or None."""
         self._life = Life.NEW
         self._member: Member | None = None  # of the log that is open, or was last
         self._watchers = Watchers(self._require_running, self._timing.heartbeat_us / 1e6)
@@ -139,6 +144,7 @@ class RaftReplica(ReplicaCalls):
         self._members = Membership(peers, by_wire, self.folder, self.tablet_id, self._disk, self._trail, self._failures,
                                    self._spawn)
         self.threadsafe = ThreadsafeCalls(self, lambda: getattr(self, "_loop", None))
+        """The same methods as blocking calls, for other threads."""
 
     # -- life cycle ----------------------------------------------------------------------------------------------------
     async def start(self) -> None:
@@ -326,7 +332,7 @@ class RaftReplica(ReplicaCalls):
         await self.close()
 
     def _fail(self, error: BaseException) -> None:
-        """Stop this replica, and no other, after a disk error or a bug, and log why (replica/driver.D3)."""
+        """Stop this replica, and no other, after a disk error or a bug, and log why (member/driver.D3)."""
         if self._life in (Life.FAILED, Life.CLOSED):
             return
         self._life = Life.FAILED

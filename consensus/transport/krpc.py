@@ -50,6 +50,7 @@ from consensus.transport.peers import Peers, default_options
 from consensus.transport.ports import Driven, ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Deliver, OnConnection, Route
 from consensus.transport.service import SERVICE, ConsensusService
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import BadFrame, InvalidArgument, RemoteError, RpcBackpressure, RpcError
 from kudu_storage.rpc.connection import ClientConnection, OnDone, Reply
 from kudu_storage.rpc.core.framing import COPY_BYTES_MAX, Method, Payload
@@ -85,6 +86,7 @@ class TransportOptions:
             raise InvalidArgument(f"a transport option is out of range: {self}")
 
 
+@unlisted("heartbeats", "instance_seqno", "names", "peers", "service", "uuid")
 class Endpoint:
     """One RPC server and its connections to peers, which the replicas of many groups can share."""
 

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import Outgoing, UpdateRequest, UpdateResponse, VoteResponse
 from consensus.transport.names import Names
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionLost
 
 
@@ -24,6 +25,7 @@ class _Call(NamedTuple):
     caller: str
 
 
+@unlisted("names")
 class MemoryNetwork:
     """An in-memory network for replicas in one event loop, with partitions for tests."""
 

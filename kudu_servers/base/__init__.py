@@ -7,8 +7,7 @@
     space         monitoring of free disk space
     generic       Kudu's GenericService
     web, traces   the web server's port, and RPC traces
-    base          all of these, with a hybrid clock, the maintenance manager and an RPC endpoint
+    server        all of these, with a hybrid clock, the maintenance manager and an RPC endpoint
     lifecycle     starting and stopping a server
-    command       a server's `run` command
     process       a server as a foreground process: logging, signals and resource limits
 """

@@ -1,4 +1,4 @@
-"""A cluster on this machine: `LocalCluster`, and the commands and pytest fixtures that are built on it.
+"""A cluster on this machine: `LocalCluster`, and the quick start and pytest fixtures that are built on it.
 
 Public names are imported on first use, so that the supervisor process and `--help` do not load them.
 """

@@ -1,11 +1,12 @@
 """The master: the catalog of tables, and the placement and re-replication of replicas. See docs/internals/master.md.
 
-    server, command   `Master` and `master run`
+    server            `Master`
     service           Kudu's MasterService
     catalog_manager   this master's replica of the system catalog, and its role as leader or follower
     group, peers      the masters' Raft configuration: creating, joining and leaving it
     security          the certificate authority and the token signing keys
-    offline_catalog, rebuild_command      `master unsafe_rebuild`
+    offline_catalog   writes the catalog of a stopped master, for `master unsafe_rebuild`
+    pages, views/     the master's web pages
     state/            the system catalog's rows, and the registered tablet servers
     leader/           the state and tasks that only the leader has, for one term
     rules/            the flags, and all decisions as pure functions

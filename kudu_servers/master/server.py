@@ -21,6 +21,7 @@ from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.rules.flags import FLAGS, PORT, check_flags
 from kudu_servers.master.service import MasterService
 from kudu_servers.master.state.load_history import History
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import Timeout
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
@@ -28,6 +29,7 @@ from kudu_storage.fs import Disk
 _log = logging.getLogger(logger_name(__name__))
 
 
+@unlisted("tservers")
 class Master(Server):
     """A master that runs in this process, on the current asyncio event loop.
 

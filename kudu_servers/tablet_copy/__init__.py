@@ -7,7 +7,6 @@
     client    downloads from a remote source into a server's directories
     local     copies from one stopped server's directories into another's
     copier    runs the copies that others request (StartTabletCopy)
-    command   `kudu-storage local_replica copy_from_remote` and `copy_from_local`
 
 kudu_storage.rpc owns the sockets, and kudu_storage.tablet_copy_files the files. Public names are imported on first
 use, because the command's help needs none of them.

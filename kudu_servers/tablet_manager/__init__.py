@@ -5,6 +5,5 @@
     incoming_copy   downloads a replica from a peer
     backoff         whether and when a failed replica is reopened
     manager         which transition may begin, and in which order replicas are bootstrapped
-    offline, command    `local_replica delete`, on a stopped server
-    cmeta_command       `local_replica cmeta set_term` and `unsafe_recreate`
+    offline         deletes replicas of a stopped server
 """

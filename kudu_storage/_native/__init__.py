@@ -1,7 +1,8 @@
-"""All hot code, in Cython. Knows formats and rows; knows neither tablets nor peers, and holds no policy.
+"""The Cython code for formats and rows. It knows neither tablets nor peers, and holds no policy.
 
-The rooms are on six floors (docs/architecture.md): a module takes from its own room and from lower floors. Every read
-of outside bytes goes through a checked cursor (`encoding/cursor.pxd`). Functions marked `nogil` never call Python.
+Native code that does know them, such as Raft's fast path, lies beside its Python code. The packages here form six
+layers (docs/architecture.md): a module cimports from its own package and from lower layers. Every read of outside
+bytes goes through a checked cursor (`encoding/cursor.pxd`). Functions marked `nogil` never call Python.
 """
 from __future__ import annotations
 

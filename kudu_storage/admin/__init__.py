@@ -7,6 +7,7 @@
     single_server               RPCs to one server
     remote_replicas, doctor/    repairing the replicas of one server; the causes of ksck's findings
     survey, health, checksums   ksck: collecting the servers' state, checking it (pure), and checksum scans
+    tablet_health, rebalancing/ the rule of a tablet's health; the planner of moves (pure; the master uses both)
     json_values, json_predicates, table_description, column_types, patterns
                                 parsers of arguments (pure)
 """

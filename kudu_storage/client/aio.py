@@ -32,6 +32,7 @@ from kudu_storage.client.partitioning import Partitioning
 from kudu_storage.client.row_writer import RowWriter
 from kudu_storage.client.scanner import BaseScanner
 from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read_token
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import TabletClosed, WrongLoop
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.partial_row import Record
@@ -48,6 +49,7 @@ _Batch = TypeVar("_Batch")
 _closing: set[asyncio.Task[None]] = set()
 
 
+@unlisted("row_writers")
 class Client(BaseClient):
     """An asyncio client, for the tasks of one event loop. Use `async with`, or await it and call close()."""
 
@@ -65,6 +67,7 @@ class Client(BaseClient):
         """
         super().__init__(SynchronousClient, masters, admin_timeout, rpc_timeout, **access)
         self.write_timeout = write_timeout
+        """The time limit for writing one row, in seconds."""
         self._cluster: Cluster | None = None
         self._loop: asyncio.AbstractEventLoop | None = None         # that start() ran on
         self.row_writers: WeakMembers[RowWriter] = WeakMembers()     # of its tables
@@ -357,6 +360,7 @@ class Scanner(BaseScanner[Table]):
         return [row async for batch in self.xbatches() for row in batch]
 
     read_all_tuples = to_tuples
+    """The synchronous client's name for to_tuples()."""
 
     async def to_polars(self) -> Any:
         """Return all rows as a polars.DataFrame. Raises MissingExtra if polars is not installed."""

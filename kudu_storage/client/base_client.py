@@ -18,12 +18,14 @@ from kudu_storage.client.partitioning import Partitioning
 from kudu_storage.client.schema import for_a_cluster
 from kudu_storage.client.settings import ClientSettings
 from kudu_storage.client.util import from_hybridtime
+from kudu_storage.common.listing import unlisted
 from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
 
 
+@unlisted("settings")
 class BaseClient:
     """The base of both clients. `worker_class` reads this client's pickled scan tokens in other processes."""
 

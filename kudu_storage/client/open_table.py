@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from kudu_storage.client.cluster.lookups import TableKeys, look_up
 from kudu_storage.common.arguments import bounded, items, seconds
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.schema.plain_values import plain_value
@@ -31,6 +32,7 @@ class Column(predicates.Column):
     def __init__(self, table: OpenTable, spec: ColumnSchema) -> None:
         super().__init__(spec)
         self.parent = table
+        """The table that has this column."""
 
     def _compare(self, kind: PredicateKind, value: Any) -> Predicate:
         if plain_value(value) is None:
@@ -58,6 +60,7 @@ def _is_changed(column: ColumnSchema, value: Any, found: Any) -> bool:
     return kind in ("INT8", "INT16", "INT32", "INT64", "BOOL") and bool(found != value)
 
 
+@unlisted("client", "info")
 class OpenTable:
     """A table's metadata at the time it was opened."""
 

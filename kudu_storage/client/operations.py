@@ -3,12 +3,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from kudu_storage.common.listing import unlisted
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.row_codec import RowOp
 
 if TYPE_CHECKING:
     from kudu_storage.client.table import Table
 
+@unlisted("is_applied", "op", "row", "table")
 class WriteOperation:
     """A write operation on one row, for Session.apply(). Set its columns with `op["name"] = value`."""
 

@@ -37,6 +37,7 @@ from kudu_storage.client.locations import TabletServerInfo
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.scan_pass import ScanPass, scanner_closed
 from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.keys import encoded_key_of
@@ -164,6 +165,7 @@ class ScanSettings(Generic[_Table]):
             raise statuses.cluster_error(statuses.INVALID_ARGUMENT, error.detail) from None
 
 
+@unlisted("table")
 class BaseScanner(ScanSettings[_Table]):
     """What the synchronous and the asyncio scanner share. `spec` and `tablets` come from a scan token."""
 
@@ -425,6 +427,7 @@ _METRICS: Final = ("cfile_cache_miss_bytes", "cfile_cache_hit_bytes", "bytes_rea
                    "total_duration_nanos", "cpu_user_nanos", "cpu_system_nanos")
 
 
+@unlisted("block")
 class RowBatch:
     """One batch of rows of a scan."""
 

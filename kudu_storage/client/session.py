@@ -65,8 +65,10 @@ class KuduError:
 
     def __init__(self, operation: WriteOperation, code: int, message: str) -> None:
         self._operation = operation
-        self.code = code                # kudu.AppStatusPB.ErrorCode
+        self.code = code
+        """Kudu's status code: 1 if the row was not found, 6 if it is already present."""
         self.message = message
+        """The reason, for people."""
 
     def failed_op(self) -> str:
         """Return the failed operation as text, such as `INSERT int64 k=1`."""

@@ -17,6 +17,7 @@ from kudu_storage.client.cluster.tablets import Tablet, TabletMap, TabletServer
 from kudu_storage.client.cluster.wire_predicates import put_predicate
 from kudu_storage.client.locations import TokenTablet
 from kudu_storage.client.scanner import Scanner, ScanSettings
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import KuduNotSupported
 from kudu_storage.protos import pb
 from kudu_storage.schema.partial_row import PartialRow, Record
@@ -92,6 +93,7 @@ class ReceivedScanToken(ScanToken):
         return ReceivedScanToken, (self._settings, self._serialized)
 
 
+@unlisted("table")
 class BaseScanTokenBuilder(ScanSettings[_Table]):
     """What the scan token builders of both clients share."""
 
@@ -99,7 +101,8 @@ class BaseScanTokenBuilder(ScanSettings[_Table]):
         """Set the timeout for fetching each batch, in milliseconds."""
         return self._set(timeout_s=max(int(millis), 1) / 1000)
 
-    set_timout_millis = set_timeout_millis      # so kudu-python has it
+    set_timout_millis = set_timeout_millis
+    """The spelling of set_timeout_millis() in kudu-python."""
 
     def add_upper_bound(self, bound: PartialRow | Record) -> Self:
         """Read only rows whose primary key is less than `bound`."""

@@ -1,1 +1,1 @@
-"""Value types shared by all packages: OpId, hybrid time, schema, partition, row encoding, limits. Opens nothing."""
+"""Values and rules that all packages share: OpId, hybrid time, limits, majorities and backoff. Opens nothing."""

@@ -14,6 +14,7 @@ class DirectoryTable(Scannable):
 
     def __init__(self, name: str, open_source: Callable[[str], Source]) -> None:
         self.name = name
+        """The table's name."""
         self._open_source = open_source
 
     def _scan_source(self) -> Source:

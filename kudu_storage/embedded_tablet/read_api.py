@@ -39,7 +39,9 @@ class TabletReading(Scannable):
 
     def __init__(self, path: str, rows: TabletRows, clock: ReadClock) -> None:
         self.path = path
+        """The tablet's directory."""
         self.tablet_id = rows.tablet_id
+        """The tablet's id."""
         self._use(rows, clock)
         self._points = _point_reader(rows.view.layout)
 

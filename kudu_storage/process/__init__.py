@@ -1,1 +1,1 @@
-"""The Python process around the package: its start and exit, forks, optional imports and object lifetimes."""
+"""The Python process around the package: its start and exit, forks, optional imports, object lifetimes and memory."""

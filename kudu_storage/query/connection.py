@@ -81,6 +81,7 @@ class SqlConnection:
         return self._run(query, lambda: self._connection.sql(query, **options))
 
     query = from_query = sql
+    """Other names of sql(), as in DuckDB."""
 
     def execute(self, query: Any, parameters: object = None) -> Self:
         """Run a statement, whose rows `fetchall()`, `df()` and the other methods of this connection then return."""
@@ -99,6 +100,7 @@ class SqlConnection:
         return self.sql(f"FROM {quote(table_name)}").set_alias(table_name)
 
     view = table
+    """Another name of table(), as in DuckDB."""
 
     def register(self, view_name: str, python_object: object) -> Self:
         """Make a data frame or another Python object known as a table in this connection."""
@@ -123,6 +125,7 @@ class SqlConnection:
         return SqlConnection(self._database, self._catalog, self._at)
 
     duplicate = cursor
+    """Another name of cursor(), as in DuckDB."""
 
     def close(self) -> None:
         """Close this connection. Its cursors stay open."""

@@ -18,6 +18,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from kudu_storage.common.backoff import backoff_s
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionClosed, NegotiationFailed
 from kudu_storage.rpc.connection import Call, ClientConnection, OnDone, Reply, State
 from kudu_storage.rpc.core.framing import Method, Payload
@@ -31,12 +32,14 @@ BACK_OFF_S_MAX = 2.0
 _log = logging.getLogger(__name__)
 
 
+@unlisted("on_end")
 class Channel:
     """Sends RPCs to one address, connecting and reconnecting as needed. Create and use it in one event loop."""
 
     def __init__(self, host: str, port: int, options: ConnectionOptions | None = None) -> None:
         self.host, self.port = host, port
         self.options = options or ConnectionOptions()
+        """The options of its connections."""
         self._loop = asyncio.get_running_loop()
         # Called when a connection ends or fails to open, before its RPCs fail.
         self.on_end: Callable[[ClientConnection], None] | None = None

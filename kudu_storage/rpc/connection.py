@@ -22,6 +22,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TypeAlias
 
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import (
     BadFrame,
     CallTimeout,
@@ -56,6 +57,7 @@ _log = logging.getLogger(__name__)
 OnDone: TypeAlias = Callable[[Reply | RpcError], None]
 
 
+@unlisted("credentials_held", "dialed_address", "error", "on_end", "on_next_call", "on_open", "peer_text", "state", "was_open")
 class ClientConnection(Calling):
     """One connection to a server. Create it with `connect()`, or give it a byte stream with `attach()`."""
 

@@ -25,6 +25,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionLost, InternalError, KuduStorageError, NegotiationFailed, RpcError
 from kudu_storage.rpc.blocking_work import run_aside
 from kudu_storage.rpc.core.codes import RpcCode
@@ -385,12 +386,15 @@ class ServerConnection(Serving):
             self.drain()
 
 
+@unlisted("accepted_count", "connections", "expired_count", "large_frames", "overflow_count")
 class Server:
     """An RPC server. Use `await start(host, port)` to listen, and `await stop(grace_s)` to shut down."""
 
     def __init__(self, registry: ServiceRegistry, options: ServerOptions | None = None) -> None:
         self.registry = registry
+        """The services that it offers."""
         self.options = options or ServerOptions()
+        """The server's options."""
         self.connections: set[ServerConnection] = set()
         self.accepted_count = 0                         # connections
         self.overflow_count = self.expired_count = 0    # RPCs rejected by V1 and by V5

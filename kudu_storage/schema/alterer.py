@@ -63,6 +63,7 @@ class ColumnChange:
         return self._with(lambda column: replace(column, write_default=None))
 
     remove_default = clear_default
+    """Another name of clear_default()."""
 
     def encoding(self, encoding: str) -> ColumnChange:
         """Set the encoding of files that are written from now on."""

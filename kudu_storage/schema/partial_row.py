@@ -4,6 +4,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from kudu_storage.common.listing import unlisted
 from kudu_storage.schema.cell_text import debug_text, type_name
 from kudu_storage.schema.plain_values import is_nan, pandas_row
 from kudu_storage.schema.raw_cells import cell_of
@@ -29,6 +30,7 @@ def _of_pandas(record: Any, schema: Schema) -> Any:
     return [None if position in nullable and is_nan(value) else value for position, value in enumerate(record)]
 
 
+@unlisted("values")
 class PartialRow:
     """A row of which only some columns are set, by name or by position, as in kudu-python."""
 
@@ -36,6 +38,7 @@ class PartialRow:
 
     def __init__(self, schema: Schema, record: Record = None) -> None:
         self.schema = schema
+        """The schema whose columns the row has."""
         self.values: list[Any] = [UNSET] * len(schema)
         if record is not None:
             self.from_record(record)

@@ -127,6 +127,7 @@ class Column:
 
     def __init__(self, spec: ColumnSchema) -> None:
         self.spec = spec
+        """The column's name, type and attributes."""
 
     @property
     def name(self) -> str:
@@ -194,8 +195,12 @@ class Column:
         """Match rows in which the column is not NULL."""
         return Predicate(self.name, "not_null")
 
-    is_in = isin = in_list          # as polars, and pandas, call it
-    isnull, notnull = is_null, is_not_null
+    is_in = isin = in_list
+    """The names of in_list() in polars and in pandas."""
+    isnull = is_null
+    """The name of is_null() in pandas."""
+    notnull = is_not_null
+    """The name of is_not_null() in pandas."""
 
     def __bool__(self) -> NoReturn:
         raise InvalidArgument(f"column {self.name!r} has no truth value, so it cannot be used with `and`, `or` or "

@@ -6,6 +6,7 @@ from functools import lru_cache
 from typing import Any, Final, Literal
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, MissingExtra
 from kudu_storage.schema.schema import Schema
 
@@ -51,6 +52,7 @@ def _row(columns: tuple[str, ...], values: tuple[Any, ...]) -> Row:
     return _type_of(columns)(values)
 
 
+@unlisted("blocks")
 class ScanResult:
     """All rows of a scan, held in memory in columnar form.
 
@@ -59,8 +61,10 @@ class ScanResult:
 
     def __init__(self, schema: Schema, blocks: Sequence[ColumnBlock]) -> None:
         self.schema = schema
+        """The schema of the rows."""
         self.blocks = tuple(blocks)
         self.num_rows = sum(len(block) for block in blocks)
+        """The number of rows."""
 
     @property
     def num_columns(self) -> int:

@@ -1,1 +1,1 @@
-"""The storage engine of one tablet: its stores, write path, scans and maintenance."""
+"""The storage engine of one tablet: its stores, write path, scans, maintenance and its scheduler."""

@@ -27,6 +27,7 @@ from typing import Any, Final, Literal, get_args
 from sortedcontainers import SortedDict
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage.common.listing import unlisted
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import Collected, InternalError, InvalidArgument, WrongType
 
@@ -53,6 +54,7 @@ class AnchorInfo:
         return asdict(self)
 
 
+@unlisted("kind")
 class Anchor:
     """One holder's claim on the log. Created by `AnchorRegistry.register()`; release it, or use it as a context
     manager.
@@ -69,6 +71,7 @@ class Anchor:
         self._index = index
         self._since = since
         self.owner = owner
+        """The name under which the anchor was registered."""
         self.kind: AnchorKind = kind
 
     @property

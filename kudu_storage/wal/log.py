@@ -21,6 +21,7 @@ from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.listing import unlisted
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.refusals import refuse
 from kudu_storage.common.sizes import parse_bytes, whole_number
@@ -62,6 +63,7 @@ _INDEX_MAX: Final = 1 << 62
 _T = TypeVar("_T")
 
 
+@unlisted("anchors")
 class Log(ReadableLog, LogAppender):
     """A write-ahead log in Kudu's format, stored in one directory. Open or create one with `Log.open()`."""
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PACKAGES = ("kudu_storage", "consensus", "kudu_servers")
+PACKAGES = ("kudu_storage", "consensus", "kudu_servers")        # Each imports only those before it.
 GENERATED_STUB = ROOT / "kudu_storage/protos/pb.pyi"       # A build writes it, so a fresh clone does not have it.
 SOURCES_AND_STUBS = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*")
                            if path.suffix in {".py", ".pyx", ".pxd", ".pyi"} and path != GENERATED_STUB)
@@ -17,7 +17,7 @@ _CYTHON_IMPORT = re.compile(r"^[ ]*(?:from ([\w.]+) )?c?import (\([^)]*\)|[\w., 
 
 
 def name_of(path: Path) -> str:
-    """For a test's id."""
+    """Its path from the root, for messages."""
     return str(path.relative_to(ROOT))
 
 

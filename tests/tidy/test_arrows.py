@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
@@ -11,12 +11,13 @@ import pytest
 from tidy.sources import MODULES, PACKAGES, ROOT, SOURCES, imports_of, module_of, name_of, ours_of
 
 PAGE = (ROOT / "docs/architecture.md").read_text()
-OPEN_TO_ALL = {"errors", "common", "protos"}
+# The lowest modules of kudu_storage, which every package may import. Each imports only those before it.
+OPEN_TO_ALL = ("errors", "former_names", "common", "process", "protos", "schema")
 FRONT = ""      # a package's own __init__.py and __main__.py
-# Each subpackage and the sibling packages that it may import. consensus may import all of kudu_storage.
+# Each subpackage and the sibling packages that it may import.
 ARROWS = {
     "kudu_storage": {
-        "errors": "", "common": "", "protos": "", "_native": "",
+        "_native": "",
         "table": "_native",
         "changes": "_native table",
         "query": "_native table",
@@ -25,50 +26,65 @@ ARROWS = {
         "wal": "_native fs",
         "cfile": "_native fs",
         "tablet": "_native table fs cfile",
-        "copies": "_native fs wal tablet",
+        "tablet_copy_files": "_native fs wal tablet",
         "replay": "_native table fs wal cfile tablet",
         "bootstrap": "replay",
-        "lifecycle": "_native fs wal tablet replay",
-        "embedded": "_native table query changes fs wal cfile tablet copies replay lifecycle",
-        "directories": "_native table query fs wal tablet embedded",
-        "replicated": "_native fs wal tablet copies replay lifecycle",
+        "tablet_lifecycle": "_native fs wal tablet replay",
+        "embedded_tablet": "_native table query changes fs wal cfile tablet tablet_copy_files replay tablet_lifecycle",
+        "directories": "_native table query fs wal tablet embedded_tablet",
+        "tablet_replica_files": "_native fs wal tablet tablet_copy_files replay tablet_lifecycle",
         "rpc": "_native",
-        "rebalancing": "",
-        "client": "_native table query changes rebalancing rpc",
-        "backup": "_native table changes client",
-        "cli": "_native table query row_files fs wal cfile tablet copies replay embedded directories rebalancing rpc "
-               "client backup",
+        "client": "_native table query changes rpc",
+        "admin": "_native table rpc client",
+        "backup": "_native table changes client admin",
+        "cli": "_native table query row_files fs wal cfile tablet tablet_copy_files replay embedded_tablet directories "
+               "rpc client admin backup",
     },
     "consensus": {
         "raft": "",
         "transport": "raft",
-        "replica": "raft transport",
-        "tablet_copy": "transport",
-        "tablet": "raft transport replica",
+        "member": "raft transport",
+        "replica": "raft transport member",
+    },
+    "kudu_servers": {
+        "tablet_copy": "",
+        "tablet_replica": "",
         "security": "",
-        "server": "security raft transport replica tablet",
-        "tablet_manager": "raft transport replica tablet_copy tablet server",
-        "pages": "raft transport replica tablet server tablet_manager",
-        "tserver": "security raft transport replica tablet_copy tablet server tablet_manager pages",
-        "master": "security raft transport tablet_copy tablet server tablet_manager pages",
-        "local": "server master tserver",
+        "base": "security tablet_replica",
+        "tablet_manager": "tablet_copy tablet_replica base",
+        "pages": "tablet_replica base tablet_manager",
+        "tserver": "security tablet_copy tablet_replica base tablet_manager pages",
+        "master": "security tablet_copy tablet_replica base tablet_manager pages",
+        "local": "base master tserver",
+        "commands": "tablet_copy base tablet_manager tserver master local",
     },
 }
-# What consensus/ takes from native modules itself, because no storage or network package offers it.
-NATIVE_IN_CONSENSUS = {
-    "base.arena": "the spare chunks of rows, which the memory limit sizes",
-    "base.buffer_pool": "the buffers that are kept, which the memory limit sizes",
-    "base.crc32c": "checksums of snapshots and of what is copied",
-    "base.follow_ups": "work that a callback of the loop leaves for its own end",
-    "base.heap": "the allocators of a server's own process",
-    "base.loop_time": "the loop's clock without a call of Python",
-    "base.timer_wheel": "the deadlines of proposals",
-    "messages.consensus_fields": "fields of requests between replicas",
-    "messages.consensus_ops": "operations in these requests, as slices",
-    "wal.batch": "the buffers that logs keep, for the memory page",
-    "wal.entries": "entries that the state machine is given",
-    "wal.operations": "operations in a log's batches, as slices",
-    "wal.writer": "tokens of what is appended",
+STORAGE_FOR_CONSENSUS = {FRONT, *OPEN_TO_ALL, "_native", "fs", "wal", "rpc"}
+# The documented names of servers in earlier releases. Their stubs are the only files that lead upwards, and only
+# consensus/__init__.py names them, for the classes that it has always exported.
+FORMER_PATHS = {"consensus.local", "consensus.master", "consensus.tablet_copy", "consensus.tserver.server"}
+# What the upper packages take from native modules themselves, because no storage or network package offers it.
+NATIVE_IN = {
+    "consensus": {
+        "base.crc32c": "checksums of snapshots",
+        "base.follow_ups": "work that a callback of the loop leaves for its own end",
+        "base.loop_time": "the loop's clock without a call of Python",
+        "base.timer_wheel": "the deadlines of proposals",
+        "messages.consensus_fields": "fields of requests between replicas",
+        "messages.consensus_ops": "operations in these requests, as slices",
+        "wal.entries": "entries that the state machine is given",
+        "wal.operations": "operations in a log's batches, as slices",
+        "wal.writer": "tokens of what is appended",
+    },
+    "kudu_servers": {
+        "base.arena": "the spare chunks of rows, which the memory limit sizes",
+        "base.buffer_pool": "the buffers that are kept, which the memory limit sizes",
+        "base.crc32c": "checksums of what is copied",
+        "base.follow_ups": "work that a callback of the loop leaves for its own end",
+        "base.heap": "the allocators of a server's own process",
+        "base.loop_time": "the loop's clock without a call of Python",
+        "wal.batch": "the buffers that logs keep, for the memory page",
+    },
 }
 PURE = {"__future__", "bisect", "collections", "dataclasses", "enum", "typing", "cython", "libc.stdint", "libc.stdlib"}
 NETWORK = {"socket", "asyncio", "ssl", "http", "urllib"}
@@ -102,12 +118,22 @@ def require_no_cycle(graph: Mapping[str, set[str]]) -> None:
         pytest.fail("an import cycle: " + " <- ".join(error.args[1]))
 
 
-@pytest.mark.parametrize("package", PACKAGES)
-def test_the_page_has_each_package_below_those_that_it_imports(package: str) -> None:
-    subs = list(OPENS[package])
-    assert set(subs) == subpackages_in(ROOT / package) - OPEN_TO_ALL == ARROWS[package].keys() - OPEN_TO_ALL
-    for place, sub in enumerate(subs):
-        assert set(ARROWS[package][sub].split()) <= set(subs[:place]), sub
+def imports_within(directory: str = "") -> list[tuple[str, str]]:
+    """Each module in this directory with each module of this project that it imports."""
+    return [(module_of(path), name) for path in SOURCES if ROOT / directory in path.parents
+            for name in sorted(ours_of(path)) if (module_of(path) != "consensus" or name not in FORMER_PATHS)]
+
+
+def require_none(imports: Iterable[tuple[str, str]]) -> None:
+    wrong = [f"{module} must not import {name}" for module, name in imports]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_the_page_has_each_package_below_those_that_it_imports() -> None:
+    for package in PACKAGES:
+        subs = [sub for sub in OPENS[package] if sub not in OPEN_TO_ALL]
+        assert set(OPENS[package]) == subpackages_in(ROOT / package) and set(subs) == ARROWS[package].keys()
+        assert not [sub for place, sub in enumerate(subs) if not set(ARROWS[package][sub].split()) <= set(subs[:place])]
 
 
 def test_the_page_has_each_native_package_in_a_layer() -> None:
@@ -121,29 +147,54 @@ def test_the_functions_and_classes_that_the_page_leads_to_exist() -> None:
         assert {part for name in names for part in name.split(".")} <= words, answer
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=name_of)
-def test_imports_follow_the_arrows(path: Path) -> None:
-    package, sub = place_of(module_of(path))
-    for name in ours_of(path):
-        assert name in MODULES, f"there is no {name}"
-        other_package, other = place_of(name)
-        if other_package != package:
-            assert package == "consensus", "kudu_storage must not import consensus"
-        elif sub in OPEN_TO_ALL:
-            assert other in {sub, "errors"}, f"{sub} must not import {name}"
-        elif other == FRONT:
-            assert sub in {FRONT, "client", "cli"}, f"{sub} must not import the package itself"
-        elif sub != FRONT:
-            assert other in {sub, *OPEN_TO_ALL, *ARROWS[package][sub].split()}, f"{sub} must not import {name}"
+def test_each_imported_module_exists_under_that_name() -> None:
+    require_none((module, name) for module, name in imports_within() if name not in MODULES)
 
 
-@pytest.mark.parametrize("path", [path for path in SOURCES if path.parent.parent.name == "_native"], ids=name_of)
-def test_native_modules_import_from_lower_layers(path: Path) -> None:
-    sub = path.parent.name
-    for name in ours_of(path):
-        if name.startswith("kudu_storage._native."):
-            other = name.split(".")[2]
-            assert other == sub or LAYER_OF[other] < LAYER_OF[sub], f"{sub} must not import from {other}"
+def test_the_three_packages_import_one_way() -> None:
+    require_none((module, name) for module, name in imports_within()
+                 if PACKAGES.index(place_of(name)[0]) > PACKAGES.index(place_of(module)[0]))
+
+
+def test_only_the_stubs_of_former_paths_lead_upwards() -> None:
+    above = {"kudu_storage": "consensus|kudu_servers", "consensus": "kudu_servers"}
+    found = {module_of(path) for package, names in above.items() for path in (ROOT / package).rglob("*.pyi")
+             if re.search(rf"^(from|import) ({names})\b", path.read_text(), re.MULTILINE)}
+    assert found == FORMER_PATHS
+
+
+def test_consensus_imports_only_storage_and_rpc() -> None:
+    require_none((module, name) for module, name in imports_within("consensus")
+                 if place_of(name)[0] == "kudu_storage" and place_of(name)[1] not in STORAGE_FOR_CONSENSUS)
+
+
+def test_servers_import_neither_the_embedded_tablet_nor_the_replica_library() -> None:
+    require_none((module, name) for module, name in imports_within("kudu_servers")
+                 if place_of(name) in {("kudu_storage", "embedded_tablet"), ("consensus", "replica")}
+                 and module != "kudu_servers.commands.raft_trail")
+
+
+def follows_an_arrow(module: str, name: str) -> bool:
+    (package, sub), (other_package, other) = place_of(module), place_of(name)
+    if other_package != package or sub in {FRONT, other}:
+        return True
+    if sub in OPEN_TO_ALL:
+        return other in OPEN_TO_ALL[:OPEN_TO_ALL.index(sub)]
+    if other == FRONT:
+        return sub in {"client", "cli"}
+    return other in {*OPEN_TO_ALL, *ARROWS[package][sub].split()}
+
+
+def test_imports_within_a_package_follow_the_arrows() -> None:
+    require_none(pair for pair in imports_within() if not follows_an_arrow(*pair))
+
+
+def test_native_modules_import_from_lower_layers() -> None:
+    native = [(module, name, module.split(".")[2], name.split(".")[2])
+              for module, name in imports_within("kudu_storage/_native")
+              if module.count(".") > 1 and name.startswith("kudu_storage._native.")]
+    require_none((module, name) for module, name, sub, other in native
+                 if other != sub and LAYER_OF[other] >= LAYER_OF[sub])
 
 
 def test_no_module_imports_what_imports_it() -> None:
@@ -166,18 +217,18 @@ def test_no_package_imports_what_imports_it() -> None:
     require_no_cycle(graph)
 
 
-@pytest.mark.parametrize("path", [path for path in SOURCES if ROOT / "consensus/raft" in path.parents], ids=name_of)
-def test_the_raft_core_imports_nothing_that_could_act(path: Path) -> None:
-    """No clock, random number, file, socket or thread: values, and of the packages below it only OpId."""
-    for name in imports_of(path):
-        is_ours = name.startswith("consensus.raft") or name == "kudu_storage.common.opid"
-        assert is_ours or name in PURE or name.split(".")[0] in PURE, name
+def test_the_raft_core_imports_nothing_that_could_act() -> None:
+    """No clock, random number, file, socket or thread: only values, OpId and majorities."""
+    allowed = {*PURE, "kudu_storage.common.opid", "kudu_storage.common.majority"}
+    require_none((module_of(path), name) for path in SOURCES if ROOT / "consensus/raft" in path.parents
+                 for name in imports_of(path)
+                 if not (name.startswith("consensus.raft") or name in allowed or name.split(".")[0] in PURE))
 
 
-def test_consensus_takes_from_native_modules_only_what_is_listed() -> None:
-    found = {name for path in SOURCES if ROOT / "consensus" in path.parents for name in ours_of(path)
-             if name.startswith("kudu_storage._native")}
-    assert found == {f"kudu_storage._native.{name}" for name in NATIVE_IN_CONSENSUS}
+def test_the_upper_packages_take_from_native_modules_only_what_is_listed() -> None:
+    for package, listed in NATIVE_IN.items():
+        found = {name for _, name in imports_within(package) if name.startswith("kudu_storage._native")}
+        assert found == {f"kudu_storage._native.{name}" for name in listed}
 
 
 def opens_no_sockets(path: Path) -> bool:
@@ -185,18 +236,13 @@ def opens_no_sockets(path: Path) -> bool:
     return sub in OPEN_TO_ALL or OPENS[package].get(sub) in {"nothing", "files"}
 
 
-@pytest.mark.parametrize("path", list(filter(opens_no_sockets, SOURCES)), ids=name_of)
-def test_only_network_packages_open_sockets(path: Path) -> None:
+def test_only_network_packages_open_sockets() -> None:
     # A log's tokens can be awaited; that is all of asyncio that a storage package uses.
-    banned = NETWORK - {"asyncio"} if path.name in {"log.py", "log_waiters.py"} else NETWORK
-    assert not banned & {name.split(".")[0] for name in imports_of(path)}
+    awaitable = {"log.py", "log_waiters.py"}
+    require_none((module_of(path), name) for path in filter(opens_no_sockets, SOURCES) for name in imports_of(path)
+                 if name.split(".")[0] in NETWORK - ({"asyncio"} if path.name in awaitable else set()))
 
 
 def test_the_product_imports_nothing_that_only_tests_have() -> None:
     assert not [path for path in SOURCES for name in imports_of(path)
                 if name.split(".")[0] in {"crcmod", "support"} or name.startswith("kudu_storage._native.testing")]
-
-
-def test_servers_do_not_import_the_embedded_tablet() -> None:
-    assert not [path for path in SOURCES if ROOT / "consensus" in path.parents
-                and any(name.startswith("kudu_storage.embedded_tablet") for name in ours_of(path))]

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tidy.sources import ROOT, SOURCES, name_of, syntax_of
+from tidy.sources import PACKAGES, ROOT, SOURCES, name_of, syntax_of
 
 FUNCTION = r"^[ ]*cdef (?!extern|class)[\w *\[\].]*?\w+\(([^()]|\([^()]*\))*\)([^\n]*)"
 RETURNS_OBJECT = r"\s*cdef (inline )?(object|list|bytes|str|dict|tuple|_?[A-Z]\w*[a-z]\w*) \w+\("
@@ -22,35 +22,34 @@ def called_in(path: Path) -> set[str]:
             if isinstance(node, ast.Call) and isinstance(node.func, ast.Name)}
 
 
-@pytest.mark.parametrize("path", python_in("consensus/raft/"), ids=name_of)
-def test_the_raft_core_calls_nothing_that_could_act(path: Path) -> None:
-    assert not called_in(path) & {"open", "print", "input", "eval", "exec", "hash", "id", "__import__"}
+def test_the_raft_core_calls_nothing_that_could_act() -> None:
+    banned = {"open", "print", "input", "eval", "exec", "hash", "id", "__import__"}
+    assert not [f"{name_of(path)}: {name}" for path in python_in("consensus/raft/")
+                for name in called_in(path) & banned]
 
 
-@pytest.mark.parametrize("path", python_in("kudu_storage/common/", "kudu_storage/protos/"), ids=name_of)
-def test_values_open_no_files(path: Path) -> None:
-    assert "open" not in called_in(path)
+def test_values_open_no_files() -> None:
+    values = python_in("kudu_storage/common/", "kudu_storage/protos/", "kudu_storage/schema/")
+    assert not [name_of(path) for path in values if "open" in called_in(path)]
 
 
-@pytest.mark.parametrize("path", [p for p in SOURCES if p.suffix == ".pyx"], ids=lambda p: p.name)
-def test_each_native_module_has_a_stub(path: Path) -> None:
-    assert path.with_suffix(".pyi").exists()
+def test_each_native_module_has_a_stub() -> None:
+    assert not [name_of(path) for path in SOURCES if path.suffix == ".pyx" and not path.with_suffix(".pyi").exists()]
 
 
-@pytest.mark.parametrize("path", [p for p in SOURCES if p.suffix in {".pyx", ".pxd"}], ids=lambda p: p.name)
-def test_each_native_function_says_how_it_fails(path: Path) -> None:
-    code = re.sub(r"#.*", "", path.read_text())
-    for match in re.finditer(FUNCTION, code, re.MULTILINE):
-        assert re.match(RETURNS_OBJECT, match[0]) or "except" in match[2], match[0].strip()
+def test_each_native_function_says_how_it_fails() -> None:
+    silent = [f"{name_of(path)}: {match[0].strip()}" for path in SOURCES if path.suffix in {".pyx", ".pxd"}
+              for match in re.finditer(FUNCTION, re.sub(r"#.*", "", path.read_text()), re.MULTILINE)
+              if not re.match(RETURNS_OBJECT, match[0]) and "except" not in match[2]]
+    assert not silent, "\n".join(silent)
 
 
-@pytest.mark.parametrize("path", [p for p in SOURCES if p.suffix == ".py"], ids=name_of)
-def test_each_module_says_what_it_is_for(path: Path) -> None:
-    assert ast.get_docstring(syntax_of(path))
+def test_each_module_says_what_it_is_for() -> None:
+    assert not [name_of(path) for path in python_in(*PACKAGES) if not ast.get_docstring(syntax_of(path))]
 
 
 def test_no_finalizer_swallows_ctrl_c() -> None:
-    bare = [f"{name_of(path)}:{node.lineno}" for path in python_in("kudu_storage/", "consensus/")
+    bare = [f"{name_of(path)}:{node.lineno}" for path in python_in(*PACKAGES)
             if "__del__" in path.read_text() for node in ast.walk(syntax_of(path))
             if isinstance(node, ast.FunctionDef) and node.name == "__del__"
             and "finalizer" not in map(ast.unparse, node.decorator_list)]
@@ -66,8 +65,8 @@ def tracked_files() -> list[Path]:
 
 def test_nothing_generated_is_tracked() -> None:
     built = [p for p in tracked_files() if p.suffix in {".c", ".so", ".binpb", ".pyc"}]
-    handwritten = [ROOT / directory for directory in ("bench/c", "tests", "tests/sim/cluster/kernel")]
-    assert not [p for p in built if p.suffix != ".c" or p.parent not in handwritten]
+    handwritten = {ROOT / directory for directory in ("bench/c", "tests/support", "tests/sim/cluster/kernel")}
+    assert not [p for p in built if p.suffix != ".c" or not (p.parent == ROOT / "tests" or handwritten & {*p.parents})]
 
 
 def test_golden_files_stay_small() -> None:

@@ -18,7 +18,7 @@ from libc.string cimport memcpy, memset
 
 from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
 from kudu_storage._native.base.buffer_pool cimport pool_give, pool_grow, pool_take, pool_take_zeroed
-from kudu_storage._native.columns.integer_cells cimport integer_cell
+from kudu_storage._native.columns.integer_bytes cimport read_integer
 
 from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, Unsupported
 
@@ -152,7 +152,7 @@ cdef object integer_at(const ColumnBuffers* column, int64_t row):
     """The little-endian two's complement number of a fixed cell."""
     cdef const uint8_t* cell = column.values + row * column.width
     if column.width in (1, 2, 4, 8):
-        return integer_cell(column, row)
+        return read_integer(cell, column.width)
     return int.from_bytes(PyBytes_FromStringAndSize(<const char*> cell, column.width), "little", signed=True)
 
 

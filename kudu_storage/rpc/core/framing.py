@@ -31,6 +31,7 @@ from kudu_storage._native.messages.rpc_frames import (
     size_bytes,
 )
 from kudu_storage.common.limits import RPC_SIDECARS_MAX
+from kudu_storage.common.listing import unlisted
 from kudu_storage.common.varint import encode_varint as _plain_varint
 from kudu_storage.errors import BadFrame, FrameTooLarge, InvalidArgument
 from kudu_storage.protos import pb
@@ -158,6 +159,7 @@ def encode_varint(value: int) -> bytes:
     return _plain_varint(value & 2**64 - 1)
 
 
+@unlisted("encoded")
 class Method:
     """A method of an RPC service, with its encoded request header field. Create it once and use it on any connection.
     """
@@ -168,6 +170,7 @@ class Method:
         if not service or not name:
             raise InvalidArgument("an RPC method needs a service name and a method name")
         self.service, self.name = service, name
+        """The names of the service and of the method."""
         body = _encode_text(b"\x0a", service) + _encode_text(b"\x12", name)
         self.encoded = b"\x32" + encode_varint(len(body)) + body    # remote_method = 6
 

@@ -14,13 +14,21 @@ class Incoming:
     """The base of Request and Requests. Both act as a future that responds without waiting for a loop iteration."""
 
     peer: Peer
+    """The connection and identity of the caller."""
     service: str
+    """The name of the service."""
     method: str
-    deadline: float | None      # by the loop's clock; None is none
-    received: float             # by the same
+    """The name of the method."""
+    deadline: float | None
+    """When the caller stops waiting, by the event loop's clock, or None."""
+    received: float
+    """When the request arrived, by the event loop's clock."""
     trace: Trace | None
+    """The trace of this RPC, if it is traced."""
     size_bytes: int
+    """The size of the request."""
     answered: bool
+    """Whether a response has been sent."""
 
     def done(self) -> bool:
         """Return whether a response has been sent."""
@@ -33,10 +41,13 @@ class Request(Incoming):
     """
 
     call_id: int
+    """The RPC's number on its connection."""
     message: memoryview
     sidecars: tuple[memoryview, ...]
     required_flags: Sequence[int]
-    request_id_bytes: bytes | None      # `request_id` as protobuf serializes it
+    """The feature flags that the caller requires."""
+    request_id_bytes: bytes | None
+    """`request_id` as protobuf serializes it, or None."""
 
     @property
     def request_id(self) -> Any:
@@ -57,7 +68,9 @@ class Requests(Incoming):
     """RPCs for one method from one peer that arrived together. Acts as a future whose result is a list."""
 
     call_ids: list[int]
+    """The RPCs' numbers on their connection."""
     messages: list[bytes]
+    """The serialized requests, in the same order."""
 
     def set_result(self, answers: Sequence[Answer | Exception]) -> None:
         """Respond to each RPC with the corresponding item of `answers`."""

@@ -18,8 +18,11 @@ class Call(Outgoing):
     """An outbound RPC in flight."""
 
     call_id: int
+    """The RPC's number on its connection."""
     method: Method
+    """The method that was called."""
     on_done: OnDone
+    """The callback that gets the response or the error."""
     tick: int       # of its deadline; -1: it has none
 
     def cancel(self) -> bool:

@@ -12,6 +12,7 @@ from kudu_storage.rpc.core.stream cimport Outgoing, Side, as_limit
 
 from collections import deque
 
+from kudu_storage.common.listing import listed_names
 from kudu_storage.errors import BadFrame, InvalidArgument
 from kudu_storage.rpc.core.values import ClientState, Reply
 
@@ -26,6 +27,11 @@ cdef object new_tuple = tuple.__new__       # a NamedTuple's own __new__ is writ
 @cython.final
 cdef class Call(Outgoing):
     """An outbound RPC in flight."""
+
+    _unlisted = ("buffers", "dropped", "ends_record", "size_bytes", "started", "tick")
+
+    def __dir__(self):
+        return listed_names(self)
 
     def cancel(self):
         """Stop waiting; `on_done` will not be called. False if it was already. The peer may still carry it out."""

@@ -132,6 +132,7 @@ class Scanner:
         return self
 
     limit = set_limit
+    """Another name of set_limit()."""
 
     def set_batch_rows(self, rows: int) -> Scanner:
         """Set the maximum number of rows in a batch. The default depends on the columns."""
