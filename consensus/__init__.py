@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from kudu_storage import former_names
 from kudu_storage.errors import (
     Aborted,
     NotLeader,
@@ -20,6 +19,7 @@ from kudu_storage.errors import (
     WithinStateMachine,
     WrongLoop,
 )
+from kudu_storage.former_names import keep_importable
 
 if TYPE_CHECKING:
     from consensus.local import LocalCluster
@@ -38,7 +38,7 @@ _LAZY = {"RaftReplica": "consensus.replica.replica", "StateMachine": "consensus.
          "MemoryNetwork": "consensus.transport.memory", "TabletServer": "consensus.tserver.server",
          "Master": "consensus.master", "LocalCluster": "consensus.local"}
 
-former_names.keep_importable(__name__)
+keep_importable(__name__)
 
 
 def __getattr__(name: str) -> Any:

@@ -5,9 +5,9 @@ from typing import Any, Final, NamedTuple, TypeVar, final
 from consensus.member.log_marks import LogMarks
 from consensus.member.log_port import Events, NativeRun
 from consensus.raft.messages import LogEnd, Payload, Run
-from kudu_storage import Log
 from kudu_storage._native.wal.operations import Operation
 from kudu_storage._native.wal.writer import Append, LogWriter
+from kudu_storage.wal.log import Log
 
 REQUEST_BYTES_MAX: Final[int]
 COMMITS_S: Final[float]

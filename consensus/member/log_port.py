@@ -24,12 +24,12 @@ from consensus.member.ports import Slice
 from consensus.raft.configuration import Config
 from consensus.raft.messages import Kind, Run
 from consensus.transport.payloads import LogBatches, PreparedOperations
-from kudu_storage import Log
 from kudu_storage._native.messages.consensus_ops import prepare_ops
 from kudu_storage._native.wal.operations import look
 from kudu_storage._native.wal.writer import Append
 from kudu_storage.errors import InternalError, KuduStorageError
 from kudu_storage.protos import pb
+from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_batches import entry_bytes
 
 _KINDS: Final = {int(kind): kind for kind in Kind}

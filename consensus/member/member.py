@@ -31,9 +31,9 @@ from consensus.raft.state import Recovered
 from consensus.raft.status import Status
 from consensus.raft.timing import Timing
 from consensus.transport.configs import config_record, record_config
-from kudu_storage import Log
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Aborted, NotLeader, ReplicaClosed
+from kudu_storage.wal.log import Log
 
 PAYLOAD_BYTES_MAX: Final = 16 << 20
 # propose() rejects proposals beyond this many uncommitted bytes, so that a group without a majority cannot exhaust

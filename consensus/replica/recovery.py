@@ -19,11 +19,11 @@ from consensus.replica.snapshots import StateSnapshot, read_snapshot, snapshot_p
 from consensus.transport.addresses import is_wildcard
 from consensus.transport.configs import config_before, record_config
 from consensus.transport.names import Names, is_uuid
-from kudu_storage import Log
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import BadFrame, InvalidArgument
 from kudu_storage.fs import Disk
 from kudu_storage.fs.instance import Instance, read_instance, write_instance
+from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_scan import LogScan, scan_log
 from kudu_storage.wal.reader import list_segments
 

@@ -51,7 +51,6 @@ from consensus.transport import Endpoint, KrpcTransport
 from consensus.transport.configs import config_from, config_to
 from consensus.transport.extras import GROUP_ID_FIELD, encode_field
 from consensus.transport.snapshot_transfer import CopyingTransport
-from kudu_storage import Log
 from kudu_storage._native.messages.consensus_ops import fixed64_field
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
@@ -59,6 +58,7 @@ from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.errors import KuduStorageError, ReplicaClosed, Unsupported
 from kudu_storage.fs import Disk
 from kudu_storage.protos import pb
+from kudu_storage.wal.log import Log
 
 _log = logging.getLogger(__name__)
 _config_pb = pb.RaftConfigPB

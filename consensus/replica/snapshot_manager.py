@@ -13,11 +13,11 @@ from asyncio import AbstractEventLoop
 from collections.abc import Awaitable, Callable
 
 from consensus.replica.snapshots import StateSnapshot, read_bytes, write_snapshot
-from kudu_storage import Log
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ReplicaClosed
 from kudu_storage.fs import Disk
 from kudu_storage.wal.anchors import Anchor
+from kudu_storage.wal.log import Log
 
 _log = logging.getLogger(__name__)
 

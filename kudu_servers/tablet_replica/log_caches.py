@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kudu_storage import Log
+from kudu_storage.wal.log import Log
 
 _ALL: Final = 1 << 62
 

@@ -57,7 +57,8 @@ _log = logging.getLogger(__name__)
 OnDone: TypeAlias = Callable[[Reply | RpcError], None]
 
 
-@unlisted("credentials_held", "dialed_address", "error", "on_end", "on_next_call", "on_open", "peer_text", "state", "was_open")
+@unlisted("credentials_held", "dialed_address", "error", "on_end", "on_next_call", "on_open",
+          "peer_text", "state", "was_open")
 class ClientConnection(Calling):
     """One connection to a server. Create it with `connect()`, or give it a byte stream with `attach()`."""
 

@@ -59,7 +59,7 @@ ARROWS = {
         "commands": "tablet_copy base tablet_manager tserver master local",
     },
 }
-STORAGE_FOR_CONSENSUS = {FRONT, *OPEN_TO_ALL, "_native", "fs", "wal", "rpc"}
+STORAGE_FOR_CONSENSUS = {*OPEN_TO_ALL, "_native", "fs", "wal", "rpc"}
 # The documented names of servers in earlier releases. Their stubs are the only files that lead upwards, and only
 # consensus/__init__.py names them, for the classes that it has always exported.
 FORMER_PATHS = {"consensus.local", "consensus.master", "consensus.tablet_copy", "consensus.tserver.server"}

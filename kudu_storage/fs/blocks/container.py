@@ -236,7 +236,8 @@ class Container:
         return extents
 
     def next_timestamp(self, now_us: int) -> int:
-        """Return the next append's time: now, but later than the previous one (blocks/records.E3). The caller holds the lock.
+        """Return the next append's time: now, but later than the previous one (blocks/records.E3). The caller holds
+        the lock.
         """
         self.timestamp_us_max = max(now_us, self.timestamp_us_max + 1)
         return self.timestamp_us_max
