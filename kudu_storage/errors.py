@@ -27,9 +27,13 @@ class KuduStorageError(Exception):
     """
 
     kind: ClassVar[str] = "error"
+    """A name for the class of the error, for programs and logs."""
     fault: ClassVar[Fault] = "ours"
+    """Whose fault the error is."""
     retry: ClassVar[bool] = False
-    fields: ClassVar[tuple[str, ...]] = ("path", "segment", "offset", "intact", "advice")   # for __init__, by name
+    """Whether the same call can succeed later."""
+    fields: ClassVar[tuple[str, ...]] = ("path", "segment", "offset", "intact", "advice")
+    """The keyword arguments of the constructor, which are attributes too."""
 
     def __init__(self, detail: str, *, path: str | None = None, segment: int | None = None, offset: int | None = None,
                  intact: str | None = None, advice: str | None = None) -> None:

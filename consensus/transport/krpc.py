@@ -86,7 +86,7 @@ class TransportOptions:
             raise InvalidArgument(f"a transport option is out of range: {self}")
 
 
-@unlisted("heartbeats", "instance_seqno", "names", "peers", "service", "uuid")
+@unlisted("heartbeats", "instance_seqno", "me", "names", "options", "peers", "service")
 class Endpoint:
     """One RPC server and its connections to peers, which the replicas of many groups can share."""
 
@@ -112,12 +112,14 @@ class Endpoint:
         self.options = options or TransportOptions()
         self.names = Names([me, *(peers or {})])
         self.uuid = self.names.uuid(me)
+        """The UUID under which peers know this endpoint."""
         self.peers = Peers(connection_options or default_options())
         for name, where in (peers or {}).items():
             self.set_address(name, where)
         self.instance_seqno = time.time_ns() // 1000
         self.service = ConsensusService(self.names, me, self.instance_seqno, copier)
         self.registry = registry or ServiceRegistry()
+        """Its RPC services, to which more can be added."""
         self.registry.add(self.service.service())
         self.heartbeats = Heartbeats(self.service, self.peers)
         self.registry.add(self.heartbeats.service())

@@ -13,18 +13,16 @@ from kudu_storage.errors import InvalidArgument
 
 
 class Server(ABC):
-    """Base class of `TabletServer` and `Master`.
-
-    Attributes:
-        flags: The server's flags, indexed by name.
-        failure: The fatal error that the server has hit, or None.
-        should_stop: An event that is set on a fatal error. The owner must still call `stop()`.
-    """
+    """Base class of `TabletServer` and `Master`."""
 
     def __init__(self, base: ServerBase) -> None:
-        self._base, self.flags = base, base.flags
+        self._base = base
+        self.flags = base.flags
+        """The server's flags, indexed by name."""
         self.failure: Exception | None = None
+        """The fatal error that the server has hit, or None."""
         self.should_stop = asyncio.Event()
+        """An event that is set on a fatal error. The owner must still call `stop()`."""
         self._parts = AsyncExitStack()
         self._starting: asyncio.Task[None] | None = None
         self._stopping: asyncio.Task[None] | None = None

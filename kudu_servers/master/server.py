@@ -29,7 +29,7 @@ from kudu_storage.fs import Disk
 _log = logging.getLogger(logger_name(__name__))
 
 
-@unlisted("tservers")
+@unlisted("base", "catalog_manager", "manager", "tservers")
 class Master(Server):
     """A master that runs in this process, on the current asyncio event loop.
 

@@ -53,7 +53,7 @@ _ACCESS_FLAGS: Final = ("tserver_enforce_access_control", "tserver_inject_invali
 _log = logging.getLogger(logger_name(__name__))
 
 
-@unlisted("keyring")
+@unlisted("keyring", "manager")
 class TabletServer(Server):
     """A tablet server that runs in this process, on the current asyncio event loop.
 

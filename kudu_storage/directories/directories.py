@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
+from kudu_storage.common.listing import UnlistedInClass, unlisted
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage.common.arguments import path
 from kudu_storage.common.hybrid_time import hybrid_time_of
@@ -36,7 +37,8 @@ from kudu_storage.tablet.stores.history import checked_history_seconds
 _log = logging.getLogger(__name__)
 
 
-class Directories:
+@unlisted("open")
+class Directories(metaclass=UnlistedInClass):
     """The tables in the directories of stopped or running servers, or of embedded tablets. It only reads.
 
     Args:

@@ -38,6 +38,7 @@ class Channel:
 
     def __init__(self, host: str, port: int, options: ConnectionOptions | None = None) -> None:
         self.host, self.port = host, port
+        """The host and the port to which it connects."""
         self.options = options or ConnectionOptions()
         """The options of its connections."""
         self._loop = asyncio.get_running_loop()

@@ -65,6 +65,7 @@ class ClientConnection(Calling):
     def __init__(self, options: ConnectionOptions | None = None, *, loop: asyncio.AbstractEventLoop | None = None,
                  call_id_end: int = CALL_ID_MAX + 1) -> None:
         self.options = options or ConnectionOptions()
+        """The connection's options."""
         super().__init__(self.options, loop or asyncio.get_running_loop(), call_id_end)
         self.state = State.NEW
         self.peer_text = "the server"

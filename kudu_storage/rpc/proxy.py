@@ -83,6 +83,7 @@ class Proxy:
 
     def __init__(self, caller: Caller, service: str) -> None:
         self.caller, self.service = caller, service
+        """The channel or connection through which it sends RPCs, and the name of the service."""
 
     async def call(self, method: str, request: Message | None = None, options: CallOptions = DEFAULTS) -> Answer:
         """Send an RPC and return its parsed response. If `request` is omitted, an empty one is sent.

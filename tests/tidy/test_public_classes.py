@@ -60,7 +60,8 @@ def documented_in(cls: type) -> set[str]:
     names = {field.name for field in dataclasses.fields(cls)} if dataclasses.is_dataclass(cls) else set()
     names.update(getattr(cls, "_fields", ()))
     definitions = list(definitions_of(cls))
-    text = ast.get_docstring(definitions[0]) or ""
+    # The reference has no pages for base classes, except for those of errors.
+    text = "\n".join(ast.get_docstring(one) or "" for one in definitions[:None if issubclass(cls, Exception) else 1])
     for definition in definitions:
         blocks = [(definition.body, False)]
         for method in definition.body:
