@@ -15,11 +15,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
-from kudu_storage.common.listing import UnlistedInClass, unlisted
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage.common.arguments import path
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.limits import BLOCK_CACHE_BYTES
+from kudu_storage.common.listing import UnlistedInClass, unlisted
 from kudu_storage.common.majority import is_majority
 from kudu_storage.directories.catalog import read_catalog
 from kudu_storage.directories.replicas import ReplaySettings, Replica, find_replicas, metadata_stamp, replica_stamp

@@ -6,7 +6,6 @@ a proxy does. isinstance() honours it, and type() is unchanged.
 """
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from kudu_storage.common.listing import UnlistedInClass, unlisted

@@ -37,8 +37,10 @@ class Channel:
     """Sends RPCs to one address, connecting and reconnecting as needed. Create and use it in one event loop."""
 
     def __init__(self, host: str, port: int, options: ConnectionOptions | None = None) -> None:
-        self.host, self.port = host, port
-        """The host and the port to which it connects."""
+        self.host = host
+        """The host to which it connects."""
+        self.port = port
+        """The port to which it connects."""
         self.options = options or ConnectionOptions()
         """The options of its connections."""
         self._loop = asyncio.get_running_loop()

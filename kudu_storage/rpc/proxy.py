@@ -82,8 +82,10 @@ class Proxy:
     """Calls the methods of one service on one server, with protobuf requests and responses."""
 
     def __init__(self, caller: Caller, service: str) -> None:
-        self.caller, self.service = caller, service
-        """The channel or connection through which it sends RPCs, and the name of the service."""
+        self.caller = caller
+        """The channel or connection through which it sends RPCs."""
+        self.service = service
+        """The name of the service."""
 
     async def call(self, method: str, request: Message | None = None, options: CallOptions = DEFAULTS) -> Answer:
         """Send an RPC and return its parsed response. If `request` is omitted, an empty one is sent.

@@ -169,8 +169,10 @@ class Method:
     def __init__(self, service: str, name: str) -> None:
         if not service or not name:
             raise InvalidArgument("an RPC method needs a service name and a method name")
-        self.service, self.name = service, name
-        """The names of the service and of the method."""
+        self.service = service
+        """The name of the service."""
+        self.name = name
+        """The name of the method."""
         body = _encode_text(b"\x0a", service) + _encode_text(b"\x12", name)
         self.encoded = b"\x32" + encode_varint(len(body)) + body    # remote_method = 6
 
