@@ -28,8 +28,8 @@ from kudu_storage.backup.metadata import Metadata
 from kudu_storage.backup.parts import ROW_GROUP_BYTES, PartWriter
 from kudu_storage.backup.rows import Progress, RowCount
 from kudu_storage.backup.staging import staging_in
+from kudu_storage.changes.iterator import positive_seconds
 from kudu_storage.changes.rounds import diff_schema, newest_column_id
-from kudu_storage.changes.stream import positive_seconds
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_feed import is_ancient
 from kudu_storage.client.cluster.change_watch import ChangeWatch

@@ -20,7 +20,7 @@ from kudu_storage.backup.chains import StoredBackup, backups_of, newest_chain, o
 from kudu_storage.backup.definition import add_ranges, all_mutable, alter, create_like
 from kudu_storage.backup.replaying import Replay
 from kudu_storage.backup.rows import Progress, RowCount, write_all
-from kudu_storage.changes.stream import positive_seconds
+from kudu_storage.changes.iterator import positive_seconds
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.hybrid_time import hybrid_time_of, to_micros

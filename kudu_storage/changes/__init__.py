@@ -12,6 +12,6 @@ from __future__ import annotations
 
 from kudu_storage.changes.checkpoints import Checkpoint
 from kudu_storage.changes.events import Deleted, Event, RangeAdded, RangeDropped, SchemaChanged, Upserted
-from kudu_storage.changes.stream import ChangeStream
+from kudu_storage.changes.iterator import ChangeStream
 
 __all__ = ["ChangeStream", "Checkpoint", "Deleted", "Event", "RangeAdded", "RangeDropped", "SchemaChanged", "Upserted"]

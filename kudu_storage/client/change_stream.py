@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Self
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage.changes.events import Event
+from kudu_storage.changes.iterator import ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Rounds
-from kudu_storage.changes.stream import ChangeStream, positive_seconds
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_feed import ChangeFeed
 from kudu_storage.client.keep_alive_thread import keep_alive_thread_of

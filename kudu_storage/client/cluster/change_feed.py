@@ -18,8 +18,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
+from kudu_storage.changes.iterator import IDLE_CHECKPOINT_S
 from kudu_storage.changes.rounds import Layout, Round, Rounds, diff_schema, newest_column_id
-from kudu_storage.changes.stream import IDLE_CHECKPOINT_S
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_watch import ChangeWatch
 from kudu_storage.client.cluster.deadlines import Deadline
