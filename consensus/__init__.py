@@ -1,4 +1,4 @@
-"""The Raft layer above kudu_storage: the Raft core, its transport, and replicas of a state machine.
+"""The Raft layer above kudu_storage: the core, its transport, a group's members, and replicated state machines.
 
 Public names are imported on first use, so importing this package does not load asyncio. The servers and
 tablet copy are in kudu_servers; their names here are those of earlier releases.
@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from kudu_storage import former_names
 from kudu_storage.errors import (
     Aborted,
     NotLeader,
@@ -20,6 +19,7 @@ from kudu_storage.errors import (
     WithinStateMachine,
     WrongLoop,
 )
+from kudu_storage.former_names import keep_importable
 
 if TYPE_CHECKING:
     from consensus.local import LocalCluster
@@ -38,7 +38,7 @@ _LAZY = {"RaftReplica": "consensus.replica.replica", "StateMachine": "consensus.
          "MemoryNetwork": "consensus.transport.memory", "TabletServer": "consensus.tserver.server",
          "Master": "consensus.master", "LocalCluster": "consensus.local"}
 
-former_names.keep_importable(__name__)
+keep_importable(__name__)
 
 
 def __getattr__(name: str) -> Any:

@@ -50,6 +50,7 @@ from consensus.transport.peers import Peers, default_options
 from consensus.transport.ports import Driven, ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Deliver, OnConnection, Route
 from consensus.transport.service import SERVICE, ConsensusService
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import BadFrame, InvalidArgument, RemoteError, RpcBackpressure, RpcError
 from kudu_storage.rpc.connection import ClientConnection, OnDone, Reply
 from kudu_storage.rpc.core.framing import COPY_BYTES_MAX, Method, Payload
@@ -85,6 +86,7 @@ class TransportOptions:
             raise InvalidArgument(f"a transport option is out of range: {self}")
 
 
+@unlisted("heartbeats", "instance_seqno", "me", "names", "options", "peers", "service")
 class Endpoint:
     """One RPC server and its connections to peers, which the replicas of many groups can share."""
 
@@ -110,12 +112,14 @@ class Endpoint:
         self.options = options or TransportOptions()
         self.names = Names([me, *(peers or {})])
         self.uuid = self.names.uuid(me)
+        """The UUID under which peers know this endpoint."""
         self.peers = Peers(connection_options or default_options())
         for name, where in (peers or {}).items():
             self.set_address(name, where)
         self.instance_seqno = time.time_ns() // 1000
         self.service = ConsensusService(self.names, me, self.instance_seqno, copier)
         self.registry = registry or ServiceRegistry()
+        """Its RPC services, to which more can be added."""
         self.registry.add(self.service.service())
         self.heartbeats = Heartbeats(self.service, self.peers)
         self.registry.add(self.heartbeats.service())

@@ -17,6 +17,8 @@ import logging
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from kudu_storage.common.backoff import backoff_s
+from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionClosed, NegotiationFailed
 from kudu_storage.rpc.connection import Call, ClientConnection, OnDone, Reply, State
 from kudu_storage.rpc.core.framing import Method, Payload
@@ -30,12 +32,17 @@ BACK_OFF_S_MAX = 2.0
 _log = logging.getLogger(__name__)
 
 
+@unlisted("on_end")
 class Channel:
     """Sends RPCs to one address, connecting and reconnecting as needed. Create and use it in one event loop."""
 
     def __init__(self, host: str, port: int, options: ConnectionOptions | None = None) -> None:
-        self.host, self.port = host, port
+        self.host = host
+        """The host to which it connects."""
+        self.port = port
+        """The port to which it connects."""
         self.options = options or ConnectionOptions()
+        """The options of its connections."""
         self._loop = asyncio.get_running_loop()
         # Called when a connection ends or fails to open, before its RPCs fail.
         self.on_end: Callable[[ClientConnection], None] | None = None
@@ -113,8 +120,8 @@ class Channel:
         if (watch := self._watches.pop(connection, None)) is not None:
             watch.stop()
         if not connection.was_open:
-            self._not_before = self._loop.time() + min(BACK_OFF_S_MIN * 2**self._failures, BACK_OFF_S_MAX)
-            self._failures = min(self._failures + 1, 16)
+            self._not_before = self._loop.time() + backoff_s(BACK_OFF_S_MIN, self._failures, BACK_OFF_S_MAX)
+            self._failures += 1
         elif connection is self._connection:
             self._abandon_replacement()
             self._failures, self._not_before = 0, 0.0
