@@ -8,10 +8,12 @@ from __future__ import annotations
 import importlib
 import sys
 from importlib.machinery import ModuleSpec
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 if TYPE_CHECKING:
     from types import ModuleType
+
+_Class = TypeVar("_Class", bound=type)
 
 
 def _moved(source: str, target: str, names: str) -> dict[str, str]:
@@ -62,6 +64,13 @@ _FORMER_NAMES: Final = {current: former for former, current in CURRENT_NAMES.ite
 def logger_name(module: str) -> str:
     """Return the name of a moved module's logger. It stays as it was released, because users configure it by name."""
     return _translated(module, _FORMER_NAMES) or module
+
+
+def keeps_former_module(cls: _Class) -> _Class:
+    """Decorate a public class that has moved. Its `__module__`, and so its repr and its pickles, stay as released."""
+    cls.__module__ = _translated(cls.__module__, _FORMER_NAMES) or cls.__module__
+    importlib.import_module(cls.__module__)     # inspect and typing look the name up in sys.modules.
+    return cls
 
 
 def keep_importable(package: str) -> None:

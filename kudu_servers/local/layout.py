@@ -17,11 +17,13 @@ from typing import Final
 
 from kudu_servers.local.supervisor import HOST
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.former_names import keeps_former_module
 
 MASTERS_MAX, TSERVERS_MAX, PORT_MAX = 7, 100, 65535
 PORTS_FILE: Final = "cluster.json"
 
 
+@keeps_former_module
 @dataclass(eq=False, repr=False, slots=True)
 class LocalServer:
     """One master or tablet server of a `LocalCluster`, which starts and stops it.

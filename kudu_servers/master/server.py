@@ -23,12 +23,13 @@ from kudu_servers.master.service import MasterService
 from kudu_servers.master.state.load_history import History
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import Timeout
-from kudu_storage.former_names import logger_name
+from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.fs import Disk
 
 _log = logging.getLogger(logger_name(__name__))
 
 
+@keeps_former_module
 @unlisted("base", "catalog_manager", "manager", "tservers")
 class Master(Server):
     """A master that runs in this process, on the current asyncio event loop.

@@ -27,7 +27,7 @@ from kudu_servers.tablet_copy.wire import PIECE_BYTES_MAX, Piece
 from kudu_storage.common.limits import MIB, PB_RECORD_BYTES_MAX
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
 from kudu_storage.errors import CopyRefused, CopySessionLost, InvalidArgument
-from kudu_storage.former_names import logger_name
+from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.files.pb_container import parse_container
@@ -49,6 +49,7 @@ _Closable = TypeVar("_Closable", bound=_CanClose)
 _END_BYTES: Final = 4096
 
 
+@keeps_former_module
 class CopyProgress(NamedTuple):
     """The progress of a tablet copy.
 
@@ -65,6 +66,7 @@ class CopyProgress(NamedTuple):
     bytes_fetched: int
 
 
+@keeps_former_module
 @dataclass(frozen=True, slots=True)
 class CopyOptions:
     """Options of a tablet copy client.
@@ -89,6 +91,7 @@ class CopyOptions:
             raise InvalidArgument(f"a tablet copy option is out of range: {self}")
 
 
+@keeps_former_module
 @dataclass(frozen=True, slots=True)
 class CopyReport:
     """The result of a tablet copy.

@@ -17,7 +17,7 @@ from consensus.transport.ports import CopyRequest
 from kudu_servers.tablet_copy.client import CopyOptions, CopyReport, DiskThread, TabletCopy
 from kudu_servers.tablet_copy.remote import RemoteSource
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError, ReplicaNewer, ReplicaPresent
-from kudu_storage.former_names import logger_name
+from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.fs.files.layout import is_tablet_id
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
@@ -26,6 +26,7 @@ _log = logging.getLogger(logger_name(__name__))
 OnEnd = Callable[[str, "CopyReport | KuduStorageError"], None]
 
 
+@keeps_former_module
 class FolderCopier:
     """Runs the tablet copies that peers or tools request of this server.
 

@@ -37,7 +37,7 @@ from kudu_servers.tablet_copy.wire import (
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.tablet_files import WRITE_RESULTS, FileId
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound
-from kudu_storage.former_names import logger_name
+from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.proxy import typed_method
@@ -50,6 +50,7 @@ _state_pb = pb.ConsensusStatePB
 _SUPERBLOCK_BYTES: Final = PIECE_BYTES_MAX
 
 
+@keeps_former_module
 @dataclass(frozen=True, slots=True)
 class SourceOptions:
     """Limits of a tablet copy source.
@@ -79,6 +80,7 @@ class _Session:
         self.timer: asyncio.TimerHandle | None = None
 
 
+@keeps_former_module
 class TabletCopyService:
     """Serves copies of this server's tablets to other servers.
 

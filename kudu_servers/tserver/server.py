@@ -44,7 +44,7 @@ from kudu_servers.tserver.vitals import VitalsMonitor
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, Timeout, Unsupported
-from kudu_storage.former_names import logger_name
+from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.fs import Disk
 
 # Ten for each of 1,000 servers. Kudu has no limit, and its servers abandon a tablet copy that is refused for long.
@@ -53,6 +53,7 @@ _ACCESS_FLAGS: Final = ("tserver_enforce_access_control", "tserver_inject_invali
 _log = logging.getLogger(logger_name(__name__))
 
 
+@keeps_former_module
 @unlisted("keyring", "manager")
 class TabletServer(Server):
     """A tablet server that runs in this process, on the current asyncio event loop.

@@ -21,6 +21,7 @@ def importing_consensus() -> Iterator[None]:
         if found is None or ours in places:
             raise
         theirs = places[0] if places else getattr(found, "__file__", None)
-        raise PackageShadowed(f"{theirs} shadows the package `consensus` of kudu-storage ({ours}), which has the "
-                              "servers and LocalCluster", advice="rename that package, or run `kudu-storage up` from "
-                              "another directory and connect to that cluster") from error
+        raise PackageShadowed(f"{theirs} shadows the package `consensus` of kudu-storage ({ours}), which the "
+                              "servers and LocalCluster need",
+                              advice="rename that package, or run `kudu-storage up` from another directory and connect "
+                                     "to that cluster") from error

@@ -19,10 +19,7 @@ pytestmark = pytest.mark.real_time
 
 PREVIOUS_RELEASE = "d5244c03"       # 0.3.0
 # Test id -> reason. The only valid reason is that the test expects a wrong result, which has been corrected since.
-NO_LONGER_APPLY: dict[str, str] = {
-    "tests/local/test_plugin_isolation.py::test_a_projects_own_consensus_package_is_named_as_the_cause":
-        "It expects the fixture kudu_cluster to fail in a project that has its own package `consensus`. It works now.",
-}
+NO_LONGER_APPLY: dict[str, str] = {}
 HARMLESS_SKIPS = {"permissions do not bind root"}
 
 HERE = Path(__file__).resolve().parent

@@ -160,7 +160,7 @@ def add_members(names: dict[str, Any], place: str, kind: type, value: Any, only:
     """Of a class, or of an object that a call gave back."""
     ours: dict[str, Any] = {}
     for base in reversed(kind.__mro__):
-        if base.__module__.partition(".")[0] in ("kudu_storage", "consensus", "kudu_servers"):
+        if base.__module__.partition(".")[0] in ("kudu_storage", "consensus"):
             ours.update(vars(base))
     found = {n for n in ours if not n.startswith("_") or n in PROTOCOLS}
     found |= {n for n in getattr(value, "__dict__", {}) if not n.startswith("_")}
