@@ -48,6 +48,14 @@ def wait_until(condition: Callable[[], _T | None], what: str = "", deadline_s: f
         time.sleep(min(max(THREAD_POLL_S_MIN, 2 * (now - asked), (now - began) / 10), THREAD_POLL_S_MAX))
 
 
+def wait_for_scheduler(condition: Callable[[], object], scheduler: Any) -> None:
+    """Wait for what the maintenance scheduler brings about, and wake it after each look."""
+    try:
+        wait_until(lambda: bool(condition()) or scheduler.wake())
+    except AssertionError as error:
+        raise AssertionError(scheduler.stats()) from error
+
+
 async def until_answer(ask: Callable[[], Awaitable[_T]], holds: Callable[[_T], object] = bool, what: str = "",
                        deadline_s: float = WAIT_S) -> _T:
     """The first answer of which that holds. `ask` must not undo what it waits for: see Seldom."""

@@ -25,7 +25,6 @@ import pytest
 from sim.cluster.kernel import kernel
 from sim.cluster.kernel.build import library
 from sim.cluster.world import World
-
 from support.plugins import durations, timeouts
 from support.plugins.tiers import Guard
 

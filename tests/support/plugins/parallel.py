@@ -10,7 +10,6 @@ from collections.abc import Generator
 from pathlib import Path
 
 import pytest
-
 from support.plugins import durations
 
 WORKERS_PER_CORE = 2        # tests with servers mostly wait
@@ -53,7 +52,7 @@ def pytest_collection() -> Generator[None, object, object]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, pytest.CollectReport, object]:
-    """Each worker begins elsewhere in a directory, so that one of them compiles a file and the others find it cached."""
+    """Each worker begins elsewhere in a directory, so that one compiles a file and the others find it cached."""
     report = yield
     worker = getattr(collector.config, "workerinput", None)
     if worker is not None and isinstance(collector, pytest.Directory):

@@ -10,12 +10,13 @@ import shutil
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pyarrow
 import pytest
+from support.waiting import wait_for_scheduler
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
@@ -57,16 +58,6 @@ def scheduler() -> Iterator[Scheduler]:
     found.policy, found.memory_budget_bytes = policy, budget
 
 
-def eventually(condition: Callable[[], bool], scheduler: Scheduler) -> None:
-    turn = threading.Event()
-    for _ in range(WAIT_S * 50):
-        if condition():
-            return
-        scheduler.wake()
-        turn.wait(0.02)
-    raise AssertionError(scheduler.stats())
-
-
 def test_it_is_the_default_and_can_be_left_to_the_user(tmp_path: Path, scheduler: Scheduler) -> None:
     with Tablet.create(tmp_path / "t", schema()) as tablet:
         assert tablet.stats()["maintenance"]["mode"] == "background"
@@ -82,7 +73,7 @@ def test_what_is_written_is_flushed_and_its_log_goes(tmp_path: Path, scheduler: 
     scheduler.policy = EAGER
     with Tablet.create(tmp_path / "t", schema(), durability="os", segment_size="64KiB", compression="none") as tablet:
         tablet.insert_arrow(rows())
-        eventually(lambda: tablet.stats()["rowsets"] >= 1 and tablet.stats()["memrowset"]["keys"] == 0
+        wait_for_scheduler(lambda: tablet.stats()["rowsets"] >= 1 and tablet.stats()["memrowset"]["keys"] == 0
                    and tablet.log.stats()["first_index"] > 1, scheduler)
         assert tablet.count() == TABLE_ROWS
     with Tablet.open(tmp_path / "t", maintenance="manual") as tablet:
@@ -145,7 +136,7 @@ def full_tablet(tmp_path: Path, scheduler: Scheduler) -> Iterator[Tablet]:
         tablet.go = go  # type: ignore[attr-defined]
         tablet.insert_arrow(rows(0, 60_000))
         scheduler.memory_budget_bytes = MIB
-        eventually(lambda: not scheduler.has_room, scheduler)
+        wait_for_scheduler(lambda: not scheduler.has_room, scheduler)
         yield tablet
         go.set()
 
@@ -174,7 +165,7 @@ def test_a_session_keeps_what_found_no_room(full_tablet: Tablet) -> None:
 def test_a_session_in_the_background_waits_there(full_tablet: Tablet, scheduler: Scheduler) -> None:
     session = full_tablet.new_session("background", flush_interval=0.001)
     session.apply(session.new_insert({"key": 100_000, "text": "late"}))
-    eventually(lambda: full_tablet.stats()["maintenance"]["memory"]["writers_waiting"] == 1, scheduler)
+    wait_for_scheduler(lambda: full_tablet.stats()["maintenance"]["memory"]["writers_waiting"] == 1, scheduler)
     assert full_tablet.get(100_000) is None
     full_tablet.go.set()  # type: ignore[attr-defined]
     session.flush()
@@ -216,14 +207,14 @@ def test_a_flush_that_fails_is_reported_and_tried_again(code: int, tmp_path: Pat
         tablet.insert_arrow(rows())
         disk.fail("rename", 1, code)        # of the new superblock
         scheduler.policy = EAGER
-        eventually(lambda: tablet.stats()["maintenance"]["failures"] != [], scheduler)
+        wait_for_scheduler(lambda: tablet.stats()["maintenance"]["failures"] != [], scheduler)
         failure = tablet.stats()["maintenance"]["failures"][0]
         assert failure["kind"] == "flush_memrowset" and os.strerror(code) in failure["error"]
         disk.fail("rename", 0, 0)
         assert tablet.count() == TABLE_ROWS
         if code == errno.ENOSPC:            # else the directory counts as failed until it is opened again
-            eventually(lambda: tablet.stats()["rowsets"] == 1, scheduler)
-            eventually(lambda: tablet.stats()["maintenance"]["failures"] == [], scheduler)
+            wait_for_scheduler(lambda: tablet.stats()["rowsets"] == 1, scheduler)
+            wait_for_scheduler(lambda: tablet.stats()["maintenance"]["failures"] == [], scheduler)
         scheduler.policy = LAZY
     records = [r.getMessage() for r in caplog.records if r.name.startswith("kudu_storage")]
     assert os.strerror(code) in records[0] and tablet.tablet_id in records[0]
@@ -236,7 +227,7 @@ def test_a_tablet_whose_folder_was_deleted_ends_quietly(tmp_path: Path, schedule
     tablet.insert_arrow(rows())
     shutil.rmtree(tmp_path / "t")
     scheduler.policy = EAGER
-    eventually(lambda: tablet.stats()["maintenance"]["failures"] != [], scheduler)
+    wait_for_scheduler(lambda: tablet.stats()["maintenance"]["failures"] != [], scheduler)
     assert tablet.count() == TABLE_ROWS
     tablet.close()
     assert scheduler.stats()["tablets"] == []
@@ -247,7 +238,7 @@ def test_a_tablet_whose_folder_was_deleted_ends_quietly(tmp_path: Path, schedule
 
 # -- leaving -----------------------------------------------------------------------------------------------------------
 def test_closing_waits_for_the_action_that_runs(full_tablet: Tablet, scheduler: Scheduler) -> None:
-    eventually(lambda: full_tablet.stats()["maintenance"]["running"] == ["flush_memrowset"], scheduler)
+    wait_for_scheduler(lambda: full_tablet.stats()["maintenance"]["running"] == ["flush_memrowset"], scheduler)
     closer = threading.Thread(target=full_tablet.close)
     closer.start()
     while scheduler.stats()["tablets"]:
@@ -274,7 +265,7 @@ def test_a_writer_that_waits_for_room_is_told_that_the_tablet_was_closed(full_ta
 
     writer = threading.Thread(target=write)
     writer.start()
-    eventually(lambda: full_tablet.stats()["maintenance"]["memory"]["writers_waiting"] == 1, scheduler)
+    wait_for_scheduler(lambda: full_tablet.stats()["maintenance"]["memory"]["writers_waiting"] == 1, scheduler)
     full_tablet._rows.closed = True       # as close() does, which waits for the flush first
     scheduler.unregister_later = threading.Thread(  # type: ignore[attr-defined]
         target=scheduler.unregister, args=(full_tablet.maintained,))
@@ -296,7 +287,7 @@ def test_many_tablets_have_one_thread_for_their_maintenance(tmp_path: Path, sche
         for number, tablet in enumerate(tablets):
             tablet.insert_arrow(rows(number, 1))
         scheduler.policy = EAGER
-        eventually(lambda: tablets[0].stats()["rowsets"] + tablets[-1].stats()["rowsets"] == 2, scheduler)
+        wait_for_scheduler(lambda: tablets[0].stats()["rowsets"] + tablets[-1].stats()["rowsets"] == 2, scheduler)
         scheduler.policy = LAZY
         assert threading.active_count() - before <= 1
         assert all(tablet.get(number) is not None for number, tablet in enumerate(tablets))

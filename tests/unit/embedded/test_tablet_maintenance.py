@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from support.models.tablet_model import Model, check_rows, model_schema, random_operation, write_batch
+from support.waiting import wait_for_scheduler
 
 from kudu_storage import Tablet
 from kudu_storage.errors import InvalidArgument
@@ -187,7 +188,8 @@ def test_a_process_cares_for_its_tablets_while_they_are_written(tmp_path: Path) 
         for writer in writers:
             writer.start()
         wanted = {"flush_memrowset", "merge", "log_gc"}
-        wait_for(lambda: wanted <= {kind for kind, how in outcomes(scheduler) - before if how == "done"}, scheduler)
+        wait_for_scheduler(lambda: wanted <= {kind for kind, how in outcomes(scheduler) - before if how == "done"},
+                           scheduler)
         done.set()
         for writer in writers:
             writer.join(WAIT_S)
@@ -213,16 +215,6 @@ def outcomes(scheduler: Scheduler) -> Counter[tuple[str, str]]:
 def write_until(tablet: Tablet, model: Model, rng: random.Random, done: threading.Event) -> None:
     while not done.is_set():
         write_batch(tablet, model, [random_operation(rng) for _ in range(10)])
-
-
-def wait_for(condition: Callable[[], bool], scheduler: Scheduler) -> None:
-    passed = threading.Event()
-    for _ in range(WAIT_S * 20):
-        if condition():
-            return
-        scheduler.wake()
-        passed.wait(0.05)
-    raise AssertionError(scheduler.stats())
 
 
 def test_a_tablet_in_care_that_nobody_closed_lets_go_of_its_folder(tmp_path: Path) -> None:

@@ -1,13 +1,13 @@
 """What a replica does about peers whose clocks are wrong. The clock itself: test_hybrid_clock.py."""
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from support.tablet.fake_ports import Bench
 from support.virtual_time import run
+from support.waiting import until
 
 from consensus.raft import Kind, Run, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import UpdateError, VoteDenial
@@ -80,8 +80,7 @@ async def test_an_older_term_does_not_move_the_clock() -> None:
 @in_virtual_time
 async def test_a_vote_from_the_future_does_not_count() -> None:
     bench = Bench()
-    while not any(isinstance(m, VoteRequest) for _, m in bench.transport.sent):
-        await asyncio.sleep(0.01)
+    await until(lambda: any(isinstance(m, VoteRequest) for _, m in bench.transport.sent))
     bench.take()
     vote = VoteResponse("b", 2, True, True, time_floor=now_hybrid(AHEAD_US_MAX + 60 * SECOND_US))
     bench.driver.received("b", vote, None)

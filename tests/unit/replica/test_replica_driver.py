@@ -7,6 +7,7 @@ from typing import Any
 
 from support.tablet.fake_ports import Bench
 from support.virtual_time import run
+from support.waiting import until
 
 from consensus.member.rounds import Call
 from consensus.raft import Kind, Run, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
@@ -35,8 +36,7 @@ def update(*runs: Run) -> UpdateRequest:
 
 async def stand(bench: Bench) -> None:
     """Until the real election's vote is being written."""
-    while not any(isinstance(m, VoteRequest) for _, m in bench.transport.sent):
-        await asyncio.sleep(0.01)
+    await until(lambda: any(isinstance(m, VoteRequest) for _, m in bench.transport.sent))
     term = bench.transport.sent[-1][1].term
     bench.driver.received("b", VoteResponse("b", term, True, True), None)
 

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from support import virtual_time
 from support.rpc.rpc_pair import ECHO, SERVICE, service
+from support.waiting import until
 
 from consensus.transport.routes import Route
 from kudu_storage.client.cluster.addresses import Address
@@ -139,11 +140,6 @@ def unresponsive_address(host: str, port: int) -> Iterator[None]:
 
 async def echo(channel: Channel, timeout_s: float | None = None) -> None:
     assert (await channel.call(ECHO, b"m", timeout_s=timeout_s)).message == b"m"
-
-
-async def until(condition: Callable[[], object]) -> None:
-    while not condition():
-        await asyncio.sleep(0.005)
 
 
 def run(main: Awaitable[None]) -> None:

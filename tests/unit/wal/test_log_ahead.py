@@ -6,12 +6,12 @@ import errno
 import gc
 import os
 import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
+from support.waiting import wait_until
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -29,14 +29,6 @@ PREPARED = ["pool", "caller"]
 
 def opened(path: Path, disk: RecordingDisk | None = None, **options: Any) -> Log:
     return Log.open(path, create=True, compression="none", segment_size=SEGMENT_BYTES, disk=disk, **options)
-
-
-def eventually(true: Callable[[], bool]) -> None:
-    """The pool works at its own time."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not true():
-        assert time.monotonic() < deadline, "never"
-        os.sched_yield()
 
 
 def is_ahead(log: Log) -> bool:
@@ -62,7 +54,7 @@ def make_ahead(log: Log, how: str) -> None:
     if how == "caller":
         assert log._writer.prepare()
     fill(log, 0.5)
-    eventually(lambda: is_ahead(log))
+    wait_until(lambda: is_ahead(log))
 
 
 def calls_since(disk: RecordingDisk, mark: int) -> list[tuple[str, str]]:
@@ -136,7 +128,7 @@ def test_a_segment_still_in_the_making_is_not_waited_for(tmp_path: Path) -> None
         made: list[bool] = []
         maker = threading.Thread(target=lambda: made.append(log._writer.prepare()))
         maker.start()
-        eventually(lambda: disk.waiting == 1)
+        wait_until(lambda: disk.waiting == 1)
         roll(log)
         assert disk.waiting == 1 and log.stats()["segments_made_ahead"] == 0
         disk.release()
@@ -160,11 +152,11 @@ def test_no_log_waits_for_a_thread_that_makes_a_segment(others: int, tmp_path: P
     disk.hold("unlink")
     for log in busy:
         fill(log, 0.3)
-    eventually(lambda: disk.waiting == 1)
+    wait_until(lambda: disk.waiting == 1)
     served = [Log.open(tmp_path / f"served{i}", create=True) for i in range(others)]
     for log in served:
         log.append(b"left to the pool")
-    eventually(lambda: all(log.durable.index == 1 for log in served))
+    wait_until(lambda: all(log.durable.index == 1 for log in served))
     assert disk.waiting == 1
     disk.release()
     for log in (*busy, *served):
@@ -273,12 +265,12 @@ def test_closing_waits_for_a_segment_in_the_making(call: str, tmp_path: Path) ->
     made: list[bool] = []
     maker = threading.Thread(target=lambda: made.append(log._writer.prepare()))
     maker.start()
-    eventually(lambda: disk.waiting == 1)
+    wait_until(lambda: disk.waiting == 1)
     closer = threading.Thread(target=log.close)
     closer.start()
     accepted: list[bytes] = []      # Appends succeed until the other thread has begun to close the log.
     # join() paces the appends, which would otherwise fill the log's queue before a late thread starts.
-    eventually(lambda: closer.join(0.01) or _refuses(log, accepted))
+    wait_until(lambda: closer.join(0.01) or _refuses(log, accepted))
     assert closer.is_alive()
     disk.release()
     closer.join(DEADLINE_S)
@@ -364,10 +356,10 @@ def test_an_idle_log_holds_at_most_64_kib(resting: Callable[[RecordingDisk], Log
             writer.append_many([os.urandom(16 * KIB)]).wait()       # more than half a segment: busy
         written = writer.state["bytes_written"] + 9 * 100
         writer.prepare()
-        eventually(lambda: not (tmp_path / AHEAD).exists())
-        eventually(lambda: held_bytes(tmp_path) <= written + 64 * KIB)      # noqa: B023
+        wait_until(lambda: not (tmp_path / AHEAD).exists())
+        wait_until(lambda: held_bytes(tmp_path) <= written + 64 * KIB)      # noqa: B023
         writer.append_many([b"little"]).wait()
-        eventually(lambda: held_bytes(tmp_path) <= written + 64 * KIB)      # noqa: B023
+        wait_until(lambda: held_bytes(tmp_path) <= written + 64 * KIB)      # noqa: B023
     writer.close()
     assert verify(tmp_path).problems == ()
 
@@ -379,7 +371,7 @@ def test_a_log_that_rests_may_fail_to_give_its_space_back(resting: Callable[[Rec
     writer = resting(disk)
     for _ in range(9):
         writer.append_many([os.urandom(16 * KIB)]).wait()
-    eventually(lambda: disk.attempts("truncate") > 0)
+    wait_until(lambda: disk.attempts("truncate") > 0)
     writer.append_many([b"goes on"]).wait()
     assert not writer.state["poisoned"]
     disk.fail("truncate", 0, 0)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.waiting import until
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -28,11 +29,6 @@ def run(main: Any) -> Any:
         return await asyncio.wait_for(main, DEADLINE_S)
 
     return asyncio.run(bounded())
-
-
-async def until(condition: Any) -> None:
-    while not condition():
-        await asyncio.sleep(0)
 
 
 @pytest.mark.parametrize("durability", ["fsync", "os", "interval:5ms"])

@@ -9,12 +9,12 @@ import resource
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
+from support.waiting import wait_until
 from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log, LogCache
@@ -60,7 +60,7 @@ def hanging_disk(log: Log, disk: RecordingDisk) -> Iterator[None]:
     disk.hold("write")
     try:
         log.append(b"hangs")
-        until(lambda: disk.waiting)
+        wait_until(lambda: disk.waiting > 0)
         yield
     finally:
         disk.release()
@@ -430,11 +430,11 @@ def test_interval_acknowledges_first_and_syncs_by_itself(tmp_path: Path) -> None
     with Log.open(tmp_path, create=True, durability="interval:20ms", disk=disk) as log:
         before = disk.attempts("sync")
         token = log.append(b"x").wait()
-        until(lambda: log.durable == token.last)
+        wait_until(lambda: log.durable == token.last)
         assert disk.attempts("sync") > before
         for _ in range(5):
             log.append(b"y")
-        until(lambda: log.durable == log.last)
+        wait_until(lambda: log.durable == log.last)
 
 
 def test_many_interval_logs_catch_up_with_few_threads(tmp_path: Path) -> None:
@@ -442,7 +442,7 @@ def test_many_interval_logs_catch_up_with_few_threads(tmp_path: Path) -> None:
     for _ in range(3):
         for log in logs:
             log.append(b"x").wait()
-    until(lambda: all(log.durable == log.last for log in logs))
+    wait_until(lambda: all(log.durable == log.last for log in logs))
     assert pool_threads()[0] <= 4
     for log in logs:
         log.close()
@@ -453,7 +453,7 @@ def test_long_intervals_hold_no_thread_up(tmp_path: Path) -> None:
     for log in logs:
         log.append(b"x")
     # Without a waiting caller: the pool writes all of them, though none is due to be synced for an hour.
-    until(lambda: all(log.stats()["written_index"] == 1 for log in logs))
+    wait_until(lambda: all(log.stats()["written_index"] == 1 for log in logs))
     for log in logs:
         log.close()
 
@@ -645,7 +645,7 @@ def test_tail_follows_and_ends_when_told(tmp_path: Path) -> None:
         for payload in expected:
             log.append(payload)
         log.flush()
-        until(lambda: len(seen) == 500)
+        wait_until(lambda: len(seen) == 500)
         log.close()
         follower.join(timeout=30)
         assert not follower.is_alive()
