@@ -6,7 +6,7 @@ import signal
 from pathlib import Path
 
 import hypothesis
-from support.effort import EFFORT
+from support.effort import EFFORT, tries
 from support.real_kudu import oracle
 from support.real_kudu.fork_server import ForkServer
 
@@ -24,7 +24,7 @@ oracle.REAL_FLAGS += ["--never_fsync", "--mrs_use_codegen=false"]
 oracle.FORK_SERVER = ForkServer()
 
 # How long an example takes says more of the machine than of the code. The usual run is seeded, as it is in CI.
-hypothesis.settings.register_profile("untimed", deadline=None, derandomize=EFFORT <= 1,
+hypothesis.settings.register_profile("untimed", deadline=None, derandomize=EFFORT <= 1, max_examples=tries(100),
                                      suppress_health_check=[hypothesis.HealthCheck.too_slow])
 hypothesis.settings.load_profile("untimed")
 

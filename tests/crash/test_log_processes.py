@@ -17,6 +17,8 @@ import pytest
 from kudu_storage import Log
 from kudu_storage.errors import DiskError, InvalidArgument, LogClosed, LogLocked, LogPoisoned, NotFound
 
+pytestmark = pytest.mark.real_time
+
 APPENDER = """
 import asyncio, os, sys
 from kudu_storage import Log

@@ -1,12 +1,16 @@
 """Replicas as processes over loopback: killed, stopped and started again, nothing that was acknowledged is lost."""
 from __future__ import annotations
 
+import pytest
+
 import asyncio
 import signal
 from pathlib import Path
 from typing import Any
 
 from support.replicas.replica_process import RemoteError, ReplicaProcess, free_addresses
+
+pytestmark = pytest.mark.real_time
 
 DEADLINE_S = 60.0
 

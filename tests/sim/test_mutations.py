@@ -17,12 +17,14 @@ QUICK = [m for m in MUTATIONS if m.what in (
     "every peer's timestamp is accepted", "a read does not wait for the state machine")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutation", CHOSEN, ids=lambda m: f"{m.rule} {m.what}")
 def test_a_transcript_notices(mutation: Mutation, tmp_path: Path) -> None:
     mutated(mutation, tmp_path)
     assert by_scenario(mutation, tmp_path) is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutation", QUICK, ids=lambda m: f"{m.rule} {m.what}")
 def test_a_test_notices(mutation: Mutation, tmp_path: Path) -> None:
     mutated(mutation, tmp_path)
@@ -30,6 +32,7 @@ def test_a_test_notices(mutation: Mutation, tmp_path: Path) -> None:
     assert found is not None and found.startswith("tests/"), found
 
 
+@pytest.mark.slow
 def test_a_change_that_is_no_bug_is_not_noticed(tmp_path: Path) -> None:
     """Else all of this would show nothing."""
     harmless = replace(QUICK[0], old="import annotations\n", new="import annotations\n\n")

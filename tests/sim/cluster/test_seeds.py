@@ -19,6 +19,8 @@ from sim.cluster.shrinker import shrink
 from sim.cluster.timeline import readable
 from sim.mutate import BUILT
 
+pytestmark = pytest.mark.real_kernel
+
 
 @pytest.fixture(scope="module")
 def runner() -> Iterator[Runner]:
@@ -26,6 +28,7 @@ def runner() -> Iterator[Runner]:
         yield started
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(tries(12)))
 def test_a_seed_finds_no_violation(seed: int, runner: Runner) -> None:
     result = runner.run(draw_plan(seed))
@@ -33,6 +36,7 @@ def test_a_seed_finds_no_violation(seed: int, runner: Runner) -> None:
     assert result.late_imports == [], "worker.py must import these, or the run depends on cached bytecode"
 
 
+@pytest.mark.slow
 def test_a_plan_takes_the_same_course_in_another_worker_with_the_product_elsewhere(runner: Runner, tmp_path) -> None:
     plan = draw_plan(1)
     plan = replace(plan, settings=replace(plan.settings, preempt_one_in=50))        # then each system call counts
@@ -47,6 +51,7 @@ def test_a_plan_takes_the_same_course_in_another_worker_with_the_product_elsewhe
     assert first.digest == again.digest != runner.run(replace(plan, seed=2)).digest
 
 
+@pytest.mark.slow
 def test_coverage_comes_from_the_servers_and_the_client() -> None:
     with Runner(measures_coverage=True) as measuring:
         result = measuring.run(Plan(0, 1, Settings(master_count=1, tserver_count=3, flags=FIXED_FLAGS), ()))
@@ -58,6 +63,7 @@ def test_coverage_comes_from_the_servers_and_the_client() -> None:
     assert re.search(r"^all +\d+% of \d+ +\d+% of \d+$", report, re.MULTILINE)
 
 
+@pytest.mark.slow
 def test_shrinking_keeps_only_the_steps_that_the_violation_needs() -> None:
     def run(plan: Plan) -> Result:
         names = {step.action for step in plan.steps}

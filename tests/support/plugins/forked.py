@@ -26,9 +26,10 @@ from sim.cluster.kernel import kernel
 from sim.cluster.kernel.build import library
 from sim.cluster.world import World
 from support.plugins import durations, timeouts
-from support.plugins.tiers import Guard
+from support.plugins.guards import RealKernelGuard, SimulatedGuard
 
 _ADDR_NO_RANDOMIZE = 0x0040000
+_EFFORT = 0.25          # The share of each search that the first tier takes (support/effort.py).
 _EXIT_POLL_S = 1.0      # A dead fork's pipe stays open if a child of its test has inherited it.
 _RESTARTED = "KUDU_STORAGE_TESTS_PRELOAD"      # holds the former value of LD_PRELOAD
 _real_clock = ctypes.CDLL("libc.so.6").clock_gettime        # The simulated kernel does not replace this one.
@@ -43,7 +44,7 @@ def pytest_cmdline_main(config: pytest.Config) -> Any:
     option = config.option
     if option.full and option.kernel_seed:
         raise pytest.UsageError("--kernel-seed has no effect with --full")
-    if not (option.full or option.collectonly or option.help or option.markers):
+    if not (option.full or option.help or option.markers):
         if option.usepdb or option.trace or option.late:
             raise pytest.UsageError("--pdb, --trace and --late need --full, which runs tests without a fork")
         if _RESTARTED not in os.environ:
@@ -61,6 +62,7 @@ def pytest_cmdline_main(config: pytest.Config) -> Any:
 def _restart_with_kernel(config: pytest.Config) -> NoReturn:
     at_start = os.fsdecode(Path("/proc/self/environ").read_bytes())     # conftest.py has changed os.environ since.
     environment = dict(entry.split("=", 1) for entry in at_start.split("\0") if "=" in entry)
+    environment.setdefault("KUDU_STORAGE_EFFORT", str(_EFFORT))
     environment |= {_RESTARTED: environment.get("LD_PRELOAD", ""), "LD_PRELOAD": str(library()), "PYTHONHASHSEED": "0"}
     config.pluginmanager.getplugin("capturemanager").stop_global_capturing()
     ctypes.CDLL(None).personality(_ADDR_NO_RANDOMIZE)       # Sets of objects are ordered by their addresses.
@@ -74,7 +76,9 @@ class _Runner:
         self._fork_count = fork_count
 
     @pytest.hookimpl(tryfirst=True)
-    def pytest_runtestloop(self, session: pytest.Session) -> bool:
+    def pytest_runtestloop(self, session: pytest.Session) -> bool | None:
+        if session.config.option.collectonly:
+            return None
         if session.testsfailed and not session.config.option.continue_on_collection_errors:
             raise session.Interrupted(f"{session.testsfailed} errors during collection")
         session.config._tmp_path_factory.getbasetemp()      # Otherwise each fork would make its own.
@@ -209,7 +213,7 @@ def _run(items: list[pytest.Item], sender: multiprocessing.connection.Connection
         config = items[0].config
         plugins, recorder = config.pluginmanager, _Recorder(config)
         plugins.register(recorder)
-        plugins.register(Guard(is_simulated=_is_simulated(items[0])))
+        plugins.register(SimulatedGuard() if _is_simulated(items[0]) else RealKernelGuard())
         config.get_terminal_writer()._file = open(os.devnull, "w")  # noqa: SIM115
         capture = plugins.getplugin("capturemanager")       # All forks would share the parent's files.
         capture.stop_global_capturing()

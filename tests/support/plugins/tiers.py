@@ -1,15 +1,12 @@
 """A plugin of pytest: the two tiers of tests. docs/contributing.md describes them and the markers.
 
 `pytest` runs the first tier, whose results do not depend on elapsed time. Its tests run on the simulated kernel
-(forked.py). One that needs Linux itself has the marker `real_kernel`, and then fails if it uses a timer or the network.
+(forked.py). One that needs Linux itself has the marker `real_kernel`, and may use no timer (guards.py).
 `pytest --full` runs all tests on Linux (parallel.py), except those that have the marker `simulated`.
 """
 from __future__ import annotations
 
 import re
-import socket
-import sys
-import time
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -17,7 +14,7 @@ import pytest
 
 TESTS = Path(__file__).parents[2]
 MARKERS = {
-    "real_kernel": "first tier, but on Linux: starts a process, sends a signal or reads /proc, and uses no timer",
+    "real_kernel": "first tier, but on Linux: forks, talks to a child or sends a signal, and uses no timer",
     "real_time": "full tier only: depends on real timers, servers or sockets",
     "slow": "full tier only: a search, or a test that needs more than a few seconds of CPU time",
     "simulated": "first tier only: depends on timers that a stall of a real machine would fire",
@@ -28,7 +25,6 @@ DIRECTORY_MARKERS = {
     "differential": "real_time", "interop": "real_time", "local": "real_time", "soak": "real_time",
     "sim/cluster/scripted": "real_kernel simulated shared_fork",
 }
-_PROCESS_EVENTS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.posix_spawn", "os.system"}
 _LEFT_OUT_COUNT = pytest.StashKey[int]()
 
 
@@ -65,51 +61,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
         terminalreporter.write_line(f"{count} deselected tests run only {how} --full")
 
 
-# -- what a test of the first tier may not do --------------------------------------------------------------------------
-class Guard:
-    """A plugin for one process of the first tier. It fails a test that needs another marker than it has."""
-
-    def __init__(self, *, is_simulated: bool) -> None:
-        self._violations: list[str] = []
-        if is_simulated:
-            sys.addaudithook(self._refuse_processes)
-        else:
-            sys.addaudithook(self._note_sockets)
-            self._note_timers()
-
-    def _refuse_processes(self, event: str, _: tuple[object, ...]) -> None:
-        if event in _PROCESS_EVENTS:
-            pytest.fail("a test on the simulated kernel cannot start a process: mark it real_kernel or real_time")
-
-    def _note_sockets(self, event: str, arguments: tuple[socket.socket, ...]) -> None:
-        if event in ("socket.bind", "socket.connect") and arguments[0].family != socket.AF_UNIX:
-            self._violations.append("uses the network")
-
-    def _note_timers(self) -> None:
-        import asyncio
-
-        def sleep(seconds: float, real_sleep=time.sleep) -> None:
-            if seconds and sys._getframe(1).f_globals["__name__"] != "subprocess":     # which polls for a child's end
-                self._violations.append("sleeps")
-            real_sleep(seconds)
-
-        def call_at(loop, *arguments, real_call_at=asyncio.BaseEventLoop.call_at, **options):
-            self._violations.append("sets a timer of an event loop")
-            return real_call_at(loop, *arguments, **options)
-
-        time.sleep, asyncio.BaseEventLoop.call_at = sleep, call_at
-
-    @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_call(self) -> Generator[None, None, None]:
-        try:
-            yield
-            if self._violations:
-                pytest.fail(f"this test {self._violations[0]} on the real kernel: mark it real_time", pytrace=False)
-        finally:
-            self._violations.clear()
-
-
-# -- skips -------------------------------------------------------------------------------------------------------------
 def _expected_skips() -> Iterator[str]:
     return (line for line in (TESTS / "skips.txt").read_text().splitlines() if line and not line.startswith("#"))
 

@@ -92,6 +92,7 @@ def test_segments_collected_while_a_log_is_verified_are_no_problem(log: Log) -> 
     assert [s.sequence for s in report.segments] == seen[1:]
 
 
+@pytest.mark.real_time
 def test_every_tool_finds_a_busy_log_whole(log: Log, tmp_path: Path) -> None:
     stop = threading.Event()
 

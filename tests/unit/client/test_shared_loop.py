@@ -76,6 +76,7 @@ def test_errors_reach_their_caller(loop: SharedLoop) -> None:
         loop.run(fail())
 
 
+@pytest.mark.real_time
 def test_an_interrupt_ends_the_work_and_leaves_the_loop_whole(loop: SharedLoop) -> None:
     ended = []
 

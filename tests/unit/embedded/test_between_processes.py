@@ -45,6 +45,7 @@ def tablet(tmp_path: Path) -> Iterator[Tablet]:
         yield opened
 
 
+@pytest.mark.real_time
 def test_a_pool_of_processes_gives_rows_results_and_errors_back(tablet: Tablet) -> None:
     expected, whole = tablet.get(1), list(tablet.scanner().ordered())
     tablet.close()

@@ -101,6 +101,7 @@ def test_a_burst_does_not_wait_for_the_interval(bound: str, tmp_path: Path) -> N
 
 
 # -- memory at its budget ----------------------------------------------------------------------------------------------
+@pytest.mark.real_time
 def test_writers_do_not_outrun_flushes(tmp_path: Path, scheduler: Scheduler) -> None:
     """Far more than the budget goes through; what is in memory stays near it, and every row is there."""
     scheduler.policy = LAZY

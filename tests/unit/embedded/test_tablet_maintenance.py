@@ -171,6 +171,7 @@ def test_a_table_that_is_not_to_be_compacted_is_not(tmp_path: Path) -> None:
 
 
 # -- in the background -------------------------------------------------------------------------------------------------
+@pytest.mark.real_time
 def test_a_process_cares_for_its_tablets_while_they_are_written(tmp_path: Path) -> None:
     """Its scheduler, its thread: what is written meanwhile is there, also after the next opening."""
     scheduler = process_scheduler()

@@ -67,6 +67,7 @@ def bank(tmp_path: Path) -> Bank:
     return Bank(Tablet.create(tmp_path / "t", accounts(), durability="os", segment_size="64KiB", maintenance="manual"))
 
 
+@pytest.mark.real_time
 def test_scans_see_batches_whole_and_snapshots_that_do_not_change(bank: Bank) -> None:
     tablet = bank.tablet
     done = threading.Event()

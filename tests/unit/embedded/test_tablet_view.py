@@ -253,6 +253,7 @@ def test_damage_is_not_taken_for_a_writer(tablet: Tablet) -> None:
         rows(view)
 
 
+@pytest.mark.real_time
 def test_a_writer_that_flushes_and_merges_all_the_time(tablet: Tablet) -> None:
     """Each view shows a state that was: each write changes all rows together."""
     keys, stop, failures = range(40), threading.Event(), []

@@ -228,6 +228,7 @@ class Writers:
         return model
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_random_history_with_writers_in_threads_agrees_with_their_models(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)

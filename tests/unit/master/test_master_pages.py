@@ -1,6 +1,8 @@
 """A master's pages and metrics, of a cluster in this process."""
 from __future__ import annotations
 
+import pytest
+
 import asyncio
 import json
 import ssl
@@ -39,6 +41,7 @@ async def create_table(master):
                                   n_replicas=3, owner=MARKUP, comment=MARKUP)
 
 
+@pytest.mark.real_time
 @in_loop
 async def test_tables_link_to_their_leaders_and_their_health_follows_the_servers(tmp_path):
     async with AsyncExitStack() as stack:

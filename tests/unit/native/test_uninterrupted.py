@@ -113,6 +113,7 @@ def test_other_threads_neither_wait_nor_keep_signals_back():
     assert done == [signal.default_int_handler]
 
 
+@pytest.mark.real_time
 def test_a_handler_of_an_event_loop_is_called_once():
     async def main():
         loop, seen = asyncio.get_running_loop(), []
@@ -223,6 +224,7 @@ def test_a_handler_that_puts_back_what_it_found_in_a_window_puts_back_the_real_o
     assert seen == ["real"]
 
 
+@pytest.mark.real_time
 def test_a_wait_for_a_lock_held_long_can_be_left(handlers):
     lock, held, go = StepLock("a test", held_long=True), threading.Event(), threading.Event()
 
@@ -244,6 +246,7 @@ def test_a_wait_for_a_lock_held_long_can_be_left(handlers):
         assert lock.is_mine
 
 
+@pytest.mark.real_time
 def test_a_condition_is_whole_after_a_wait_that_was_left(handlers):
     condition = StepCondition()
     handlers(signal.SIGALRM, signal.default_int_handler)

@@ -105,6 +105,7 @@ def through_pipe(text: str) -> Iterator[str]:
     writer.join()
 
 
+@pytest.mark.real_time
 def test_a_pipe_is_read_once_and_what_its_beginning_does_not_tell_is_asked() -> None:
     for path in through_pipe(lines("1.5", "2.5")):
         with open_rows(path, table(("v", kudu.double)), format="csv") as rows:

@@ -226,6 +226,7 @@ def test_subnets_that_are_given_are_the_only_trusted_ones() -> None:
         trusted_subnets("10.0.0.0/33")
 
 
+@pytest.mark.real_time
 def test_kudus_default_has_the_subnets_of_the_interfaces_and_no_reserved_ones() -> None:
     assert [str(subnet) for subnet in trusted_subnets()].count("127.0.0.0/8") == 2      # listed, and of the loopback
     assert not is_trusted("255.0.0.1", trusted_subnets())

@@ -183,6 +183,7 @@ def test_a_connection_is_replaced_although_its_calls_time_out_first(dns: Dns, si
     run(main())
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("is_listening", [True, False])
 def test_a_silent_connection_to_a_hosts_former_address_is_dropped(dns: Dns, is_listening: bool) -> None:
     async def main() -> None:
@@ -272,6 +273,7 @@ def test_a_call_survives_the_replacement_of_a_connection_that_recovers(dns: Dns)
         run(main())
 
 
+@pytest.mark.real_time
 def test_an_address_that_does_not_respond_does_not_hide_the_next(dns: Dns) -> None:
     async def main() -> None:
         dns.addresses = ["127.0.0.2", "127.0.0.1"]
@@ -282,6 +284,7 @@ def test_an_address_that_does_not_respond_does_not_hide_the_next(dns: Dns) -> No
     run(main())
 
 
+@pytest.mark.real_time
 def test_the_name_is_resolved_again_while_connecting(dns: Dns) -> None:
     async def main() -> None:
         dns.addresses = ["127.0.0.2"]

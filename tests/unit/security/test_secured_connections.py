@@ -206,6 +206,7 @@ def test_jwt_names_its_subject_only_if_the_issuers_key_has_signed_it(tmp_path):
             come_with(wrong)
 
 
+@pytest.mark.real_time
 def test_key_set_is_fetched_again_and_outlasts_its_issuers_trouble(tmp_path):
     path, alice = tmp_path / "keys", {"sub": "alice"}
     old = issuer(path)(alice)

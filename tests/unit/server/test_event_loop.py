@@ -122,6 +122,7 @@ def test_errors_are_reported_and_an_exit_loses_no_callback(loop):
     assert seen == [1, 2]
 
 
+@pytest.mark.real_time
 def test_threads_signals_and_a_closed_peer_wake_it(loop, pair):
     async def main():
         signalled = asyncio.Event()

@@ -205,6 +205,7 @@ def test_unpacked_blocks_are_the_caches_and_bounded_with_it(tmp_path: Path) -> N
 
 
 # -- threads -----------------------------------------------------------------------------------------------------------
+@pytest.mark.real_time
 def test_reads_beside_writes_flushes_and_compactions(tablet: Tablet) -> None:
     """Both cells of a row are of one write, and each row there is."""
     count, done = 600, threading.Event()

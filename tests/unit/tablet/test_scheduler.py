@@ -645,6 +645,7 @@ def test_what_a_tablet_weighs_wakes_the_thread_when_it_calls_for_a_flush(threade
     threaded.unregister(one)
 
 
+@pytest.mark.real_time
 def test_looks_that_find_nothing_are_further_apart(clock: ManualClock) -> None:
     waits: list[float] = []
     enough = threading.Event()

@@ -130,6 +130,7 @@ def test_a_tablet_that_flushes_compacts_and_collects_meanwhile_is_copied_as_it_w
     check_whole(roots, tablet, checksum)
 
 
+@pytest.mark.real_time
 def test_copies_of_a_tablet_that_never_stands_still_are_each_a_moment_of_its_history(tmp_path: Path) -> None:
     """Writes, flushes, compactions and collections go on in another thread: no copy has the log of one moment and the
     superblock of another."""

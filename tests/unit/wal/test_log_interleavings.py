@@ -35,6 +35,7 @@ def _operation(term: int, index: int, payload: bytes = b"") -> Any:
 
 
 # -- who writes --------------------------------------------------------------------------------------------------------
+@pytest.mark.real_time
 @pytest.mark.parametrize("durability", ["os", "fsync"])
 def test_a_waiter_does_not_write_for_others_for_ever(tmp_path: Path, durability: str) -> None:
     returned, bound = threading.Event(), 20_000_000

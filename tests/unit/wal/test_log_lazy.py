@@ -1,6 +1,8 @@
 """Batches that nobody waits for: they wait for company, and are written when somebody says so."""
 from __future__ import annotations
 
+import pytest
+
 import os
 import random
 import select
@@ -28,6 +30,7 @@ def test_a_lazy_batch_goes_with_the_next_one(tmp_path: Path) -> None:
         assert lazy.done and log.stats()["groups"] == groups + 1
 
 
+@pytest.mark.real_time
 def test_a_lazy_batch_is_written_when_told_to_hurry(tmp_path: Path) -> None:
     fd = os.eventfd(0)
     try:
@@ -67,6 +70,7 @@ def test_who_appends_writes_what_is_a_short_copy_and_leaves_the_rest_to_the_pool
         assert [bytes(entry) for entry in log.read()][:2] == [b"first", b"second"]
 
 
+@pytest.mark.real_time
 def test_a_log_that_must_sync_is_not_left_alone(tmp_path: Path) -> None:
     with Log.open(tmp_path / "log", create=True) as log:
         log.append(b"first").wait()

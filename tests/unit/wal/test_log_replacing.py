@@ -145,6 +145,7 @@ def test_what_was_replaced_is_not_found_by_its_place(tmp_path: Path) -> None:
         assert bytes(log.get(12)) == b"newer12"
 
 
+@pytest.mark.real_time
 def test_readers_see_one_history_or_the_next_while_operations_are_replaced(tmp_path: Path) -> None:
     """Each turn replaces all from some index on; a payload names its turn. In a history turns do not go down."""
     turns, width = 60, 30

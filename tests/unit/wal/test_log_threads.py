@@ -69,6 +69,7 @@ def test_appenders_lose_nothing_and_each_keeps_its_order(codec: str, tmp_path: P
     assert verify(tmp_path).problems == ()
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("cache", [0, 4000, 1 << 20])
 @pytest.mark.parametrize("durability", ["fsync", "interval:1ms", "os"])
 def test_readers_race_the_writer_and_the_collector(cache: int, durability: str, tmp_path: Path) -> None:

@@ -162,6 +162,7 @@ def test_what_a_crash_left_is_read_as_opening_would_leave_it(log: Log, tmp_path:
         list(Log.open(log.path, read_only=True).read())
 
 
+@pytest.mark.real_time
 def test_views_of_a_busy_log_hold_the_same_entries_each_time(log: Log) -> None:
     stop = threading.Event()
 

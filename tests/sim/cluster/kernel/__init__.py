@@ -15,6 +15,8 @@ _SIGNATURES = {
     "wait": (None, c_uint32, c_uint32),
     "notify": (None, c_uint32),
     "move_thread": (None, c_int),
+    "leave": (c_int,),
+    "reenter": (None, c_int),
     # Processes
     "prepare_fork": (c_int, c_int),
     "start_process": (None, c_int, c_int),

@@ -330,6 +330,17 @@ EXPORT void sim_notify(uint32_t number) {
     wake(number, THREADS_MAX);
 }
 
+/* Until sim_reenter(), the calling thread uses the real kernel. It keeps the turn, so the simulation stands still. */
+EXPORT int sim_leave(void) {
+    int thread = self;
+    self = NONE;
+    return thread;
+}
+
+EXPORT void sim_reenter(int thread) {
+    self = thread;
+}
+
 /* The calling thread, and the threads that it starts from now on, have this host's clock and address. */
 EXPORT void sim_move_thread(int host) {
     MY_HOST = host;

@@ -1,0 +1,73 @@
+"""Plugins for one process of the first tier. They fail a test that needs another marker than it has."""
+from __future__ import annotations
+
+import asyncio
+import functools
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Generator
+from typing import Any
+
+import pytest
+from sim.cluster.kernel import kernel
+
+_PROCESS_EVENTS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.posix_spawn", "os.system"}
+
+
+class SimulatedGuard:
+    """A simulated test can start a program only with subprocess.run(). The simulation stands still until it ends."""
+
+    def __init__(self) -> None:
+        self._is_outside = False
+        real_run = subprocess.run
+
+        @functools.wraps(real_run)
+        def run(*arguments: Any, **options: Any) -> subprocess.CompletedProcess[Any]:
+            thread, self._is_outside = kernel.leave(), True
+            try:
+                return real_run(*arguments, **options)
+            finally:
+                self._is_outside = False
+                kernel.reenter(thread)
+
+        subprocess.run = run
+        sys.addaudithook(self._refuse_processes)
+
+    def _refuse_processes(self, event: str, _: tuple[object, ...]) -> None:
+        if event in _PROCESS_EVENTS and not self._is_outside:
+            pytest.fail("a simulated test cannot start a process that runs beside it: mark it real_kernel or real_time")
+
+
+class RealKernelGuard:
+    """A test on the real kernel may not sleep, set a timer of an event loop, or use the network."""
+
+    def __init__(self) -> None:
+        self._violations: list[str] = []
+        real_sleep, real_call_at = time.sleep, asyncio.BaseEventLoop.call_at
+
+        def sleep(seconds: float) -> None:
+            if seconds and sys._getframe(1).f_globals["__name__"] != "subprocess":     # It polls for a child's end.
+                self._violations.append("sleeps")
+            real_sleep(seconds)
+
+        def call_at(*arguments: Any, **options: Any) -> asyncio.TimerHandle:
+            self._violations.append("sets a timer of an event loop")
+            return real_call_at(*arguments, **options)
+
+        time.sleep, asyncio.BaseEventLoop.call_at = sleep, call_at
+        sys.addaudithook(self._note_sockets)
+
+    def _note_sockets(self, event: str, arguments: tuple[socket.socket, ...]) -> None:
+        if event in ("socket.bind", "socket.connect") and arguments[0].family != socket.AF_UNIX:
+            self._violations.append("uses the network")
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_call(self) -> Generator[None, None, None]:
+        try:
+            yield
+            if self._violations:
+                pytest.fail(f"this test {self._violations[0]} on the real kernel: mark it real_time", pytrace=False)
+        finally:
+            self._violations.clear()
