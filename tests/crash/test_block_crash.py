@@ -116,8 +116,8 @@ def crash_everywhere(script: BlockScript, start: dict[str, bytes], counts: Count
 
 @pytest.mark.parametrize("kind", ["log", "file"])
 @pytest.mark.parametrize("run", ["creating", "deleting", "rewriting"])
-def test_blocks_are_whole_or_are_not_after_a_crash_at_any_call(run: str, kind: str, tmp_path: Path,
-                                                              counts: Counts) -> None:
+def test_blocks_are_intact_or_absent_after_a_crash_at_any_call(run: str, kind: str, tmp_path: Path,
+                                                               counts: Counts) -> None:
     (root,) = data_roots(tmp_path, kind)
     start = files_below(root / "data")
     script = BlockScript(root)
@@ -126,7 +126,7 @@ def test_blocks_are_whole_or_are_not_after_a_crash_at_any_call(run: str, kind: s
     crash_everywhere(script, start, counts, tries(1), step=4 if kind == "file" else 1)
 
 
-def test_what_was_refused_for_want_of_space_never_comes_back_with_other_bytes(tmp_path: Path, counts: Counts) -> None:
+def test_a_block_refused_by_a_full_disk_never_reappears_with_other_bytes(tmp_path: Path, counts: Counts) -> None:
     (root,) = data_roots(tmp_path)
     start = files_below(root / "data")
     script = BlockScript(root)

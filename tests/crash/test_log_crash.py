@@ -141,7 +141,7 @@ def test_fsync_loses_nothing_acknowledged_at_any_call(run: str, codec: str, tmp_
     counts.runs.add(f"{run} {codec}")
 
 
-def test_zeros_ahead_cost_no_entry_at_any_call(tmp_path: Path, counts: Counts) -> None:
+def test_zero_fill_loses_no_entry_in_a_crash_at_any_call(tmp_path: Path, counts: Counts) -> None:
     options: dict[str, Any] = {"segment_size": "16KiB", "compression": "none"}
     with scripted(tmp_path / "log", **options) as script:
         for _ in range(22):
@@ -161,8 +161,8 @@ def test_interval_loses_nothing_that_was_said_to_be_durable(run: str, codec: str
 
 
 @pytest.mark.parametrize("run", list(RUNS))
-def test_os_loses_nothing_when_the_process_dies_and_makes_nothing_up_when_the_machine_does(
-        run: str, tmp_path: Path, counts: Counts) -> None:
+def test_os_durability_survives_process_death_and_invents_nothing_on_power_loss(run: str, tmp_path: Path,
+                                                                                counts: Counts) -> None:
     options: dict[str, Any] = {"segment_size": "16KiB", "compression": "lz4", "durability": "os"}
     with scripted(tmp_path / "log", **options) as script:
         RUNS[run](script)
@@ -186,7 +186,7 @@ def test_opening_syncs_what_a_log_without_syncs_left(tmp_path: Path, counts: Cou
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_a_crash_while_a_crash_is_recovered_from_loses_nothing(seed: int, tmp_path: Path, counts: Counts) -> None:
+def test_a_crash_during_recovery_loses_nothing(seed: int, tmp_path: Path, counts: Counts) -> None:
     options: dict[str, Any] = {"segment_size": "16KiB", "compression": "none"}
     with scripted(tmp_path / "log", **options) as script:
         busy_run(script)
@@ -213,7 +213,7 @@ def crash_again(path: Path, moment: Moment, counts: Counts, options: dict[str, A
     crash_everywhere(again, counts, 4, start, **options)
 
 
-def test_a_thousand_states_were_tried(counts: Counts) -> None:
+def test_the_crash_tests_cover_a_thousand_states(counts: Counts) -> None:
     wanted = {f"{run} {codec}" for run, codec in itertools.product(RUNS, ("none", "lz4", "zlib"))}
     if not wanted <= counts.runs:
         pytest.skip("not all of the scripted runs were selected")
@@ -221,7 +221,7 @@ def test_a_thousand_states_were_tried(counts: Counts) -> None:
 
 
 @pytest.mark.parametrize("codec", ["none", "lz4"])
-def test_of_a_group_in_pieces_a_crash_leaves_the_first_entries(codec: str, tmp_path: Path) -> None:
+def test_a_crash_during_a_split_group_commit_leaves_a_prefix_of_its_entries(codec: str, tmp_path: Path) -> None:
     """Each of these entries is a piece, written while the disk may be at work with the one before."""
     disk = RecordingDisk()
     payloads = [b"first", b"held up", *(os.urandom(513 << 10) for _ in range(3))]

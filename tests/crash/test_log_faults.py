@@ -270,7 +270,7 @@ def test_a_full_disk_fails_all_in_order_and_the_same_log_goes_on(partial: int, t
     trial.judge()
 
 
-def test_no_room_for_a_footer_loses_nothing(tmp_path: Path, counts: Counts) -> None:
+def test_no_space_for_a_footer_loses_nothing(tmp_path: Path, counts: Counts) -> None:
     disk = RecordingDisk()
     trial = Trial(tmp_path, disk)
     trial.append([5000, 20])
@@ -299,8 +299,8 @@ def log_that_lost_an_entry(path: Path, disk: RecordingDisk, counts: Counts) -> t
 
 
 @pytest.mark.parametrize("call", [Log.flush, Log.close, lambda log: log.truncate_after(1)])
-def test_an_entry_that_failed_in_the_background_is_told_once(call: Callable[[Log], None], tmp_path: Path,
-                                                             counts: Counts) -> None:
+def test_an_entry_that_failed_in_the_background_is_reported_once(call: Callable[[Log], None], tmp_path: Path,
+                                                                 counts: Counts) -> None:
     log, _ = log_that_lost_an_entry(tmp_path, RecordingDisk(), counts)
     log.append(b"later").wait()
     with pytest.raises(NoSpace, match="everything up to index 1;"):
@@ -310,7 +310,7 @@ def test_an_entry_that_failed_in_the_background_is_told_once(call: Callable[[Log
         assert [bytes(e.payload) for e in again.read()] == [b"kept", b"later"]
 
 
-def test_what_a_token_has_told_flush_does_not_tell_again(tmp_path: Path, counts: Counts) -> None:
+def test_flush_does_not_repeat_an_error_that_a_token_reported(tmp_path: Path, counts: Counts) -> None:
     log, token = log_that_lost_an_entry(tmp_path, RecordingDisk(), counts)
     with log:
         with pytest.raises(NoSpace):
@@ -350,7 +350,7 @@ def test_the_error_of_an_earlier_token_hides_no_later_loss(written_between: bool
             log.flush()
 
 
-def test_one_token_tells_of_all_that_a_disk_refused_while_it_stayed_full(tmp_path: Path, counts: Counts) -> None:
+def test_one_token_reports_all_failures_of_one_full_disk_period(tmp_path: Path, counts: Counts) -> None:
     disk = RecordingDisk()
     log, _ = log_that_lost_an_entry(tmp_path, disk, counts)
     with log:
@@ -370,7 +370,7 @@ def test_closing_on_a_full_disk_names_the_first_gap(tmp_path: Path, counts: Coun
         log.close()
 
 
-def test_a_commit_that_failed_in_the_background_is_told(tmp_path: Path) -> None:
+def test_a_commit_that_failed_in_the_background_is_reported(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, disk=disk) as log:
         lose(log, disk, functools.partial(log.append_commit, no_op_commit(log.append(b"kept").wait().last)))
@@ -378,7 +378,7 @@ def test_a_commit_that_failed_in_the_background_is_told(tmp_path: Path) -> None:
             log.flush()
 
 
-def test_a_wait_that_was_cancelled_has_told_nothing(tmp_path: Path) -> None:
+def test_a_cancelled_wait_does_not_count_as_reporting_the_error(tmp_path: Path) -> None:
     async def main() -> None:
         await log.append(b"kept")
         disk.hold("write")
@@ -412,8 +412,8 @@ def test_an_earlier_loss_replaces_no_exception_and_is_logged(tmp_path: Path, cou
 
 
 @pytest.mark.parametrize("call", [Log.flush, Log.close])
-def test_a_full_disk_is_told_whichever_thread_meets_it(call: Callable[[Log], None], tmp_path: Path,
-                                                       counts: Counts) -> None:
+def test_a_full_disk_is_reported_whichever_thread_meets_it(call: Callable[[Log], None], tmp_path: Path,
+                                                           counts: Counts) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, disk=disk) as log:
         log.append(b"kept").wait()
@@ -443,7 +443,7 @@ def test_an_interval_log_acknowledges_nothing_behind_its_last_sync_once_a_sync_f
 
 
 @pytest.mark.parametrize("how", ["closed", "truncated"])
-def test_whoever_follows_a_log_is_told_when_it_is(how: str, tmp_path: Path) -> None:
+def test_a_follower_wakes_when_the_log_is_closed_or_truncated(how: str, tmp_path: Path) -> None:
     log = Log.open(tmp_path, create=True)
     seen: list[bytes] = []
     told: list[type[BaseException] | None] = []

@@ -132,7 +132,7 @@ def acknowledgements_behind_syncs(trace: str) -> int:
     return count
 
 
-def test_the_child_of_a_fork_is_told_and_the_parent_goes_on(tmp_path: Path) -> None:
+def test_a_forked_child_gets_an_error_and_the_parent_continues(tmp_path: Path) -> None:
     log = Log.open(tmp_path, create=True)
     token = log.append(b"before").wait()
     log.append(b"queued")
@@ -172,7 +172,7 @@ def test_a_second_opener_is_refused_here_and_elsewhere(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("mode", [0o555, 0o000])
-def test_a_folder_without_permission_is_a_disk_error(mode: int) -> None:
+def test_a_directory_without_permission_is_a_disk_error(mode: int) -> None:
     """In a child without root's rights, because root may write anywhere."""
     with tempfile.TemporaryDirectory() as top:
         os.chmod(top, 0o755)            # pytest's own folders are closed to others altogether
@@ -200,7 +200,7 @@ def test_a_folder_without_permission_is_a_disk_error(mode: int) -> None:
         assert {p.name: p.read_bytes() for p in path.iterdir()} == before
 
 
-def test_a_folder_that_vanished_poisons_the_log_at_the_next_segment(tmp_path: Path) -> None:
+def test_a_vanished_directory_poisons_the_log_at_the_next_segment(tmp_path: Path) -> None:
     log = Log.open(tmp_path / "log", create=True, segment_size="16KiB", compression="none")
     log.append(b"gone").wait()
     shutil.rmtree(tmp_path / "log")
@@ -226,7 +226,7 @@ def test_the_log_of_another_tablet_is_refused_unchanged(tmp_path: Path) -> None:
         assert contents(log) == [b"a's"]
 
 
-def test_a_file_where_the_folder_should_be_is_refused(tmp_path: Path) -> None:
+def test_a_file_in_place_of_the_directory_is_refused(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"precious")
     with pytest.raises((InvalidArgument, DiskError)):
         Log.open(tmp_path / "file", create=True)

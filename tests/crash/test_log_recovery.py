@@ -64,7 +64,7 @@ def test_a_tail_torn_anywhere_is_cut_at_the_last_whole_entry(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("place", ["length", "header checksum", "body"])
-def test_damage_before_good_entries_is_refused_with_its_offset(place: str, tmp_path: Path) -> None:
+def test_corruption_before_good_entries_is_refused_with_its_offset(place: str, tmp_path: Path) -> None:
     segment = killed(tmp_path, [[b"%d" % i * 200] for i in range(20)])
     offset = offsets(segment)[7]
     at = offset + {"length": 1, "header checksum": 13, "body": 60}[place]
@@ -72,7 +72,7 @@ def test_damage_before_good_entries_is_refused_with_its_offset(place: str, tmp_p
     require_refused(segment, offset)
 
 
-def test_a_few_zeros_before_good_entries_are_damage(tmp_path: Path) -> None:
+def test_a_few_zeros_before_good_entries_are_corruption(tmp_path: Path) -> None:
     segment = killed(tmp_path, [[b"%d" % i * 2000] for i in range(10)])
     offset = offsets(segment)[4]
     change(segment, offset + 30, bytes(400))
@@ -90,7 +90,7 @@ def test_an_entry_that_lacks_a_sector_is_torn_whatever_follows(lost: int, tmp_pa
     assert verify(segment.parent).problems == ()
 
 
-def test_a_payload_that_looks_like_an_entry_does_not_make_a_torn_one_damage(tmp_path: Path) -> None:
+def test_a_torn_entry_whose_payload_looks_like_an_entry_is_not_corruption(tmp_path: Path) -> None:
     inner = killed(tmp_path / "inner", [[b"inside"]])
     start, end = offsets(inner)
     entry = inner.read_bytes()[start:end]
@@ -144,7 +144,7 @@ def test_operations_missing_between_segments_are_named(tmp_path: Path) -> None:
         Log.open(tmp_path / "long")
 
 
-def test_an_empty_log_is_still_a_log(tmp_path: Path) -> None:
+def test_an_empty_log_can_be_reopened(tmp_path: Path) -> None:
     Log.open(tmp_path / "new", create=True).close()
     with Log.open(tmp_path / "new") as log:
         log.append_many([b"a", b"b"]).wait()
@@ -178,7 +178,7 @@ def test_truncation_looks_behind_segments_that_hold_only_commits(tmp_path: Path)
     assert verify(tmp_path).problems == ()
 
 
-def test_a_crash_while_a_torn_tail_is_cut_does_not_make_it_damage(tmp_path: Path) -> None:
+def test_a_crash_while_truncating_a_torn_tail_causes_no_corruption(tmp_path: Path) -> None:
     segment = killed(tmp_path, [[b"kept" * 300], [os.urandom(700)], [b"later" * 300]])
     first = offsets(segment)[1]
     change(segment, first, bytes(512 - first % 512))            # the sector that was lost, where the footer will be
@@ -190,7 +190,7 @@ def test_a_crash_while_a_torn_tail_is_cut_does_not_make_it_damage(tmp_path: Path
         each_state(CrashedFolder(segment.parent, disk.calls()[:made], start), iter(chosen), require_kept)
 
 
-def test_what_is_written_behind_a_recovered_segment_survives_wherever_its_footer_fell(tmp_path: Path) -> None:
+def test_writes_after_a_recovered_segment_survive_wherever_its_footer_fell(tmp_path: Path) -> None:
     """It is not the last one any more: half a footer at its end would be damage."""
     def require_both(path: Path, digest: bytes, fate: Fate) -> None:
         with Log.open(path) as log:

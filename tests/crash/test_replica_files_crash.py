@@ -53,7 +53,7 @@ def outcomes(root: Path, step: Callable[[ReplicaFiles], object], judge: Callable
 
 
 @pytest.mark.parametrize("state", [TOMBSTONED, DELETED])
-def test_a_replica_stays_whole_or_goes_altogether(state: str, tmp_path: Path) -> None:
+def test_a_replica_stays_intact_or_is_removed_entirely(state: str, tmp_path: Path) -> None:
     with filled(tmp_path, rounds=1) as tablet:
         tablet_id, checksum = tablet.tablet_id, tablet.checksum()
 
@@ -72,7 +72,7 @@ def test_a_replica_stays_whole_or_goes_altogether(state: str, tmp_path: Path) ->
     assert outcomes(tmp_path, lambda files: files.remove(tablet_id, state, LAST), judge) == ({READY, state}, {state})
 
 
-def test_a_new_replica_is_whole_or_not_there(tmp_path: Path) -> None:
+def test_a_new_replica_is_complete_or_absent(tmp_path: Path) -> None:
     filled(tmp_path, rounds=1).close()
     (other,) = restarted(tmp_path).values()
     superblock, config = emptied(other.superblock, READY, None), other.consensus.committed_config

@@ -76,7 +76,7 @@ def outcome(store):
 
 
 @pytest.mark.parametrize("durability", ["os", "fsync"])
-def test_a_follower_comes_level_after_a_power_cut(tmp_path, durability):
+def test_a_follower_catches_up_after_a_power_loss(tmp_path, durability):
     roots, disk, messages, acknowledged = server_roots(tmp_path), RecordingDisk(), list(operations()), []
     format_file_system(roots)
     lay_out(roots, {server_instance(roots).uuid: "127.0.0.1:1"})

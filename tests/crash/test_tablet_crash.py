@@ -56,7 +56,7 @@ class Life:
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_what_was_flushed_survives_a_crash_at_any_call(seed: int, tmp_path: Path, counts: Counts) -> None:
+def test_flushed_rows_survive_a_crash_at_any_call(seed: int, tmp_path: Path, counts: Counts) -> None:
     life = Life(tmp_path / "t", seed)
     life.run(batches=10, reopen_at=4)
     calls = life.disk.calls()
@@ -124,7 +124,7 @@ def test_a_full_disk_refuses_a_flush_and_the_next_one_sends_it_again(tmp_path: P
         assert tablet.scanner().open().read_all_tuples() == model.sorted()
 
 
-def test_after_a_failed_sync_nothing_is_acknowledged_and_reopening_tells(tmp_path: Path) -> None:
+def test_after_a_failed_sync_nothing_is_acknowledged_and_reopening_recovers(tmp_path: Path) -> None:
     disk = RecordingDisk()
     model = Model()
     tablet = Tablet.create(tmp_path / "t", model_schema(), disk=disk, **OPTIONS)
@@ -144,7 +144,7 @@ def test_after_a_failed_sync_nothing_is_acknowledged_and_reopening_tells(tmp_pat
         assert [row[0] for row in tablet.scanner().open().read_all_tuples()] in (["a"], ["a", "b"])
 
 
-def test_after_the_failed_sync_of_a_commit_its_rows_stand_and_later_ones_are_told(tmp_path: Path) -> None:
+def test_a_failed_commit_sync_keeps_its_rows_and_fails_later_writes(tmp_path: Path) -> None:
     disk = RecordingDisk()
     model = Model()
     tablet = Tablet.create(tmp_path / "t", model_schema(), disk=disk, **OPTIONS)

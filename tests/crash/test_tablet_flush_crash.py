@@ -129,8 +129,8 @@ SCRIPTS = {
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_what_was_flushed_survives_a_power_cut_during_flushes_and_compactions(script: str, tmp_path: Path,
-                                                                              counts: Counts) -> None:
+def test_flushed_rows_survive_a_power_loss_during_flushes_and_compactions(script: str, tmp_path: Path,
+                                                                          counts: Counts) -> None:
     data_dirs = 2 if script == "directories" else 0
     life = Life(tmp_path / "t", 1, data_dirs)
     life.run(SCRIPTS[script])

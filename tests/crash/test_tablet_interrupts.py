@@ -123,7 +123,7 @@ def check(path: Path, case: Case, where: str) -> None:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_ctrl_c_at_any_line_leaves_a_whole_tablet(name: str, folder: Path) -> None:
+def test_ctrl_c_at_any_line_leaves_the_tablet_intact(name: str, folder: Path) -> None:
     case = CASES[name]
     with Tablet.create(folder / "prepared", schema(), **OPTIONS) as tablet:
         case.prepare(tablet)
@@ -163,7 +163,8 @@ def ends() -> Iterator[None]:
 
 @pytest.mark.parametrize("caller", ["signal handler", "finalizer"])
 @pytest.mark.parametrize("name", CASES)
-def test_calls_from_any_line_end(name: str, caller: str, folder: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_reentrant_calls_from_any_line_do_not_hang(name: str, caller: str, folder: Path,
+                                                   capfd: pytest.CaptureFixture[str]) -> None:
     case = CASES[name]
     with Tablet.create(folder / "prepared", schema(), **OPTIONS) as tablet:
         case.prepare(tablet)

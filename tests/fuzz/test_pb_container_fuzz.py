@@ -52,7 +52,7 @@ def test_every_flipped_bit_is_found(kind: str) -> None:
 
 
 @KINDS
-def test_every_cut_is_found_and_said_to_be_one(kind: str) -> None:
+def test_every_truncation_is_detected_as_such(kind: str) -> None:
     data = real(kind)
     described = 16 + 8 + len(split(data)[0]) + 4       # header and description alone are a container of no messages
     for end in range(len(data)):
@@ -65,7 +65,7 @@ def test_every_cut_is_found_and_said_to_be_one(kind: str) -> None:
 
 
 @KINDS
-def test_that_the_one_message_is_cut_away_whole_is_noticed(kind: str, tmp_path: Path) -> None:
+def test_truncating_away_the_only_message_is_detected(kind: str, tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(container(split(real(kind))[0]))
     with pytest.raises(Truncated):

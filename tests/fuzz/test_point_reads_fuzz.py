@@ -96,7 +96,7 @@ def exercise(folder: Path, rng: random.Random) -> None:
 
 @pytest.mark.parametrize("encodings", [("bitshuffle",), ("rle",), ("plain",), ("prefix",), ("dict",), ("dict", "rle")],
                          ids="-".join)
-def test_changed_blocks_with_fitting_checksums(tmp_path: Path, encodings: tuple[str, ...]) -> None:
+def test_mutated_blocks_with_valid_checksums_are_read_or_refused(tmp_path: Path, encodings: tuple[str, ...]) -> None:
     schema, rng = schema_of(encodings), random.Random(repr(encodings))
     with Tablet.create(tmp_path / "sound", schema, **OPTIONS) as tablet:
         for word, numbers in (("new", range(KEYS)), ("changed", range(0, KEYS, 3)), ("again", range(0, KEYS, 5))):

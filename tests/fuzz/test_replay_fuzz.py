@@ -118,7 +118,7 @@ def test_flipped_bits_and_cuts_in_entries_give_no_wrong_row(case: str, server: s
 
 
 @pytest.mark.parametrize("kind", ["consensus-meta", "tablet-meta"])
-def test_damaged_metadata_gives_a_problem_and_the_same_rows(kind: str, tmp_path: Path) -> None:
+def test_corrupt_metadata_gives_a_problem_and_the_same_rows(kind: str, tmp_path: Path) -> None:
     target = Target("s14_replicate_without_commit", "t1", tmp_path / "replica", False)
     path = target.root / kind / target.tablet
     data = path.read_bytes()
@@ -133,7 +133,7 @@ def test_damaged_metadata_gives_a_problem_and_the_same_rows(kind: str, tmp_path:
         assert result.report.problems
 
 
-def test_the_truth_is_what_the_undamaged_replica_shows(tmp_path: Path) -> None:
+def test_the_expected_rows_are_those_of_the_intact_replica(tmp_path: Path) -> None:
     target = Target("s14_replicate_without_commit", "t1", tmp_path / "replica", False)
     truth = truth_rows(GOLDEN / "s14_replicate_without_commit" / "rows" / "t.jsonl.gz")
     assert len(target.final) == len(truth)

@@ -90,7 +90,7 @@ SAMPLES: dict[str, tuple[Callable[[Schema], TextRows], Callable[[ColumnBlock], b
 
 @pytest.mark.parametrize("form", SAMPLES)
 @pytest.mark.parametrize("seed", range(4))
-def test_damaged_text_gives_the_same_in_all_pieces(form: str, seed: int) -> None:
+def test_corrupt_text_parses_the_same_in_any_chunking(form: str, seed: int) -> None:
     reader, writer = SAMPLES[form]
     rng = random.Random(seed)
     sample = writer(ColumnBlock.from_tuples(ALL_TYPES, [SAMPLE_ROW, SAMPLE_ROW[:1] + SAMPLE_ROW[1:16] * 2] * 3))

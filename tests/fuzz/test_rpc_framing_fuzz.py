@@ -101,7 +101,7 @@ def test_any_bytes_are_frames_or_refused(data: bytes) -> None:
 
 @given(st.data())
 @settings(max_examples=300, deadline=None)
-def test_damaged_frames_are_frames_or_refused(data: st.DataObject) -> None:
+def test_corrupt_frames_are_parsed_or_refused(data: st.DataObject) -> None:
     good = bytearray(b"".join(encode_request(3, METHOD, b"message", [b"one", b"two"], timeout_ms=5,
                                                required_flags=(1,))))
     for _ in range(data.draw(st.integers(1, 3))):

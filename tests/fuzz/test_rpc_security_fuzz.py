@@ -121,7 +121,7 @@ def test_any_text_is_certificates_or_refused(text: str | bytes, in_lines: bool) 
         Credentials(trusted_certificates=[text])
 
 
-def test_damaged_certificates_are_told_by_a_hash_or_refused(authorities: tuple[Authority, Authority]) -> None:
+def test_corrupt_certificates_are_hashed_or_refused(authorities: tuple[Authority, Authority]) -> None:
     good = authorities[0].der
     assert end_point_binding(good) == hashlib.sha256(good).digest()
     for end in range(len(good)):

@@ -78,7 +78,7 @@ def test_every_cut_gives_a_prefix_and_a_verdict(codec: str, kind: str) -> None:
 
 
 @pytest.mark.parametrize(("codec", "kind"), CASES)
-def test_a_cut_that_the_reader_was_not_told_of_ends_the_scan(codec: str, kind: str) -> None:
+def test_an_unexpected_truncation_ends_the_scan(codec: str, kind: str) -> None:
     data, segment, truth, offsets = case(codec, kind)
     with memory_file(data) as fd:
         for size in range(offsets[-1] - 1, segment.entries_offset - 1, -1):

@@ -72,20 +72,20 @@ def negotiate_often(terms, held, user):
     assert ends[State.DONE] > 10 and ends[State.FAILED] > 50
 
 
-def test_damaged_negotiations_by_token_and_certificate():
+def test_corrupt_token_and_certificate_negotiations_admit_no_wrong_user():
     server = introduced()
     server.terms.require_authentication = True
     negotiate_often(server.terms, showing(token(authn={"username": "alice"})).held, "alice")
     negotiate_often(server.terms, server.calling(ConnectionOptions()).credentials.held, server.identity.user)
 
 
-def test_damaged_negotiations_by_kerberos(tmp_path):
+def test_corrupt_kerberos_negotiations_admit_no_wrong_user(tmp_path):
     with running_realm(tmp_path) as realm:
         server = opened(rpc_authentication="required", keytab_file=str(realm.servers), principal=SERVICE)
         negotiate_often(server.terms, server.calling(ConnectionOptions()).credentials.held, "kudu")
 
 
-def test_no_damaged_token_is_taken():
+def test_no_corrupt_token_is_accepted():
     luck, tokens, good = random.Random(1), introduced().tokens, token(authn={"username": "alice"})
     assert tokens.user_of(good) == "alice"
     for field in ("token_data", "signature") * 300:
@@ -95,7 +95,7 @@ def test_no_damaged_token_is_taken():
             tokens.user_of(signed)
 
 
-def test_damaged_request_is_refused_or_signed_for_its_sender():
+def test_a_corrupt_csr_is_refused_or_signed_for_its_sender():
     luck, server, refused = random.Random(2), opened(), 0
     for _ in range(1000):
         try:

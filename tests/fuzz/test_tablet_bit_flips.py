@@ -271,8 +271,8 @@ TIMES = 120 if EACH_BYTE else tries(2)
 @pytest.mark.usefixtures("peak")
 @pytest.mark.parametrize(("kind", "killed"), KINDS)
 @pytest.mark.parametrize("damage", DAMAGE, ids=lambda damage: damage.__name__)
-def test_larger_damage_is_named_or_harmless(damage: Callable[[Files, Path, random.Random], set[str]], kind: str,
-                                            killed: bool, folder: Path) -> None:
+def test_larger_corruption_is_reported_or_harmless(damage: Callable[[Files, Path, random.Random], set[str]], kind: str,
+                                                   killed: bool, folder: Path) -> None:
     sound = make(kind, SEED, killed=killed)
     rng = random.Random(f"{SEED} {damage.__name__} {kind} {killed}")
     judge = Judge(sound, folder)

@@ -218,8 +218,8 @@ LIES += [(name, "BeginTabletCopySession", with_message("kudu.tserver.BeginTablet
 
 
 @pytest.mark.parametrize(("method", "change"), [lie[1:] for lie in LIES], ids=[lie[0] for lie in LIES])
-def test_a_source_that_lies_is_not_believed(method: str, change: Callable[[bytes], bytes], tablet: Tablet,
-                                            tmp_path: Path) -> None:
+def test_a_copy_from_a_lying_source_fails_and_leaves_no_ready_replica(method: str, change: Callable[[bytes], bytes],
+                                                                      tablet: Tablet, tmp_path: Path) -> None:
     roots = new_target(tmp_path / "b")
 
     async def run() -> None:
@@ -232,7 +232,7 @@ def test_a_source_that_lies_is_not_believed(method: str, change: Callable[[bytes
     assert not superblock.exists() or not read_superblock(superblock).is_ready
 
 
-def test_answers_of_any_bytes_end_in_an_error_or_a_whole_copy(tablet: Tablet, tmp_path: Path) -> None:
+def test_arbitrary_responses_end_in_an_error_or_a_complete_copy(tablet: Tablet, tmp_path: Path) -> None:
     """Nothing protects what a session's beginning says; what it leads to must be consistent in itself."""
     rng = random.Random(3)
 
@@ -266,7 +266,7 @@ def test_a_piece_is_what_protobuf_reads_in_it(data: bytes, offset: int, more: in
         check_piece(message.chunk, block(1), offset, len(data), None)
 
 
-def test_a_piece_is_decoded_without_a_copy_and_a_damaged_one_as_by_protobuf() -> None:
+def test_chunks_are_decoded_without_a_copy_and_corrupt_ones_as_by_protobuf() -> None:
     response: Any = message_class("kudu.tserver.FetchDataResponsePB")
 
     def fields(decode: Callable[[memoryview], Any], data: bytes) -> list[Any] | None:

@@ -72,7 +72,7 @@ def consistent(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("data", MESSAGES.values(), ids=MESSAGES.keys())
-def test_messages_cut_at_every_byte(data: bytes) -> None:
+def test_messages_truncated_at_any_byte_are_parsed_or_refused(data: bytes) -> None:
     for at in range(len(data) + 1):
         parse_all(data[:at])
         parse_all(data[at:])
@@ -80,7 +80,7 @@ def test_messages_cut_at_every_byte(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("data", MESSAGES.values(), ids=MESSAGES.keys())
-def test_messages_with_each_bit_flipped(data: bytes) -> None:
+def test_messages_with_any_bit_flipped_are_parsed_or_refused(data: bytes) -> None:
     for at in range(len(data)):
         for bit in range(8):
             flipped = bytearray(data)
@@ -91,7 +91,7 @@ def test_messages_with_each_bit_flipped(data: bytes) -> None:
 
 @given(st.binary(max_size=200))
 @settings(max_examples=400, deadline=None)
-def test_any_bytes(data: bytes) -> None:
+def test_arbitrary_bytes_are_parsed_or_refused(data: bytes) -> None:
     parse_all(data)
     consistent(data)
 
@@ -101,7 +101,7 @@ NASTY = [b"\xff" * 9 + b"\x01", b"\xff" * 10, b"\x80" * 10, b"\xff\xff\xff\xff\x
          b"\x80\x80\x80\x80\x80\x80\x80\x80\x80\x01", b"\x00", b"\x7f"]
 
 
-def test_lengths_that_wrap() -> None:
+def test_overflowing_lengths_are_parsed_or_refused() -> None:
     for prefix in (b"\x32", b"\x32\x10\x0a", b"\x0a", b"\x0a\x10\x08\x01\x12", b"\x3a", b"\x89\x7d"):
         for length in NASTY:
             for rest in (b"", b"x" * 40):
@@ -109,7 +109,7 @@ def test_lengths_that_wrap() -> None:
                 consistent(prefix + length + rest)
 
 
-def test_pieces_of_messages_in_any_order() -> None:
+def test_shuffled_message_fragments_are_parsed_or_refused() -> None:
     luck = random.Random(20)
     pieces = [*MESSAGES.values(), *NASTY, batch(OPS), b"\x32", b"\x0a", b"\x12"]
     for _ in range(3000):
@@ -138,7 +138,7 @@ def test_operations_are_taken_exactly_if_they_follow_each_other(ops: Any) -> Non
 
 @given(st.lists(st.binary(max_size=40), max_size=4))
 @settings(max_examples=200, deadline=None)
-def test_requests_of_administration_with_any_fields(values: list[bytes]) -> None:
+def test_admin_requests_with_arbitrary_fields_are_parsed_or_refused(values: list[bytes]) -> None:
     for name, use in (("RaftConfigPB", lambda message: config_from(message, NAMES)),
                       ("RaftPeerPB", lambda message: change_from(1, message, NAMES))):
         with contextlib.suppress(BadFrame, InvalidArgument):
@@ -185,7 +185,7 @@ def requests() -> list[tuple[str, bytes]]:
     return found
 
 
-def test_whatever_is_asked_over_a_connection_gets_an_answer_and_the_next_question_too() -> None:
+def test_every_mutated_request_gets_a_response_and_the_connection_survives() -> None:
     luck = random.Random(6)
     bugs: list[dict[str, Any]] = []
 

@@ -70,7 +70,7 @@ def read_or_refused(read: Callable[[], ColumnBlock]) -> bool:
 
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize("pad", [False, True])
-def test_damaged_rows_are_read_or_refused(seed: int, pad: bool) -> None:
+def test_corrupt_rows_are_read_or_refused(seed: int, pad: bool) -> None:
     rng = random.Random(seed)
     encoder = RowwiseEncoder(ALL_TYPES, pad_unixtime=pad)
     encoder.add(ColumnBlock.from_tuples(ALL_TYPES, [SAMPLE_ROW, SAMPLE_ROW[:1] + SAMPLE_ROW[1:16] * 2] * 3), 0, BIG)
@@ -86,7 +86,7 @@ def test_damaged_rows_are_read_or_refused(seed: int, pad: bool) -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_damaged_columns_are_read_or_refused(seed: int) -> None:
+def test_corrupt_columns_are_read_or_refused(seed: int) -> None:
     rng = random.Random(seed)
     encoder = ColumnarEncoder(ALL_TYPES)
     encoder.add(ColumnBlock.from_tuples(ALL_TYPES, [SAMPLE_ROW, SAMPLE_ROW[:1] + SAMPLE_ROW[1:16] * 2] * 3), 0, BIG)

@@ -16,7 +16,7 @@ from kudu_storage.tablet_replica_files.admission import ROWS_MAX
 
 
 @in_loop
-async def test_damaged_writes_are_refused_or_can_be_replayed(tmp_path):
+async def test_corrupt_writes_are_refused_or_can_be_replayed(tmp_path):
     rng, outcomes = random.Random(1), set()
     good = write_request([(RowOp.INSERT, (1, ..., "one")), (RowOp.UPDATE, (1, 1, None)), (RowOp.DELETE, (1, 2))],
                          NUMBERED, authz_token={"token_data": b"secret"}).SerializeToString()

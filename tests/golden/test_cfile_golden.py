@@ -83,7 +83,7 @@ def written_again(reader: CFileReader, sink: BlockSink) -> None:
 
 
 @pytest.mark.parametrize("name", COLUMNS)
-def test_written_again_it_is_the_same_file(name: str) -> None:
+def test_rewriting_a_golden_file_gives_the_same_bytes(name: str) -> None:
     # The bytes are Kudu's own but for what its LZ4 and zlib chose; the size may differ by that much.
     data = golden(name)
     reader = opened(data)
@@ -121,7 +121,7 @@ def test_a_cut_file_is_refused_at_every_length(name: str) -> None:
             opened(data[:length])
 
 
-def test_damage_is_reported_with_path_and_offset() -> None:
+def test_corruption_is_reported_with_path_and_offset() -> None:
     data = bytearray(golden("int32-bitshuffle-none"))
     data[20] ^= 1
     with pytest.raises(BadChecksum) as caught:
@@ -181,7 +181,7 @@ def test_files_of_older_servers_are_read(name: str, version: int) -> None:
 
 
 @pytest.mark.parametrize("version", [1, 2])
-def test_damage_without_checksums_is_an_error_or_another_value_of_the_type(version: int) -> None:
+def test_corruption_without_checksums_gives_an_error_or_another_valid_value(version: int) -> None:
     """Nothing tells of it; nothing outside of the file is read either."""
     for name in FLIPPED:
         data = cfiles.older(golden(name), version)
@@ -192,7 +192,7 @@ def test_damage_without_checksums_is_an_error_or_another_value_of_the_type(versi
                 everything(bytes(damaged))
 
 
-def test_a_missing_checksum_flag_in_a_file_with_checksums_is_damage() -> None:
+def test_a_missing_checksum_flag_in_a_file_with_checksums_is_corruption() -> None:
     with pytest.raises((CorruptionError, Unsupported)):
         opened(with_footer(golden("int32-bitshuffle-none"), incompatible_features=0))
 

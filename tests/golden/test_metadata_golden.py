@@ -78,8 +78,8 @@ def test_command_prints_the_bytes_that_the_real_tool_prints(dump: Path) -> None:
 @pytest.mark.parametrize(("name", "expected"), [
     ("cmeta_bad_magic", ForeignFile), ("cmeta_data_bit_flip", BadChecksum), ("cmeta_truncated", Truncated),
     ("cmeta_version_bit_flip", NewerVersion)])
-def test_a_damaged_copy_prints_nothing_as_in_the_real_tool_and_gives_its_own_error(
-        name: str, expected: type[KuduStorageError]) -> None:
+def test_a_corrupt_copy_prints_nothing_as_in_kudu_and_gives_its_own_error(name: str,
+                                                                          expected: type[KuduStorageError]) -> None:
     ((file, verdict),) = DAMAGED[name]["tool"].items()
     out = io.StringIO()
     with pytest.raises(KuduStorageError) as caught:

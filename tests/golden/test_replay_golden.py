@@ -101,7 +101,7 @@ def test_pending_operations_are_named_and_applied_only_when_asked(
 
 
 @pytest.mark.parametrize("damage", DAMAGES["damages"], ids=lambda d: d["name"])
-def test_a_damaged_replica_gives_what_the_server_gave_or_a_reason(damage: dict, tmp_path) -> None:
+def test_a_corrupt_replica_gives_what_the_server_gave_or_a_reason(damage: dict, tmp_path) -> None:
     base = GOLDEN / DAMAGES["base_case"] / DAMAGES["base_replica"]
     copy = copy_replica(base, tmp_path / "replica")
     for name in damage["replaced"]:

@@ -91,7 +91,7 @@ def test_every_stored_replica_has_the_known_segments_and_operations(truth: Path)
 
 
 @pytest.mark.parametrize("truth", recorded(truths()), ids=lambda path: path.parents[1].name)
-def test_no_problem_is_found_in_an_undamaged_log(truth: Path) -> None:
+def test_no_problem_is_found_in_an_intact_log(truth: Path) -> None:
     for folder, _ in replicas(truth):
         report = verify(folder)
         assert report.problems == (), folder
@@ -108,7 +108,7 @@ def damaged_copies() -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("copy", recorded(damaged_copies()), ids=lambda copy: copy["name"])
-def test_damaged_segments_give_as_many_entries_as_the_real_tool_and_its_verdict(copy: dict[str, Any]) -> None:
+def test_corrupt_segments_give_the_entry_count_and_verdict_of_the_kudu_tool(copy: dict[str, Any]) -> None:
     root = fixtures_root()
     assert root is not None
     folder = root / "kudu-fixtures" / "damaged" / copy["name"]

@@ -86,7 +86,7 @@ def test_operations_of_a_real_leader_keep_their_bytes(call: tuple[bytes, bytes])
 
 
 @pytest.mark.parametrize("call", UPDATES, ids=range(len(UPDATES)))
-def test_answers_of_a_real_follower_are_what_ours_would_say(call: tuple[bytes, bytes]) -> None:
+def test_responses_of_a_real_follower_equal_ours(call: tuple[bytes, bytes]) -> None:
     names, _, _, dest = names_in(call[0])
     answer = wire.decode_update_response(call[1], dest, 1)
     assert isinstance(answer, UpdateResponse)

@@ -47,8 +47,8 @@ def damages() -> list[tuple[str, str, dict[str, Any]]]:
 
 
 @pytest.mark.parametrize(("name", "file", "verdict"), recorded([pytest.param(*d, id=d[0]) for d in damages()], 3))
-def test_a_damaged_segment_prints_the_same_entries_and_fails_when_the_real_tool_fails(
-        name: str, file: str, verdict: dict[str, Any]) -> None:
+def test_a_corrupt_segment_prints_and_fails_as_with_the_kudu_tool(name: str, file: str,
+                                                                  verdict: dict[str, Any]) -> None:
     assert FIXTURES is not None
     out = io.BytesIO()
     try:

@@ -41,7 +41,7 @@ def test_a_real_server_serves_the_rows_of_an_altered_tablet(seed: int, kudu: ora
         assert list(cluster.checksums().values()) == [checksum]
 
 
-def test_what_a_real_server_left_of_an_altered_tablet_is_altered_on(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
+def test_a_tablet_altered_by_a_real_server_can_be_altered_further(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
     root, rng, model = tmp_path / "fs", random.Random(11), AlteringModel()
     with Tablet.create(root, model.schema(), **OPTIONS) as tablet:
         live(tablet, model, rng)

@@ -105,8 +105,8 @@ def test_we_repair_as_the_real_tool_does(kudu: oracle.KuduBinaries, kind: str, t
     assert "Total orphaned blocks: 0 (0 repaired)" in real
 
 
-def test_a_torn_record_and_half_made_containers_are_told_and_repaired_as_by_the_real_tool(
-        kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
+def test_torn_records_and_partial_containers_are_repaired_as_by_the_kudu_tool(kudu: oracle.KuduBinaries,
+                                                                              tmp_path: Path) -> None:
     ours("format", *place(tmp_path, 1))
     _history(roots_of(tmp_path, 1))
     data = tmp_path / "data0" / "data"

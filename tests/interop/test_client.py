@@ -62,7 +62,7 @@ VALUES = {
 }
 
 
-def test_each_type_goes_there_and_back(client: kudu.Client) -> None:
+def test_each_type_round_trips(client: kudu.Client) -> None:
     builder = kudu.schema_builder()
     builder.add_column("id", kudu.int32, primary_key=True)
     for kind in VALUES:
@@ -100,7 +100,8 @@ def test_rows_outside_of_all_ranges_are_refused_and_written_once_there_is_one(cl
     assert sorted(table.scanner().read_all_tuples()) == [(5, "here"), (3000, "now")]
 
 
-def test_a_table_that_is_altered_or_dropped_under_its_users(client: kudu.Client, table: kudu.Table) -> None:
+def test_the_client_handles_a_table_that_is_altered_or_dropped_while_in_use(client: kudu.Client,
+                                                                            table: kudu.Table) -> None:
     insert(client, table, (1, "a"))
     other = kudu.connect(client.master_addrs[0])
     alterer = other.new_table_alterer(other.table(table.name))
@@ -156,7 +157,7 @@ def test_polars_lets_servers_filter(client: kudu.Client, table: kudu.Table) -> N
     assert lazy.head(3).collect().height == 3
 
 
-def test_a_scan_in_one_call_and_the_number_of_rows(client: kudu.Client, table: kudu.Table) -> None:
+def test_one_call_scans_a_table_or_counts_its_rows(client: kudu.Client, table: kudu.Table) -> None:
     with client.new_session() as session:
         for i in range(100):
             session.apply(table.new_insert((i, "x")))
@@ -239,8 +240,8 @@ def test_threads_that_share_a_scanner_get_each_row_once(client: kudu.Client, tab
     assert sorted(found) == list(range(2000))
 
 
-def test_a_change_whose_answer_was_lost_says_that_it_may_be_done(client: kudu.Client, table: kudu.Table,
-                                                                 monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_change_whose_response_was_lost_is_reported_as_possibly_applied(client: kudu.Client, table: kudu.Table,
+                                                                          monkeypatch: pytest.MonkeyPatch) -> None:
     call, answered = Proxy.call, []
 
     async def lost_at_first(self: Proxy, method: str, *args: Any) -> Any:

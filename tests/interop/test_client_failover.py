@@ -136,7 +136,8 @@ def test_a_scan_by_key_goes_on_at_another_replica(cluster: MiniCluster, client: 
     assert found == rows
 
 
-def test_a_scan_in_no_order_says_what_it_cannot_do(cluster: MiniCluster, client: kudu.Client, tmp_path: Path) -> None:
+def test_an_unordered_scan_reports_that_it_cannot_fail_over(cluster: MiniCluster, client: kudu.Client,
+                                                            tmp_path: Path) -> None:
     table = new_table(client, "unordered")
     table.insert_arrow(pyarrow.table({"id": range(200_000), "v": [1] * 200_000}))
     scanner = table.scanner().set_batch_size_bytes(10_000).open()

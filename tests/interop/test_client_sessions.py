@@ -80,7 +80,7 @@ def test_a_table_opened_again_after_its_columns_changed_places_does_not_mix_valu
     assert rows_of(now) == [(1, 10, None), (2, 20, 5)]
 
 
-def test_an_operation_without_room_takes_no_other_with_it(client: kudu.Client, table: kudu.Table) -> None:
+def test_an_operation_that_overflows_the_buffer_affects_no_other(client: kudu.Client, table: kudu.Table) -> None:
     session = client.new_session(mutation_buffer_sz=10)
     with pytest.raises(kudu.KuduBadStatus, match="buffer space"):
         session.apply(table.new_insert((1, 1, 1)))
@@ -134,7 +134,7 @@ def test_a_flush_that_is_interrupted_says_so_of_its_rows(client: kudu.Client, ta
     assert rows_of(table) == [(1, 1, 1)]
 
 
-def test_batches_under_way_are_written_when_the_program_ends(cluster: MiniCluster, table: kudu.Table) -> None:
+def test_batches_in_flight_are_written_when_the_program_ends(cluster: MiniCluster, table: kudu.Table) -> None:
     program = """
 import sys
 import kudu_storage.client as kudu
@@ -149,8 +149,8 @@ for i in range(200):
 
 
 @pytest.mark.parametrize("ends", ["fetched", "dropped", "with the program"])
-def test_errors_of_the_background_that_no_call_told_are_logged(ends: str, client: kudu.Client, table: kudu.Table,
-                                                               caplog: pytest.LogCaptureFixture) -> None:
+def test_unreported_background_errors_are_logged(ends: str, client: kudu.Client, table: kudu.Table,
+                                                 caplog: pytest.LogCaptureFixture) -> None:
     sessions = [client.new_session("background", mutation_buffer_watermark=0)]
     for _ in range(2):
         sessions[0].apply(table.new_insert((1, 1, 1)))

@@ -41,8 +41,7 @@ def test_closing_writes_the_rows_that_were_given_and_connects_no_more(cluster: M
     assert len(kudu.connect(cluster.master_address).table("closed").to_arrow()) == 1000
 
 
-def test_an_error_that_nobody_expects_reaches_each_row_that_waits(cluster: MiniCluster,
-                                                                  monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unexpected_error_reaches_each_waiting_row(cluster: MiniCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     async def fail(*_: object) -> None:
         raise ZeroDivisionError("unexpected")
 

@@ -89,8 +89,8 @@ def test_a_real_server_serves_several_tables_of_one_file_system(kudu: oracle.Kud
             assert ours(again) == model
 
 
-def test_a_real_servers_tablet_in_several_directories_goes_on_here_and_there(kudu: oracle.KuduBinaries,
-                                                                             tmp_path: Path) -> None:
+def test_a_kudu_tablet_in_several_directories_is_writable_by_both_sides(kudu: oracle.KuduBinaries,
+                                                                        tmp_path: Path) -> None:
     data_dirs = [tmp_path / f"disk{number}" for number in range(3)]
     flags = [f"--fs_data_dirs={','.join(map(str, data_dirs))}", "--maintenance_manager_polling_interval_ms=20",
              "--flush_threshold_secs=1", "--flush_threshold_mb=1"]

@@ -84,7 +84,7 @@ def test_client_writes_and_reads_with_a_ticket(cluster: oracle.MiniCluster) -> N
         kudu.client.Client([cluster.master_address], sasl_protocol_name="other")
 
 
-def test_who_has_no_ticket_is_told_how_to_get_one(cluster: oracle.MiniCluster, realm: Realm) -> None:
+def test_a_user_without_a_ticket_gets_advice_on_obtaining_one(cluster: oracle.MiniCluster, realm: Realm) -> None:
     realm.kdc.kdestroy()
     with pytest.raises(KerberosUnavailable, match=r"No Kerberos credentials.*kinit"):
         talk(cluster.master)
@@ -110,8 +110,8 @@ def test_servers_of_another_name_are_not_known_to_the_kdc(cluster: oracle.MiniCl
 
 
 @pytest.mark.parametrize("flag", ["--rpc_inject_invalid_channel_bindings_ratio=1", "--rpc_send_channel_bindings=false"])
-def test_certificate_that_kerberos_does_not_vouch_for_is_refused(
-        realm: Realm, kudu: oracle.KuduBinaries, tmp_path: Path, flag: str) -> None:
+def test_a_certificate_that_kerberos_does_not_confirm_is_refused(realm: Realm, kudu: oracle.KuduBinaries,
+                                                                 tmp_path: Path, flag: str) -> None:
     master = oracle.Server(kudu, "kudu-master", tmp_path / "master", [
         *SECURED, f"--keytab_file={realm.servers}", "--unlock_unsafe_flags", flag])
     master.start()
@@ -122,8 +122,8 @@ def test_certificate_that_kerberos_does_not_vouch_for_is_refused(
         master.stop()
 
 
-def test_name_will_do_without_a_ticket_where_both_sides_let_it(
-        realm: Realm, kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
+def test_a_user_name_suffices_without_a_ticket_if_both_sides_allow_it(realm: Realm, kudu: oracle.KuduBinaries,
+                                                                      tmp_path: Path) -> None:
     master = oracle.Server(kudu, "kudu-master", tmp_path / "master", [
         "--rpc_authentication=optional", f"--keytab_file={realm.servers}", f"--principal={SERVICE}"])
     master.start()
@@ -137,8 +137,8 @@ def test_name_will_do_without_a_ticket_where_both_sides_let_it(
         master.stop()
 
 
-def test_kdc_that_does_not_answer_holds_up_nobody_else(
-        cluster: oracle.MiniCluster, realm: Realm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unresponsive_kdc_blocks_nothing_else(cluster: oracle.MiniCluster, realm: Realm, tmp_path: Path,
+                                                 monkeypatch: pytest.MonkeyPatch) -> None:
     """The deadlines hold, the loop goes on meanwhile, and the program can end."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         config = tmp_path / "krb5.conf"

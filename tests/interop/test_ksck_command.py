@@ -120,7 +120,7 @@ def test_without_a_master_the_report_says_so_within_the_timeout() -> None:
     assert ours.stderr.startswith("Timed out: leader master liveness check error: ")
 
 
-def test_who_may_not_ask_is_told_to_come_as_an_administrator(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
+def test_an_unauthorized_user_is_advised_to_run_as_an_administrator(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
     others = ["--superuser_acl=nobody", "--user_acl=nobody"]
     with oracle.MiniCluster(kudu, tmp_path, tservers=0, master_flags=others) as running:
         theirs, ours = both(running)

@@ -33,7 +33,7 @@ STEADY = (*QUICK, "--leader_failure_max_missed_heartbeat_periods=30")
 FLUSHING = ("--flush_threshold_secs=1", "--flush_upper_bound_ms=1")
 
 
-def test_the_real_tool_on_a_cluster_of_ours(kudu: KuduBinaries, tmp_path: Path) -> None:
+def test_the_real_tool_works_on_a_cluster_of_ours(kudu: KuduBinaries, tmp_path: Path) -> None:
     with MiniCluster(kudu, tmp_path, 0, ours=4, our_master=True, tserver_flags=STEADY) as cluster:
         master = cluster.master_address
 
@@ -146,7 +146,7 @@ def test_a_cluster_of_ours_becomes_a_real_one_and_ours_again_while_a_client_writ
         assert len(checksums(kudu, masters)) == 2
 
 
-def test_both_kinds_found_one_group_and_ours_opens_the_folder_of_a_real_one(kudu: KuduBinaries, tmp_path: Path) -> None:
+def test_mixed_masters_form_one_group_and_ours_opens_a_kudu_directory(kudu: KuduBinaries, tmp_path: Path) -> None:
     servers, masters = our_masters(kudu, tmp_path)
     servers[0] = other_kind(servers[0])
 

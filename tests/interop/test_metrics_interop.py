@@ -97,7 +97,7 @@ def both():
     return scrape("ours"), scrape("real")
 
 
-def test_names_entities_types_units_levels_and_fields_are_kudus(both):
+def test_metric_names_entities_types_units_severities_and_fields_match_kudu(both):
     ours, real = both
     assert ours.attributes == real.attributes
     assert not ours.metrics.keys() - real.metrics.keys()

@@ -116,8 +116,8 @@ def test_cluster_on_stored_replica_gives_the_recorded_checksum(
     assert _processes_in(tmp_path) == []
 
 
-def test_server_on_damaged_replica_reports_the_failure(
-        kudu: oracle.KuduBinaries, replica: Path, tmp_path: Path) -> None:
+def test_a_server_on_a_corrupt_replica_reports_the_failure(kudu: oracle.KuduBinaries, replica: Path,
+                                                           tmp_path: Path) -> None:
     truth = _truth(replica)
     (tablet,) = truth["tables"][0]["tablets"]
     copy = tmp_path / "replica"

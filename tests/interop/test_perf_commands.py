@@ -77,6 +77,6 @@ def test_a_table_is_read_without_its_rows_being_printed(cluster: MiniCluster) ->
     ("loadgen", "MASTERS", "-table_name=nope"), ("loadgen", "MASTERS", "-table_name=ours", "-run_scan", "-use_upsert"),
     ("table_scan", "MASTERS", "nope"), ("loadgen", "MASTERS", "-table_num_hash_partitions=0"),
 ], ids=" ".join)
-def test_what_fails_ends_with_1(cluster: MiniCluster, arguments: tuple[str, ...]) -> None:
+def test_failures_exit_with_1(cluster: MiniCluster, arguments: tuple[str, ...]) -> None:
     theirs, ours = both(cluster, "perf", *arguments)
     assert ours.returncode == theirs.returncode == 1 and ours.stderr

@@ -108,8 +108,8 @@ def test_a_tablet_says_what_it_took_to_read_it(cluster: MiniCluster) -> None:
     ("types", '-predicates=["AND", ["=", "id", "x"]]'), ("types", '-predicates=["AND", ["IN", "id", 5]]'),
     ("types", '-predicates=["AND", ["NULL", "id", 5]]'),
 ], ids=" ".join)
-def test_scans_that_cannot_be_are_refused_with_the_real_tools_status(cluster: MiniCluster,
-                                                                     arguments: tuple[str, ...]) -> None:
+def test_invalid_scans_are_refused_with_the_status_of_the_real_tool(cluster: MiniCluster,
+                                                                    arguments: tuple[str, ...]) -> None:
     theirs, ours = both(cluster, "table", "scan", "MASTERS", *arguments)
     assert (ours.returncode, ours.stdout) == (theirs.returncode, theirs.stdout) == (1, "")
     assert ours.stderr.partition(":")[0] == theirs.stderr.partition(":")[0]
@@ -238,7 +238,7 @@ def test_a_copy_of_a_table_without_compactions_has_none_either(cluster: MiniClus
     assert "kudu.table.disable_compaction" in run_ours("table", "get_extra_configs", master, "uncompacted 2").stdout
 
 
-def test_rows_that_are_there_are_written_as_told(cluster: MiniCluster) -> None:
+def test_existing_rows_are_handled_according_to_the_write_type(cluster: MiniCluster) -> None:
     given = ("table", "copy", cluster.master_address, "types", cluster.master_address, "-dst_table=twice")
     assert run_ours(*given, "-write_type=", "-create_table_hash_bucket_nums=5").stdout == ""
     assert "HASH (id) PARTITIONS 5" in described(cluster, "twice") and rows(cluster, "twice") == []
@@ -256,7 +256,7 @@ def test_rows_that_are_there_are_written_as_told(cluster: MiniCluster) -> None:
     ("types", "MASTERS", "-dst_table=new", "-create_table_hash_bucket_nums=2,2"),
     ("types", "MASTERS", "-dst_table=new", "-create_table_hash_bucket_nums=1"),
 ], ids=" ".join)
-def test_copies_that_cannot_be_end_as_with_the_real_tool(cluster: MiniCluster, arguments: tuple[str, ...]) -> None:
+def test_invalid_copies_fail_as_with_the_real_tool(cluster: MiniCluster, arguments: tuple[str, ...]) -> None:
     theirs, ours = both(cluster, "table", "copy", "MASTERS", *arguments)
     assert (ours.returncode, ours.stdout) == (theirs.returncode, theirs.stdout) == (1, "")
     assert ours.stderr.partition(":")[0] == theirs.stderr.partition(":")[0]
@@ -272,7 +272,7 @@ def test_rows_go_to_another_cluster(cluster: MiniCluster, kudu: KuduBinaries, tm
 
 # -- import ------------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("ending", ["csv", "jsonl", "arrow", "parquet"])
-def test_what_was_exported_can_be_imported(cluster: MiniCluster, tmp_path: Path, ending: str) -> None:
+def test_exported_files_can_be_imported(cluster: MiniCluster, tmp_path: Path, ending: str) -> None:
     master, target = cluster.master_address, f"types from {ending}"
     assert run_ours("table", "copy", master, "types", master, f"-dst_table={target}", "-write_type=").returncode == 0
     assert run_ours("table", "export", master, "types", f"--out={tmp_path}/rows.{ending}").returncode == 0

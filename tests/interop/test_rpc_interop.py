@@ -54,7 +54,7 @@ def talk(server: oracle.Server, conversation: Callable[[ClientConnection], Await
     return asyncio.run(run())
 
 
-def test_real_servers_tell_their_status_and_clock(cluster: oracle.MiniCluster) -> None:
+def test_real_servers_report_their_status_and_clock(cluster: oracle.MiniCluster) -> None:
     async def conversation(connection: ClientConnection) -> tuple[str, int, int]:
         generic = Proxy(connection, GENERIC)
         status = (await generic.call("GetStatus")).message.status
@@ -67,7 +67,7 @@ def test_real_servers_tell_their_status_and_clock(cluster: oracle.MiniCluster) -
         assert 0 < before < after
 
 
-def test_real_tablet_server_answers_many_calls_at_once(cluster: oracle.MiniCluster) -> None:
+def test_a_real_tablet_server_responds_to_many_concurrent_rpcs(cluster: oracle.MiniCluster) -> None:
     async def conversation(connection: ClientConnection) -> int:
         proxy = Proxy(connection, TABLET_SERVER)
         # The server's queue holds 50; what is above it would be refused as too busy.
@@ -217,7 +217,7 @@ def test_the_real_tool_reads_our_flags(kudu: oracle.KuduBinaries) -> None:
     assert "a_flag" in printed and "its value" in printed
 
 
-def test_the_real_tool_is_told_of_a_missing_service(kudu: oracle.KuduBinaries) -> None:
+def test_the_real_tool_gets_an_error_for_a_missing_service(kudu: oracle.KuduBinaries) -> None:
     async def run() -> str:
         server = Server(ServiceRegistry())
         host, port = await server.start()

@@ -51,8 +51,9 @@ def cluster(kudu: oracle.KuduBinaries, tmp_path_factory: pytest.TempPathFactory)
     ((*INSIDE, "--rpc_tls_excluded_protocols=TLSv1.3"), "TLSv1.2", True),
     (("--rpc_tls_excluded_protocols=TLSv1.3",), "TLSv1.2", False),
 ], ids=lambda value: " ".join(value) if isinstance(value, tuple) else str(value))
-def test_real_master_in_each_mode(kudu: oracle.KuduBinaries, tmp_path: Path, flags: tuple[str, ...], version: str,
-                                  is_encrypted: bool) -> None:
+def test_the_client_connects_to_a_real_master_in_each_tls_mode(kudu: oracle.KuduBinaries, tmp_path: Path,
+                                                               flags: tuple[str, ...], version: str,
+                                                               is_encrypted: bool) -> None:
     master = oracle.Server(kudu, "kudu-master", tmp_path / "master", flags)
     master.start()
     try:
@@ -163,8 +164,8 @@ def test_real_server_of_another_cluster_never_sees_the_token(cluster: oracle.Min
         talk(cluster.tservers[0], credentials=Credentials(authn_token=held.authn_token, ca_certificates=[other.der]))
 
 
-def test_real_server_that_believes_no_names_refuses_a_client_without_a_token(
-        kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
+def test_a_real_server_that_requires_authentication_refuses_a_plain_client(kudu: oracle.KuduBinaries,
+                                                                           tmp_path: Path) -> None:
     authority = Authority(tmp_path / "ca")
     certificate, key = authority.issue("server", key=("rsa:2048",))
     master = oracle.Server(kudu, "kudu-master", tmp_path / "master", [
@@ -218,7 +219,7 @@ def test_real_master_takes_a_jwt_and_refuses_a_wrong_one(kudu: oracle.KuduBinari
         master.stop()
 
 
-def test_calls_made_before_the_connection_is_open_are_answered(cluster: oracle.MiniCluster) -> None:
+def test_rpcs_sent_before_the_connection_is_open_get_responses(cluster: oracle.MiniCluster) -> None:
     """They leave right behind the connection context, which a server reads by itself."""
     async def run() -> int:
         assert cluster.master.address is not None

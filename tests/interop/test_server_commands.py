@@ -31,7 +31,7 @@ def both_at(cluster: MiniCluster, kind: str, command: str, *arguments: str) -> t
     ("get_flags", "-flag_tags=unsafe,stable", "-format=csv"), ("get_flags", "-flags=nope"), ("set_flag", "v", "0"),
     ("set_flag", "webserver_port", "0", "--force"), ("set-flag", "v", "0", "--norun_consistency_check"),
 ], ids=" ".join)
-def test_a_server_says_the_same_to_both(cluster: MiniCluster, kind: str, arguments: tuple[str, ...]) -> None:
+def test_a_server_reports_the_same_to_both_tools(cluster: MiniCluster, kind: str, arguments: tuple[str, ...]) -> None:
     theirs, ours = both_at(cluster, kind, *arguments)
     assert ours == theirs and ours.returncode == 0
 
@@ -54,7 +54,7 @@ def test_a_flag_changes_until_the_server_ends(cluster: MiniCluster) -> None:
 
 
 @pytest.mark.parametrize("kind", ["master", "tserver"])
-def test_clocks_go_on(cluster: MiniCluster, kind: str) -> None:
+def test_server_clocks_advance(cluster: MiniCluster, kind: str) -> None:
     theirs, ours = both_at(cluster, kind, "timestamp")
     assert 0 < int(theirs.stdout) < int(ours.stdout)
 

@@ -134,7 +134,7 @@ def test_wrong_usage_ends_with_1_and_says_how_it_is_meant(cluster: oracle.MiniCl
 
 
 @pytest.mark.parametrize("command", ["describe", "delete", "scan", "statistics", "recall"])
-def test_names_that_are_not_utf_8_are_no_names(cluster: oracle.MiniCluster, command: str) -> None:
+def test_names_that_are_not_utf_8_are_refused(cluster: oracle.MiniCluster, command: str) -> None:
     done = run_ours("table", command, cluster.master_address, "\udcff")
     assert (done.returncode, done.stdout) == (1, "") and done.stderr.startswith("Invalid argument: ")
 
@@ -167,8 +167,8 @@ def test_a_dropped_table_is_gone_and_one_with_time_left_can_be_recalled(cluster:
     assert ours == theirs and ours.lines == ["reserved"]
 
 
-def test_clusters_have_names(cluster: oracle.MiniCluster, tmp_path_factory: pytest.TempPathFactory,
-                             monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clusters_can_be_addressed_by_name(cluster: oracle.MiniCluster, tmp_path_factory: pytest.TempPathFactory,
+                                           monkeypatch: pytest.MonkeyPatch) -> None:
     folder = tmp_path_factory.mktemp("config")
     (folder / "kudurc").write_text(f"# ours\nclusters_info:\n  here:\n    master_addresses: {cluster.master_address}\n")
     monkeypatch.setenv("KUDU_CONFIG", str(folder))

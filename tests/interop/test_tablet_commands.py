@@ -40,7 +40,7 @@ def on_tablet(cluster: MiniCluster, table: str, command: str, *arguments: str) -
 
 
 @pytest.mark.parametrize("form", ["pretty", "csv", "json"])
-def test_where_replicas_are(cluster: MiniCluster, form: str) -> None:
+def test_tablet_info_matches_the_real_tool(cluster: MiniCluster, form: str) -> None:
     ids = ",".join(placed(cluster, table)[0] for table in ("triple", "single"))
     theirs, ours = both(cluster, "tablet", "info", "MASTERS", f"{ids},nope", f"-format={form}")
     assert ours == theirs and ours.stdout.count("triple") == 3 and ours.stdout.count("single") == 1
@@ -59,7 +59,7 @@ def test_where_replicas_are(cluster: MiniCluster, form: str) -> None:
     ("change_config", "move_replica", "MASTERS", "TRIPLE", "LEADER", "nope"),
     ("change_config", "move_replica", "MASTERS", "TRIPLE", "LEADER", "LEADER"),
 ], ids=" ".join)
-def test_what_cannot_be_ends_as_with_the_real_tool(cluster: MiniCluster, arguments: tuple[str, ...]) -> None:
+def test_invalid_requests_fail_as_with_the_real_tool(cluster: MiniCluster, arguments: tuple[str, ...]) -> None:
     tablet, _ = placed(cluster, "triple")
     leading = wait_until(lambda: leader(cluster, "triple"), "a leader")
     given = [argument.replace("TRIPLE", tablet).replace("LEADER", leading) for argument in arguments]
@@ -69,13 +69,13 @@ def test_what_cannot_be_ends_as_with_the_real_tool(cluster: MiniCluster, argumen
 
 
 @pytest.mark.parametrize("flags", [(), ("--abrupt",)], ids=str)
-def test_another_replica_leads(cluster: MiniCluster, flags: tuple[str, ...]) -> None:
+def test_step_down_makes_another_replica_the_leader(cluster: MiniCluster, flags: tuple[str, ...]) -> None:
     before = wait_until(lambda: leader(cluster, "triple"), "a leader")
     assert on_tablet(cluster, "triple", "leader_step_down", *flags) == Ended(0, "", "")
     wait_until(lambda: leader(cluster, "triple") not in (None, before), "another leader")
 
 
-def test_a_chosen_replica_leads(cluster: MiniCluster) -> None:
+def test_step_down_makes_the_chosen_replica_the_leader(cluster: MiniCluster) -> None:
     before = wait_until(lambda: leader(cluster, "triple"), "a leader")
     chosen = next(uuid for uuid in placed(cluster, "triple")[1] if uuid != before)
     assert on_tablet(cluster, "triple", "leader_step_down", f"-new_leader_uuid={chosen}",
@@ -83,7 +83,7 @@ def test_a_chosen_replica_leads(cluster: MiniCluster) -> None:
     wait_until(lambda: leader(cluster, "triple") == chosen, "the chosen one to lead")
 
 
-def test_replicas_come_vote_and_go(cluster: MiniCluster) -> None:
+def test_replicas_are_added_promoted_and_removed(cluster: MiniCluster) -> None:
     _, at = placed(cluster, "single")
     other = next(server.uuid for server in cluster.tservers if server.uuid not in at)
 

@@ -169,7 +169,7 @@ def test_a_real_source_refuses_a_tablet_that_it_lacks(flushed: tuple[oracle.Mini
 
 
 # -- StartTabletCopy ---------------------------------------------------------------------------------------------------
-def test_a_real_server_is_told_to_copy_from_us(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
+def test_a_real_server_copies_from_us_on_request(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
     model: Rows = {}
     with filled(tmp_path / "ours", model) as tablet, running(kudu, tmp_path / "theirs") as server:
         their_address = str(server.server.address)
@@ -189,8 +189,8 @@ def test_a_real_server_is_told_to_copy_from_us(kudu: oracle.KuduBinaries, tmp_pa
         assert theirs(asyncio.run(run())) == model
 
 
-def test_the_real_tool_tells_us_to_copy_from_a_real_server(flushed: tuple[oracle.MiniCluster, str],
-                                                           tmp_path: Path) -> None:
+def test_the_real_tool_makes_us_copy_from_a_real_server(flushed: tuple[oracle.MiniCluster, str],
+                                                        tmp_path: Path) -> None:
     cluster, tablet_id = flushed
     source = str(cluster.tservers[0].address)
     checksum = cluster.checksums()[tablet_id]
@@ -220,7 +220,7 @@ def test_the_real_tool_tells_us_to_copy_from_a_real_server(flushed: tuple[oracle
 
 
 # -- a copy that was given up ------------------------------------------------------------------------------------------
-def test_a_real_server_buries_a_copy_that_was_killed(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
+def test_a_real_server_tombstones_a_copy_that_was_killed(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
     """It starts, deletes what came, and leaves a tombstone; then the tablet can be copied again."""
     root = tmp_path / "theirs" / "fs"
     roots = server_roots(root)

@@ -148,7 +148,7 @@ def test_a_process_that_died_in_a_compaction_is_followed_by_a_real_server(kudu: 
             assert theirs(server.dump_rows(opened.tablet_id)) == rows
 
 
-def test_a_flushed_tablet_of_a_real_server_goes_on_here_and_there(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
+def test_a_flushed_kudu_tablet_is_writable_by_both_sides(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
     """Its maintenance has flushed and compacted while the load ran; then ours does, and the server takes it back."""
     flags = ["--maintenance_manager_polling_interval_ms=20", "--flush_threshold_secs=1", "--flush_threshold_mb=1"]
     with oracle.MiniCluster(kudu, tmp_path / "c", tserver_flags=flags) as cluster:

@@ -16,7 +16,7 @@ from kudu_storage.tablet_lifecycle.read_times import FILE
 from kudu_storage.wal.tools.verify import verify
 
 
-def test_a_real_server_and_this_package_take_turns_on_one_folder(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
+def test_a_real_server_and_this_package_take_turns_on_one_directory(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
     root = tmp_path / "fs"
     model: dict[int, tuple[str | None, int, int | None]] = {}
     with Tablet.create(root, people(), table_name="people", segment_size="64KiB") as tablet:
@@ -78,7 +78,7 @@ def test_a_real_server_decides_each_row_of_uncommitted_operations_as_we_do(seed:
         assert tablet.checksum() == checksum
 
 
-def test_a_tablet_of_a_real_server_goes_on_here_and_there(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
+def test_a_kudu_tablet_is_writable_by_both_sides(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
     flags = ["--enable_maintenance_manager=false"]
     with oracle.MiniCluster(kudu, tmp_path / "c", tserver_flags=flags) as cluster:
         cluster.loadgen("--num_rows_per_thread=2000", "--num_threads=2", "--keep_auto_table=true",

@@ -49,7 +49,7 @@ async def ask(connection: ClientConnection, method: str, **fields: Any) -> Any:
     return (await Proxy(connection, SERVICE).call(method, request)).message
 
 
-def test_a_real_server_tells_its_state_and_operations(cluster: oracle.MiniCluster, tablet: str) -> None:
+def test_a_real_server_reports_its_state_and_operations(cluster: oracle.MiniCluster, tablet: str) -> None:
     server = cluster.tservers[0]
     assert server.address is not None and server.uuid is not None
     host, _, port = server.address.partition(":")
@@ -219,7 +219,7 @@ def test_the_real_tool_forces_a_configuration_on_our_replica(kudu: oracle.KuduBi
     assert admin.asked == [("unsafe", frozenset({"a", C}))]
 
 
-def test_the_real_tool_is_told_why_not(kudu: oracle.KuduBinaries) -> None:
+def test_the_real_tool_gets_the_reason_for_a_refusal(kudu: oracle.KuduBinaries) -> None:
     admin = FakeAdmin()
     admin.refusal = Refusal.UNKNOWN_PEER
     status, said = run_tool(kudu, admin, "remote_replica", "unsafe_change_config", "ADDRESS", TABLET, "UUID")

@@ -128,7 +128,7 @@ def test_replicas_are_evicted_and_copied_both_ways(table: Table) -> None:
             assert table.checksum() == expected
 
 
-def test_folders_are_taken_over_both_ways(table: Table) -> None:
+def test_directories_are_taken_over_in_both_directions(table: Table) -> None:
     cluster = table.cluster
     real, other, ours = cluster.tservers
     for server in (real, ours):
@@ -170,7 +170,8 @@ def in_this_process(server: oracle.Server, master: str, disk: RecordingDisk) -> 
         loop.close()
 
 
-def test_a_replica_fails_alone_and_is_mended_from_its_peers(table: Table, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_replica_fails_alone_and_is_re_replicated_from_its_peers(table: Table,
+                                                                   caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "consensus")
     ours, other, disk = table.cluster.ours[0], Table(table.cluster, "bystander"), RecordingDisk()
 

@@ -137,7 +137,7 @@ def random_write(rng, schema, too_long=True):
 
 @pytest.mark.parametrize(("schema", "part"), [(MIXED, WHOLE), (MIXED, PART)], ids=["whole", "partition"])
 @in_loop
-async def test_rows_get_the_answers_of_a_real_server(servers, schema, part):
+async def test_rows_get_the_responses_of_a_real_server(servers, schema, part):
     rng, seen = random.Random(1), set()
     async with tablet(servers[:1], schema, part) as (real,), tablet(servers[1:], schema, part) as (ours,):
         for _ in range(1000):
@@ -150,7 +150,7 @@ async def test_rows_get_the_answers_of_a_real_server(servers, schema, part):
 
 
 @in_loop
-async def test_requests_that_do_not_fit_get_the_answers_of_a_real_server(servers):
+async def test_invalid_requests_get_the_responses_of_a_real_server(servers):
     key, number, value = NUMBERED
     with_ids, twice, bare = (inserts(schema=NUMBERED) for _ in range(3))
     for n, column in enumerate(with_ids.schema.columns):

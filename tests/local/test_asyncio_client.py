@@ -40,7 +40,7 @@ async def filled(client: aio.Client, name: str) -> aio.Table:
 
 @pytest.mark.parametrize("synchronous", [kudu.Client, kudu.Table, kudu.Scanner, kudu.ScanToken, kudu.ScanTokenBuilder,
                                          alterer.TableAlterer])
-def test_it_has_every_method_of_the_synchronous_client_that_suits_it(synchronous: type) -> None:
+def test_the_asyncio_client_has_every_applicable_synchronous_method(synchronous: type) -> None:
     lacking = {name for name in dir(synchronous) if name[0] != "_"} - set(dir(getattr(aio, synchronous.__name__)))
     assert lacking <= SESSIONS | CURSORS | BLOCKING_CONSUMERS | INTERNAL_OR_OF_KUDU_PYTHON
 
@@ -68,7 +68,7 @@ async def test_an_awaited_client_administers_tables(cluster: LocalCluster) -> No
 
 
 @in_loop
-async def test_each_kind_of_write(cluster: LocalCluster) -> None:
+async def test_the_asyncio_client_supports_each_kind_of_write(cluster: LocalCluster) -> None:
     async with aio.connect(cluster.master_addresses) as client:
         table = await filled(client, "writes")
         before = client.latest_observed_timestamp()

@@ -251,7 +251,7 @@ def test_the_time_of_a_backup_is_after_the_clock_of_the_fastest_leader():
 
 
 @on_ours
-def test_tables_whose_directories_have_the_same_cut_name_are_told_apart(client, tmp_path):
+def test_tables_with_the_same_truncated_directory_name_are_distinguished(client, tmp_path):
     tables = [altered(small_table(client), lambda it, end=end: it.rename("表" * 25 + end)) for end in "ab"]
     write(tables[1], "delete", {"id": 0})
     backups = [backup_table(table, tmp_path) for table in tables]

@@ -134,7 +134,7 @@ def test_a_stream_begins_with_a_snapshot_and_continues_with_the_changes(table):
     assert abs(events[-1].time - datetime.datetime.now(datetime.UTC)) < datetime.timedelta(hours=1)
 
 
-def test_ddl_between_two_checkpoints_is_told_by_its_outcome(table, mirror):
+def test_ddl_between_two_checkpoints_is_reported_by_its_net_effect(table, mirror):
     alter(table, drop_range(0), add_range(0), add_range(200), add_range(300))
     upsert(table, [5, 205, 305])
     alter(table, drop_range(300), lambda one: one.rename(f"new {table.name}"))
@@ -267,7 +267,7 @@ def test_the_checkpoint_of_a_table_that_was_created_again_is_refused(client, tab
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_a_forked_child_is_told_to_open_its_own_stream(table):
+def test_a_forked_child_must_open_its_own_stream(table):
     with table.changes() as stream:
         if (pid := os.fork()) == 0:
             try:

@@ -73,8 +73,8 @@ def test_quickstart_needs_no_extra_and_leaves_nothing(temporary: Path, tmp_path:
     assert not list(temporary.iterdir())
 
 
-def test_the_snippet_runs_and_a_folder_keeps_rows_and_addresses(tmp_path: Path,
-                                                                capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_snippet_runs_and_a_directory_keeps_rows_and_addresses(tmp_path: Path,
+                                                                   capsys: pytest.CaptureFixture[str]) -> None:
     with until_ready(*COMMAND, "up", 1, "--dir", tmp_path, "--rpc-base-port=0") as (process, said):
         snippet, masters = re.search(r"\n(import .*)\nready masters=(127\.0\.0\.1:\d+)\n\Z", said, re.DOTALL).groups()
         exec(snippet, {})
@@ -137,8 +137,8 @@ def refusal(capsys: pytest.CaptureFixture[str], *arguments: object) -> str:
     return capsys.readouterr().err
 
 
-def test_bad_arguments_are_refused_and_change_no_folder(tmp_path: Path, capsys: pytest.CaptureFixture[str],
-                                                        monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bad_arguments_are_refused_and_change_no_directory(tmp_path: Path, capsys: pytest.CaptureFixture[str],
+                                                           monkeypatch: pytest.MonkeyPatch) -> None:
     assert "0 to 100 tservers" in refusal(capsys, 101)
     assert "1 to 7 masters" in refusal(capsys, "--masters=0")
     assert "at most 65532" in refusal(capsys, "--rpc-base-port=65533")

@@ -85,13 +85,13 @@ def test_a_server_takes_only_the_valid_token() -> None:
             verifier.user_of(issuer.token("account", "ada", is_valid=False).encode())
 
 
-def test_protobuf_stands_behind_its_length() -> None:
+def test_protobuf_messages_are_length_prefixed() -> None:
     create, get_masters = b"\0\0\0\x04\x0a\x02\x08\x03", b"\0\0\0\x02\x3a\x00"
     assert served(create + get_masters + create[:-1], is_json=False) == b"\0\0\0\0" + b"\0\0\0\x02\x12\x00"
 
 
 @pytest.mark.parametrize("is_json", [True, False])
-def test_damaged_requests_are_answered_and_long_ones_refused(is_json: bool) -> None:
+def test_corrupt_requests_get_a_response_and_long_ones_are_refused(is_json: bool) -> None:
     luck = random.Random(1)
     good = (b'{"setDaemonFlag": {"id": {"type": 1, "index": 0}, "flag": "v"}}' if is_json
             else b"\x62\x09\x0a\x04\x08\x01\x10\x00\x12\x01v")

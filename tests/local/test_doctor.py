@@ -18,14 +18,14 @@ FAST = ["raft_heartbeat_interval_ms=200"]
 
 
 @pytest.mark.interop
-def test_three_of_five_servers_are_lost_for_good(monkeypatch):
+def test_the_advice_repairs_the_loss_of_three_of_five_servers(monkeypatch):
     monkeypatch.setenv("KUDU_BIN_DIR", str(require_kudu().home))
     with LocalCluster(5, engine="real", flags=[*FAST, "never_fsync"],
                       tserver_flags={"heartbeat_interval_ms": 100}) as cluster, cluster.connect() as client:
-        scripted.test_three_of_five_servers_are_lost_for_good(cluster, client)
+        scripted.test_the_advice_repairs_the_loss_of_three_of_five_servers(cluster, client)
 
 
-def test_masters_are_lost_one_after_the_other():
+def test_the_advice_repairs_the_successive_loss_of_masters():
     with LocalCluster(1, masters=3, flags=FAST, tserver_flags={"heartbeat_interval_ms": 100}) as cluster:
         with cluster.connect() as client:
             create_table(client, "kept", KEY)

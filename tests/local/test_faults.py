@@ -105,7 +105,7 @@ def test_the_relay_waits_for_a_server_that_does_not_read(cluster: LocalCluster, 
     assert rows_of(table) == rows
 
 
-def test_an_unasked_end_is_told_once_and_a_failed_start_with_its_reason(cluster: LocalCluster) -> None:
+def test_a_crash_is_reported_once_and_a_failed_start_with_its_reason(cluster: LocalCluster) -> None:
     server = cluster.tservers[0]
     os.kill(server.pid, signal.SIGKILL)
     (crash,) = wait_until(lambda: cluster.crashed() or None, "the end")
@@ -125,7 +125,7 @@ def test_restoring_restarts_only_servers_whose_flags_have_changed(cluster: Local
     assert [server for server in pids if server.pid != pids[server]] == [cluster.tservers[1]]
 
 
-def test_it_can_be_asked_within_a_running_loop(cluster: LocalCluster) -> None:
+def test_a_local_cluster_can_be_used_inside_a_running_event_loop(cluster: LocalCluster) -> None:
     async def ask() -> str:
         return cluster.leader().kind
 

@@ -87,7 +87,7 @@ def test_a_read_your_writes_token_sees_the_writes_of_its_builder(lagging: Laggin
     assert lagging.cluster.connect().deserialize_token_into_scanner(token.serialize()).count() == 2
 
 
-def test_building_snapshot_tokens_retries_until_a_server_tells_its_time(lagging, monkeypatch) -> None:
+def test_building_snapshot_tokens_retries_until_a_server_reports_its_time(lagging, monkeypatch) -> None:
     async def fails_at_first(*arguments):
         if failures:
             raise failures.pop()

@@ -62,7 +62,7 @@ def test_a_project_that_does_not_use_it_pays_nothing(tmp_path: Path) -> None:
     assert " 1 passed in " in said, said
 
 
-def test_columns_are_described_in_short() -> None:
+def test_columns_can_be_described_in_shorthand() -> None:
     schema = schema_of({"a": "INT64  key", "b": "varchar(20) key", "c": "decimal(9, 2) not null", "d": "string"})
     assert schema.primary_keys() == ["a", "b"]
     assert [schema[name].nullable for name in "abcd"] == [False, False, False, True]

@@ -125,7 +125,7 @@ def test_the_report_is_that_of_the_real_tool(cluster):
         real_tool_reports_the_same(cluster, *flags)
 
 
-def test_what_is_refused_changes_nothing(cluster):
+def test_refused_commands_change_nothing(cluster):
     create_unevenly(cluster, ("events", 4, 3))
     masters, (first, second, _, last), before = cluster.master_addresses, cluster.tservers, counts(cluster)
     rebalance, drain = ("cluster", "rebalance", masters), "--move_replicas_from_ignored_tservers"

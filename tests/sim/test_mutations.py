@@ -19,14 +19,14 @@ QUICK = [m for m in MUTATIONS if m.what in (
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mutation", CHOSEN, ids=lambda m: f"{m.rule} {m.what}")
-def test_a_transcript_notices(mutation: Mutation, tmp_path: Path) -> None:
+def test_a_transcript_catches_its_mutation(mutation: Mutation, tmp_path: Path) -> None:
     mutated(mutation, tmp_path)
     assert by_scenario(mutation, tmp_path) is not None
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mutation", QUICK, ids=lambda m: f"{m.rule} {m.what}")
-def test_a_test_notices(mutation: Mutation, tmp_path: Path) -> None:
+def test_a_test_catches_its_mutation(mutation: Mutation, tmp_path: Path) -> None:
     mutated(mutation, tmp_path)
     found = by_test(mutation, tmp_path)
     assert found is not None and found.startswith("tests/"), found
@@ -53,6 +53,6 @@ def test_each_invariant_has_a_mutation_and_each_mutation_its_text() -> None:
             assert (ROOT / name).exists(), name
 
 
-def test_a_text_that_is_not_there_is_told(tmp_path: Path) -> None:
+def test_a_mutation_of_missing_text_is_refused(tmp_path: Path) -> None:
     with pytest.raises(BadMutation):
         mutated(replace(CHOSEN[0], old="no such text"), tmp_path)

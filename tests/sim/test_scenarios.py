@@ -11,7 +11,7 @@ SCENARIOS = sorted((Path(__file__).parents[1] / "scenarios").glob("*.txt"))
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda p: p.stem)
-def test_scenario(path: Path) -> None:
+def test_each_scenario_matches_its_transcript(path: Path) -> None:
     Stage().play(path)
 
 

@@ -9,7 +9,7 @@ STEPS = 1500
 
 
 @pytest.mark.parametrize("needed", [[3], [3, 40], [0, 1, 2], [5, 17, 63, 64]], ids=str)
-def test_what_is_left_is_what_is_needed(needed: list[int]) -> None:
+def test_shrinking_keeps_only_the_needed_steps(needed: list[int]) -> None:
     asked: list[list[int]] = []
 
     def fails(some: list[int]) -> bool:
@@ -20,7 +20,7 @@ def test_what_is_left_is_what_is_needed(needed: list[int]) -> None:
     assert len(asked) < 200
 
 
-def test_nothing_is_left_when_nothing_is_needed() -> None:
+def test_shrinking_removes_all_steps_when_none_is_needed() -> None:
     assert _minimal(list(range(65)), lambda some: True) == []
 
 

@@ -33,7 +33,7 @@ def test_every_relation_holds_for_tablets() -> None:
     assert min(tally.answered, tally.faults["rest"], tally.elections) > tally.seeds
 
 
-def test_the_sum_does_not_depend_on_who_ran_what() -> None:
+def test_totals_do_not_depend_on_the_number_of_workers() -> None:
     job, sums = Job(steps=200), []
     for workers in (1, 2):
         parts = list(run_seeds(job, 5, 50, workers))
@@ -71,7 +71,7 @@ def history(*calls: tuple[bool, int, int, int]) -> History:
     return h
 
 
-def test_the_checker_accepts_an_unanswered_addition_that_took_place() -> None:
+def test_the_checker_accepts_an_applied_addition_without_a_response() -> None:
     history((True, 0, 10, 1), (True, 5, 0, -1), (True, 20, 30, 3)).check()
 
 
@@ -84,7 +84,7 @@ def test_the_checker_accepts_an_unanswered_addition_that_took_place() -> None:
     [(False, 0, 5, 1), (True, 6, 9, 1)],
 ], ids=["stale read", "same count twice", "count from nowhere", "order of time broken", "explained too late",
         "read of the future"])
-def test_the_checker_refuses(calls: list[tuple[bool, int, int, int]]) -> None:
+def test_the_checker_rejects_invalid_histories(calls: list[tuple[bool, int, int, int]]) -> None:
     with pytest.raises(AssertionError):
         history(*calls).check()
 

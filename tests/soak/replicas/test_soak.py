@@ -23,7 +23,7 @@ def test_a_group_goes_on_after_each_fault_and_keeps_its_promises(tmp_path: Path)
     assert tally.count >= 15 and tally.silences
 
 
-def test_what_clients_were_told_is_held_against_what_was_applied() -> None:
+def test_outcomes_reported_to_clients_are_checked_against_what_was_applied() -> None:
     told = {0: bytes([APPLIED, NOT_APPLIED, UNKNOWN, UNKNOWN]), 1: b""}
     compare(told, {0: bytes([1, 0, 1])})
     for applied in ([0, 0, 0], [2, 0, 0], [1, 1, 0], [1, 0, 2], [1, 0, 0, 0, 1]):

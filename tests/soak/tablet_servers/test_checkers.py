@@ -19,7 +19,7 @@ LINKS = [(7, None, 0), (3, 7, 2), (5, 3, None)]
 @pytest.mark.parametrize("found", [LINKS[1:], LINKS[:2], [*LINKS, LINKS[0]], [*LINKS, (9, 5, None)],
                                    [LINKS[0], (3, 7, None), LINKS[2]]],
                          ids=["hole", "lost end", "twice", "too new", "lost update"])
-def test_a_damaged_list_is_found(found: list[Any]) -> None:
+def test_a_corrupt_list_is_detected(found: list[Any]) -> None:
     require_links(LINKS, KEYS, "here")
     with pytest.raises(Broken):
         require_links(found, KEYS, "here")

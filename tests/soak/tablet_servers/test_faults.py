@@ -33,7 +33,7 @@ def played(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     return Played(plan, counts, run_round(oracle.require_kudu(), tmp_path_factory.mktemp("cluster"), plan, counts))
 
 
-def test_rows_answers_and_logs_hold_through_faults(played: Played) -> None:
+def test_rows_responses_and_logs_stay_consistent_through_faults(played: Played) -> None:
     """run_round() has raised if they did not. The counts show that it had something to judge."""
     plan, counts, _ = played
     assert all(counts[f"faults: {kind}"] for kind in plan.faults)

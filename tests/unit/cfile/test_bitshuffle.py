@@ -41,7 +41,7 @@ def test_the_slow_twin_reads_what_is_written(engine: str, width: int, count: int
 
 @pytest.mark.parametrize("width", WIDTHS)
 @pytest.mark.parametrize("count", [0, 1, 8, 100, 8192, 20_003])
-def test_round_trip(engine: str, width: int, count: int) -> None:
+def test_bitshuffle_round_trips(engine: str, width: int, count: int) -> None:
     data = elements(width, count, seed=count)
     assert bitshuffle.decode(bitshuffle.encode(data, width)) == data
 

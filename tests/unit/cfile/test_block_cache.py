@@ -32,7 +32,7 @@ def test_a_block_is_read_once() -> None:
     cache.check()
 
 
-def test_it_never_holds_more_than_its_capacity() -> None:
+def test_the_cache_never_exceeds_its_capacity() -> None:
     cache = BlockCache(50_000)
     reader = reader_with(cache)
     for first in range(0, ROWS, 100):
@@ -42,7 +42,7 @@ def test_it_never_holds_more_than_its_capacity() -> None:
     assert cache.stats()["evicted"] > 0
 
 
-def test_a_scan_does_not_push_out_what_is_read_again_and_again() -> None:
+def test_a_scan_does_not_evict_frequently_read_blocks() -> None:
     cache = BlockCache(60_000)
     reader = reader_with(cache)
     for _ in range(3):
@@ -56,7 +56,7 @@ def test_a_scan_does_not_push_out_what_is_read_again_and_again() -> None:
     cache.check()
 
 
-def test_hot_dictionaries_leave_room_for_new_blocks() -> None:
+def test_hot_dictionaries_leave_space_for_new_blocks() -> None:
     cache = BlockCache(200_000)
     words = cfiles.written_column(one_column("STRING", *(f"{row:0200}" for row in range(100)), nullable=False))
     for reader in [reader_with(cache, words) for _ in range(20)]:
@@ -98,7 +98,7 @@ def test_a_cache_too_small_for_a_block_keeps_none_and_reading_works(capacity: in
     cache.check()
 
 
-def test_damage_is_never_cached() -> None:
+def test_corrupt_blocks_are_never_cached() -> None:
     cache = BlockCache(1 << 20)
     damaged = bytearray(FILE)
     damaged[100] ^= 1
@@ -130,6 +130,6 @@ def test_threads_share_a_reader_and_a_small_cache() -> None:
     cache.check()
 
 
-def test_a_senseless_capacity_is_refused() -> None:
+def test_an_invalid_capacity_is_refused() -> None:
     with pytest.raises(InvalidArgument):
         BlockCache(-1)

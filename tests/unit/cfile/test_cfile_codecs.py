@@ -52,7 +52,7 @@ def test_runs_that_end_too_early_are_refused(width: int) -> None:
 
 
 @pytest.mark.parametrize("empty", [b"\x00\x00", b"\x01"])
-def test_a_run_of_nothing_is_refused(empty: bytes) -> None:
+def test_an_empty_run_is_refused(empty: bytes) -> None:
     with pytest.raises(BadFormat):
         rle.decode(empty * 10, 1, 1)
 

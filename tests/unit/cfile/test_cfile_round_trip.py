@@ -70,7 +70,7 @@ def test_any_column_comes_back_and_the_twin_reads_it(kind: str, data: st.DataObj
 
 @pytest.mark.parametrize("nullable", [False, True])
 @pytest.mark.parametrize(("kind", "encoding"), [("INT32", 6), ("INT64", 4), ("BOOL", 4), ("STRING", 5), ("STRING", 2)])
-def test_selected_rows_are_those_of_the_whole(kind: str, encoding: int, nullable: bool) -> None:
+def test_selected_rows_match_those_of_a_full_read(kind: str, encoding: int, nullable: bool) -> None:
     source = random.Random(5)
     values: list[Any] = [source.choice([None, 1] if nullable else [1, 2]) and
                          {"BOOL": True, "STRING": f"v{source.randrange(50):03}"}.get(kind, source.randrange(99))
@@ -100,7 +100,7 @@ def test_an_empty_file_has_an_index_without_entries() -> None:
     assert cfiles.all_cells(reader) == []
 
 
-def test_encodings_that_a_type_has_not_fall_back_to_its_default() -> None:
+def test_unsupported_encodings_fall_back_to_the_default_of_the_type() -> None:
     for kind, default in [("INT8", "BIT_SHUFFLE"), ("DOUBLE", "BIT_SHUFFLE"), ("BOOL", "RLE"), ("STRING",
                                                                                                 "DICT_ENCODING")]:
         block = ColumnBlock.from_tuples(Schema((column("c", kind, nullable=True),)), [(None,)])
@@ -110,7 +110,7 @@ def test_encodings_that_a_type_has_not_fall_back_to_its_default() -> None:
 
 
 # -- dictionaries ------------------------------------------------------------------------------------------------------
-def test_a_full_dictionary_goes_over_to_plain_blocks_and_stays() -> None:
+def test_a_full_dictionary_falls_back_to_plain_blocks_for_good() -> None:
     values = [f"{i % 7}" for i in range(3000)] + [f"unlike any other {i}" for i in range(3000)] + ["3"] * 500
     file = cfiles.written_column(one_column("STRING", *values), encoding=5, block_bytes=4096)
     reader = opened(file)
@@ -207,7 +207,7 @@ def test_blocks_stay_below_what_servers_expand_whatever_the_schema_asks_for() ->
     assert ColumnCursor(reader).read_block(299, 1).cells(0) == [values[299]]
 
 
-def test_an_index_of_many_nodes_has_levels_and_finds_every_block() -> None:
+def test_a_deep_index_finds_every_block() -> None:
     source = random.Random(4)
     keys = sorted({source.randbytes(300) for _ in range(20_000)})
     file = cfiles.written_column(one_column("BINARY", *keys, nullable=False), encoding=1, block_bytes=512,
@@ -260,7 +260,7 @@ def test_a_bloom_file_never_denies_its_keys_and_denies_most_others() -> None:
     assert not bloom.probe(b"")
 
 
-def test_a_column_is_no_bloom_file() -> None:
+def test_a_column_file_is_refused_as_a_bloom_file() -> None:
     with pytest.raises(BadFormat):
         BloomReader(opened(cfiles.written_column(one_column("BINARY", b"x"))))
 
@@ -296,7 +296,7 @@ def test_a_failed_write_is_an_error_and_the_writer_stays_failed(error: int) -> N
         os.close(fd)
 
 
-def test_writers_refuse_what_is_not_theirs() -> None:
+def test_writers_refuse_input_of_the_wrong_kind() -> None:
     fd = create_memory_file("cfile")
     try:
         writer = CFileWriter(BlockSink(Disk(), fd), types.BY_NAME["INT64"])

@@ -30,7 +30,7 @@ def check(folder: Path, tmp_path: Path, content: str, *options: str) -> Result:
                                      *options])
 
 
-def test_what_is_recognised_and_the_first_errors_are_shown(folder: Path, tmp_path: Path) -> None:
+def test_the_detected_format_and_the_first_errors_are_shown(folder: Path, tmp_path: Path) -> None:
     result = check(folder, tmp_path, "ID;day;weight\n1;31.12.2026;1,5\nx;;\n3;;2\n4;;z\n")
     assert result.output.replace(f"{tmp_path}/", "") == (
         "CSV, ascii, fields separated by ;, header in line 1\n  id INT64 from 'ID'\n"
@@ -63,5 +63,5 @@ def test_the_flags_that_an_error_names_are_those_that_help(content: str, folder:
 
 
 @pytest.mark.parametrize("options", [["--header", "x"], ["--column", "a"], ["--zone", "Mars"], ["--tablet", "none"]])
-def test_options_that_mean_nothing_are_refused(options: list[str], folder: Path, tmp_path: Path) -> None:
+def test_invalid_options_are_refused(options: list[str], folder: Path, tmp_path: Path) -> None:
     assert check(folder, tmp_path, "id\n1\n", *options).exit_code != 0

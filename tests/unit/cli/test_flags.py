@@ -56,5 +56,5 @@ def test_switches_take_values_as_kudus_do(given: str, meant: str) -> None:
 
 
 @pytest.mark.parametrize("given", ["--json=perhaps", "--nonote", "--nothing", "--meta="])
-def test_what_is_no_truth_and_no_switch_is_a_usage_error(given: str) -> None:
+def test_an_invalid_boolean_or_switch_is_a_usage_error(given: str) -> None:
     assert CliRunner().invoke(_shown, [given]).exit_code == 2

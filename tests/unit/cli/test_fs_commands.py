@@ -53,7 +53,7 @@ def server(tmp_path: Path) -> Path:
 
 
 # -- format ------------------------------------------------------------------------------------------------------------
-def test_format_lays_out_every_root_once_and_refuses_what_is_not_empty(tmp_path: Path) -> None:
+def test_format_initializes_every_root_once_and_refuses_non_empty_ones(tmp_path: Path) -> None:
     places = [f"--fs_wal_dir={tmp_path}/w", f"--fs_data_dirs={tmp_path}/a,{tmp_path}/b",
               f"--fs_metadata_dir={tmp_path}/m"]
     uuid = "ABCDEF01-2345-6789-abcd-ef0123456789"
@@ -85,7 +85,7 @@ def test_a_format_that_fails_leaves_nothing_in_the_way_of_another(call: str, tmp
     assert len(server_instance(roots).uuid) == 32
 
 
-def test_a_uuid_or_a_kind_that_is_none_is_refused(tmp_path: Path) -> None:
+def test_an_invalid_uuid_or_kind_is_refused(tmp_path: Path) -> None:
     for arguments in ({"uuid": "x" * 32}, {"uuid": "ab"}, {"block_manager": "logr"}):
         with pytest.raises(InvalidArgument):
             format_file_system(server_roots(tmp_path / "w"), **arguments)
@@ -110,7 +110,7 @@ def test_check_finds_a_sound_file_system_sound_and_writes_nothing(server: Path) 
     assert {path: path.stat().st_mtime_ns for path in server.rglob("*")} == before
 
 
-def test_check_tells_left_over_blocks_and_removes_them_when_asked(server: Path) -> None:
+def test_check_reports_orphaned_blocks_and_removes_them_on_request(server: Path) -> None:
     with open_block_manager([server]) as manager, manager.transaction() as transaction:
         transaction.create_block().append(b"x" * 77)
         transaction.commit()
@@ -148,7 +148,7 @@ def left_over(server: Path) -> int:
     return block_id
 
 
-def test_damaged_records_that_no_tablet_needs_are_repaired(server: Path) -> None:
+def test_corrupt_records_that_no_tablet_needs_are_repaired(server: Path) -> None:
     left_over(server)
     (path,) = (server / "data").glob("*.metadata")
     data = path.read_bytes()
@@ -162,7 +162,7 @@ def test_damaged_records_that_no_tablet_needs_are_repaired(server: Path) -> None
     assert again.exit_code == 0 and "corrupt records" not in again.stdout and "Total live blocks: 4\n" in again.stdout
 
 
-def test_damaged_records_that_a_tablet_needs_stay_and_name_it(server: Path) -> None:
+def test_corrupt_records_that_a_tablet_needs_are_kept_and_name_it(server: Path) -> None:
     (path,) = (server / "data").glob("*.metadata")
     data = bytearray(path.read_bytes())
     data[-3] ^= 1
@@ -218,7 +218,7 @@ def test_left_over_blocks_stay_where_the_metadata_may_be_outdated(sign: str, ser
 
 
 # -- list and dump -----------------------------------------------------------------------------------------------------
-def test_list_has_a_row_for_what_the_finest_field_asks_for(server: Path) -> None:
+def test_list_prints_rows_at_the_granularity_of_the_finest_field(server: Path) -> None:
     assert run("list", server, "-columns=block-id,block-kind,column-id,rowset_id", "-format=csv").stdout == \
         "1,column,0,4\n2,column,1,4\n3,undo,,4\n4,bloom,,4\n"
     assert run("list", server, "-columns=rowset-id", "-format=tsv").stdout == "4\n"
@@ -227,7 +227,7 @@ def test_list_has_a_row_for_what_the_finest_field_asks_for(server: Path) -> None
         assert run("list", server, "-columns=block-id", "-format=space", narrowed).stdout == ids
 
 
-def test_a_damaged_superblock_hides_no_other_tablet_from_the_list(server: Path) -> None:
+def test_a_corrupt_superblock_hides_no_other_tablet_from_the_list(server: Path) -> None:
     (path,) = (server / "tablet-meta").iterdir()
     path.with_name("0" * 32).write_bytes(path.read_bytes()[:-1])
     result = run("list", server, "-columns=tablet-id", "-format=csv")
@@ -247,7 +247,7 @@ def test_a_block_is_printed_as_it_is_and_a_missing_one_is_named(server: Path) ->
     assert run("dump", "block", "x", server).exit_code == 2
 
 
-def test_the_tree_shows_folders_and_files_by_depth(server: Path) -> None:
+def test_the_tree_shows_directories_and_files_by_depth(server: Path) -> None:
     lines = run("dump", "tree", server).stdout.splitlines()
     assert lines[0] == f"File-System Root: {server}"
     assert {"|-instance", "|-data/", "|----block_manager_instance", "|-wals/"} <= set(lines)

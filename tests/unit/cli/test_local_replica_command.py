@@ -28,7 +28,7 @@ def server(tmp_path: Path) -> Path:
 
 
 # -- where -------------------------------------------------------------------------------------------------------------
-def test_the_real_tools_flags_and_one_folder_find_the_same(server: Path) -> None:
+def test_kudu_flags_and_a_single_directory_find_the_same_tablets(server: Path) -> None:
     outputs = {run("list", *where).stdout for where in (
         [server], ["--fs_wal_dir", server], ["--fs-wal-dir", server, "--fs_data_dirs", server],
         ["--fs_wal_dir", server, "--fs_data_dirs", server / "nowhere", "--fs_metadata_dir", server])}
@@ -43,7 +43,7 @@ def test_metadata_in_a_root_of_its_own_is_used(server: Path, tmp_path: Path) -> 
         run("dump", "meta", TABLETS[0], CASE).stdout
 
 
-def test_no_place_and_two_places_are_usage_errors(server: Path) -> None:
+def test_no_location_or_two_locations_are_usage_errors(server: Path) -> None:
     for where in ([], [server, "--fs_wal_dir", server]):
         assert run("list", *where).exit_code == 2
 
@@ -53,7 +53,7 @@ def test_unknown_tablet_names_those_that_are_there(server: Path) -> None:
     assert isinstance(result.exception, NotFound) and TABLETS[0] in str(result.exception)
 
 
-def test_a_broken_instance_file_is_warned_of_and_does_not_stop_the_look(server: Path) -> None:
+def test_a_corrupt_instance_file_is_only_a_warning(server: Path) -> None:
     write_instance(server / "instance", Instance("a" * 32, "stamp"))
     assert run("list", server).stderr == ""
     (server / "instance").write_bytes(b"nonsense of some length")
@@ -70,7 +70,7 @@ def test_list_names_a_tablet_without_metadata_and_says_so(server: Path) -> None:
     assert result.stderr.count("\n") == 1 and TABLETS[0] in result.stderr
 
 
-def test_list_detail_goes_on_after_a_damaged_superblock_and_exits_1(server: Path) -> None:
+def test_list_detail_continues_after_a_corrupt_superblock_and_exits_1(server: Path) -> None:
     path = server / "tablet-meta" / TABLETS[2]
     path.write_bytes(path.read_bytes()[:-1])
     result = run("list", "--list_detail", server)
@@ -89,7 +89,7 @@ def test_dump_meta_names_partition_table_schema_and_superblock() -> None:
     assert f'tablet_id: "{TABLETS[0]}"' in lines
 
 
-def test_dump_of_a_damaged_superblock_is_the_typed_error(server: Path) -> None:
+def test_dump_of_a_corrupt_superblock_raises_a_typed_error(server: Path) -> None:
     path = server / "tablet-meta" / TABLETS[0]
     data = bytearray(path.read_bytes())
     data[-20] ^= 1
@@ -127,7 +127,7 @@ def test_dump_wals_prints_what_is_there_of_a_log_with_a_hole_and_exits_1(tmp_pat
     assert "segment 2 is missing" in result.stderr and "wal-000000006" in result.stderr
 
 
-def test_dump_wals_prints_entries_before_damage_and_goes_on_with_the_next_segment(tmp_path: Path) -> None:
+def test_dump_wals_prints_entries_before_corruption_and_the_next_segment(tmp_path: Path) -> None:
     root = copy_replica(REPLAY / "s01_all_types_lz4" / "t1", tmp_path / "server")
     (folder,) = (root / "wals").iterdir()
     data = bytearray((folder / "wal-000000001").read_bytes())
@@ -163,7 +163,7 @@ def test_uuids_of_several_tablets_come_a_line_each() -> None:
     assert len(text.strip().split(", peers: ")[1].split()) >= 3
 
 
-def test_no_tablet_and_a_tablet_without_the_file_are_told(server: Path) -> None:
+def test_no_tablet_id_and_missing_consensus_metadata_are_errors(server: Path) -> None:
     assert run("cmeta", "print_replica_uuids", ",", server).exit_code == 2
     (server / "consensus-meta" / TABLETS[0]).unlink()
     result = run("cmeta", "print_replica_uuids", TABLETS[0], server)

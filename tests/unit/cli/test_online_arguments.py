@@ -67,12 +67,12 @@ def test_range_columns_come_in_the_order_of_their_names_and_values_in_that_of_th
     ({"partition": {"hash_partitions": [{"columns": "id"}]}}, r"partition.hash_partitions\[0\].columns"),
     ({"extra_configs": {"configs": {"a": 1}}}, "extra_configs.configs"),
 ])
-def test_what_is_wrong_with_a_table_is_named_by_its_place(changed: dict[str, object], place: str) -> None:
+def test_an_error_in_a_table_description_names_its_location(changed: dict[str, object], place: str) -> None:
     with pytest.raises((InvalidArgument, ClusterError), match=place):
         read_table(json.dumps(TABLE | changed))
 
 
-def test_hash_levels_of_a_range_are_told_alone() -> None:
+def test_a_hash_schema_is_parsed_from_json_on_its_own() -> None:
     told = {"hash_schema": [{"columns": ["a", "b"], "num_buckets": 5, "seed": 3}, {"columns": ["c"], "numBuckets": 2}]}
     assert hash_levels(json.dumps(told)) == (HashLevel(("a", "b"), 5, 3), HashLevel(("c",), 2))
 
@@ -102,7 +102,7 @@ def test_values_of_another_kind_are_refused_with_column_and_type(kind: str, give
 
 
 @pytest.mark.parametrize("text", ["", "[", "[1", "[01]", "[" * 100_000, "nope"])
-def test_text_that_is_no_json_is_an_error_with_kudus_word(text: str) -> None:
+def test_invalid_json_is_an_error_with_the_message_of_kudu(text: str) -> None:
     with pytest.raises(ClusterError, match="JSON text is corrupt") as caught:
         read_array(text)
     assert caught.value.status == "Corruption"
@@ -166,7 +166,7 @@ def test_predicates_are_read_from_json_with_values_as_people_write_them() -> Non
 
 
 # -- progress ----------------------------------------------------------------------------------------------------------
-def test_progress_says_how_fast_and_how_long(capsys: pytest.CaptureFixture[str]) -> None:
+def test_progress_shows_the_rate_and_the_time(capsys: pytest.CaptureFixture[str]) -> None:
     now = 0.0
     lines = [RowProgress("t", total, clock=lambda: now) for total in (4000, None, 0)]
     for line in lines:

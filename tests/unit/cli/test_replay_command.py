@@ -98,7 +98,7 @@ def test_a_named_tablet_is_replayed_alone() -> None:
     assert json.loads(run(S06, tablet, "--report", "json").stdout)["tablet_id"] == tablet
 
 
-def test_one_segment_folder_is_enough() -> None:
+def test_a_single_segment_directory_can_be_replayed() -> None:
     folder = next((S01 / "wals").iterdir())
     assert json.loads(run(folder, "--report", "json").stdout)["rows"] == 182
 
@@ -123,7 +123,7 @@ def test_exit_code_1_says_that_a_problem_was_found(tmp_path: Path) -> None:
     assert [p["kind"] for p in json.loads(result.stdout)["problems"]] == ["missing_metadata"]
 
 
-def test_a_folder_without_tablets_is_a_usage_error_as_a_process(tmp_path: Path) -> None:
+def test_a_directory_without_tablets_exits_with_a_usage_error(tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-m", "kudu_storage", "replay", str(tmp_path)], capture_output=True,
                           text=True)
     assert done.returncode == 2
@@ -140,7 +140,7 @@ def test_the_replay_of_a_log_alone_imports_nothing_that_reads_flushed_rows() -> 
     assert not imported & {"fs.blocks.log_manager", "tablet.stores.disk_rowset", "tablet.scans.tablet_scan"}
 
 
-def test_the_recovery_folder_of_a_restart_is_the_log(tmp_path: Path) -> None:
+def test_the_recovery_directory_of_a_restart_is_used_as_the_log(tmp_path: Path) -> None:
     copy = copy_replica(S01, tmp_path / "replica")
     wals = next((copy / "wals").iterdir())
     wals.rename(wals.with_name(wals.name + ".recovery"))
@@ -156,7 +156,7 @@ def test_the_replica_is_left_as_it_was(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("out", [".", "missing/rows.jsonl"])
-def test_a_place_where_no_file_can_be_is_a_usage_error_before_the_replay(tmp_path: Path, out: str) -> None:
+def test_an_unwritable_output_path_is_a_usage_error_before_the_replay(tmp_path: Path, out: str) -> None:
     result = run(S01, "--out", tmp_path / out)
     assert result.exit_code == 2
     assert "Tablet " not in result.stdout

@@ -83,7 +83,7 @@ def test_export_says_beforehand_that_it_cannot_write_there(root: Path, tmp_path:
         assert result.exit_code == 2 and why in result.output
 
 
-def test_data_that_lies_elsewhere_is_asked_for(root: Path) -> None:
+def test_missing_data_directories_are_requested_in_the_error(root: Path) -> None:
     result = run(local_replica, "export", TABLET, f"--fs_wal_dir={root / 'wal'}")
     assert isinstance(result.exception, NotFound) and "--fs_data_dirs" in str(result.exception)
 

@@ -87,7 +87,7 @@ def test_a_replica_that_lags_behind_the_others_history_is_left_out(tmp_path: Pat
     assert "history mark" in str(found.replicas[2].trouble) and not found.is_equal and found.difference is None
 
 
-def test_what_a_follower_did_not_know_to_be_committed_is_counted_in(tmp_path: Path) -> None:
+def test_operations_that_a_follower_did_not_know_as_committed_are_included(tmp_path: Path) -> None:
     def log(name: str, applied: int, pending: int, *, word: bytes = b"x") -> Path:
         crafted = CraftedLog()
         writes = [crafted.write([(RowOp.INSERT, {0: int64(i), 1: word if i == 3 else b"x"})])
@@ -133,7 +133,7 @@ def test_a_range_ends_before_the_next_row_that_all_have_alike(replicas: tuple[Pa
     assert [int.from_bytes(cells[0] or b"", "little") for cells in (difference.key_row, difference.last)] == [4, 7]
 
 
-def test_tables_that_differ_everywhere_are_looked_at_only_so_far(replicas: tuple[Path, Path, Path]) -> None:
+def test_comparison_of_entirely_different_tables_stops_at_a_limit(replicas: tuple[Path, Path, Path]) -> None:
     write(replicas[0], [row(key, "x") for key in range(3000)])
     write(replicas[1], [row(key, "y") for key in range(3000)])
     result = run(*replicas[:2])
@@ -142,7 +142,7 @@ def test_tables_that_differ_everywhere_are_looked_at_only_so_far(replicas: tuple
 
 
 # -- not to be compared ------------------------------------------------------------------------------------------------
-def test_columns_that_differ_are_told_and_the_others_compared(replicas: tuple[Path, Path, Path]) -> None:
+def test_differing_columns_are_reported_and_the_others_compared(replicas: tuple[Path, Path, Path]) -> None:
     with Tablet.open(replicas[1], **OPTIONS) as tablet:
         alterer = tablet.new_table_alterer().drop_column("word")
         alterer.add_column("more", kudu.int8)
@@ -154,7 +154,7 @@ def test_columns_that_differ_are_told_and_the_others_compared(replicas: tuple[Pa
     assert result.stdout.endswith(": all have the same 60 rows in the columns that all have\n")
 
 
-def test_a_damaged_replica_is_told_and_the_others_compared(replicas: tuple[Path, Path, Path]) -> None:
+def test_a_corrupt_replica_is_reported_and_the_others_compared(replicas: tuple[Path, Path, Path]) -> None:
     container = max((replicas[1] / "data").glob("*.data"), key=lambda path: path.stat().st_size)
     data = bytearray(container.read_bytes())
     for place in range(0, len(data), 16):
@@ -165,7 +165,7 @@ def test_a_damaged_replica_is_told_and_the_others_compared(replicas: tuple[Path,
     assert result.stdout.splitlines()[-1] == "equal: the 2 that were compared have the same 60 rows"
 
 
-def test_a_replica_without_its_data_directories_is_told_how_to_name_them(replicas: tuple[Path, Path, Path]) -> None:
+def test_a_replica_without_its_data_directories_gets_advice_on_naming_them(replicas: tuple[Path, Path, Path]) -> None:
     moved = replicas[1].parent / "elsewhere" / "data"
     moved.parent.mkdir()
     write(replicas[1], flush=True)

@@ -40,7 +40,7 @@ def look(root: Path, now: float) -> ReplicaInfo:
         return replica_info(find_tablet(root / "wal", TABLET), blocks, now=now)
 
 
-def test_the_json_tells_layout_anchors_and_plans(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_json_reports_layout_anchors_and_plans(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # Later its history may be dropped, and merges wait for that.
     monkeypatch.setattr("time.time", lambda: SOON_AFTER)
     result = run(root, "--format", "json")
@@ -60,7 +60,7 @@ def test_the_json_tells_layout_anchors_and_plans(root: Path, monkeypatch: pytest
     assert found["maintenance"]["next"]["action"]["reason"] in ("gain", "disk")
 
 
-def test_the_text_tells_the_same(root: Path) -> None:
+def test_the_text_reports_the_same_as_the_json(root: Path) -> None:
     result = run(root)
     assert result.exit_code == 0, result.output
     lines = result.stdout.splitlines()
@@ -104,7 +104,7 @@ def test_all_tablets_of_all_servers_can_be_looked_at(tmp_path: Path) -> None:
             assert len(found.plans) == len(found.options)
 
 
-def test_a_damaged_rowset_is_a_problem_and_the_others_are_shown(root: Path, tmp_path: Path) -> None:
+def test_a_corrupt_rowset_is_a_problem_and_the_others_are_shown(root: Path, tmp_path: Path) -> None:
     copy = shutil.copytree(root, tmp_path / "copy", symlinks=True)
     found = look(copy, 2e9)
     with open_block_manager([copy / "data"], read_only=True) as blocks:
@@ -122,7 +122,7 @@ def test_a_damaged_rowset_is_a_problem_and_the_others_are_shown(root: Path, tmp_
     assert "Problem: " in run(copy).stdout
 
 
-def test_a_replica_with_nothing_but_its_superblock_is_told(root: Path, tmp_path: Path) -> None:
+def test_a_replica_with_only_a_superblock_is_reported_as_having_no_log(root: Path, tmp_path: Path) -> None:
     copy = shutil.copytree(root, tmp_path / "copy", symlinks=True)
     shutil.rmtree(copy / "wal" / "wals" / TABLET)
     result = run(copy, "--format", "json")

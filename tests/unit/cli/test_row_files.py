@@ -81,15 +81,15 @@ def test_csv_is_for_people_and_on_request_for_programs_or_with_a_mark(command: l
     ("rows.jsonl", ["--csv-bom"], "--csv-raw and --csv-bom require --format csv"),
     ("none/rows.csv", [], "file's directory does not exist"),
     ("folder.csv", [], "is a directory")])
-def test_a_file_that_would_not_be_what_was_asked_for_is_refused(name: str, options: list[str], words: str,
-                                                                command: list[str], tmp_path: Path) -> None:
+def test_an_output_file_that_would_not_match_the_request_is_refused(name: str, options: list[str], words: str,
+                                                                    command: list[str], tmp_path: Path) -> None:
     (tmp_path / "folder.csv").mkdir()
     result = run(*command, "--out", tmp_path / name, *options)
     assert result.exit_code == 2 and words in " ".join(result.output.split())
     assert os.listdir(tmp_path) == ["folder.csv"]
 
 
-def test_a_name_that_promises_nothing_goes_with_any_format(command: list[str], tmp_path: Path) -> None:
+def test_a_name_without_a_known_extension_accepts_any_format(command: list[str], tmp_path: Path) -> None:
     for name in ("rows", "rows.txt", "tmp.Xa81Kd", "rows.2024-01-02"):
         assert run(*command, "--format", "csv", "--out", tmp_path / name).exit_code == 0
         assert len(rows_of((tmp_path / name).read_text())) == 2
@@ -115,7 +115,8 @@ def test_a_dash_is_standard_output(place: str, command: list[str], tmp_path: Pat
     assert not Path("-").exists()
 
 
-def test_what_a_full_disk_cuts_has_no_name(command: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_leaves_no_partial_output_file(command: list[str], tmp_path: Path,
+                                                   monkeypatch: pytest.MonkeyPatch) -> None:
     def full(descriptor: int) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
@@ -139,7 +140,7 @@ def test_a_write_that_fails_halfway_ends_the_process_with_1(tablet: tuple[Path, 
     assert os.listdir(tmp_path) == []
 
 
-def test_the_format_is_the_options_then_the_names_then_the_commands(tmp_path: Path) -> None:
+def test_the_format_comes_from_the_option_then_the_file_name_then_the_command(tmp_path: Path) -> None:
     def chosen(out: Path | None, form: str | None) -> str:
         return row_file(out, form, "jsonl", csv_raw=False, csv_bom=False).format
 
@@ -149,7 +150,7 @@ def test_the_format_is_the_options_then_the_names_then_the_commands(tmp_path: Pa
         row_file(None, None, "jsonl", csv_raw=True, csv_bom=False)
 
 
-def test_a_missing_package_is_told_before_the_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_package_is_reported_before_any_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "pyarrow", None)
     with pytest.raises(MissingExtra, match=r"pip install 'kudu-storage\[arrow\]'"):
         row_file(tmp_path / "rows.parquet", None, "jsonl", csv_raw=False, csv_bom=False)

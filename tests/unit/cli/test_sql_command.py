@@ -100,7 +100,7 @@ def test_parquet_keeps_duckdbs_types(source, tmp_path):
 
 
 @pytest.mark.frames
-def test_a_result_is_told_from_a_status_by_its_statement(source):
+def test_the_statement_type_distinguishes_a_result_from_a_status(source):
     script = 'set threads = 1; prepare p as select count(*) as "Count" from people; execute p'
     assert succeeds("sql", source, script, "--format=csv") == "Count\n3\n"
     assert succeeds("sql", source, "select 1 explain_key, 2 explain_value").split()[-2:] == ["1", "2"]

@@ -49,11 +49,11 @@ def scanned(log: Log, meanwhile: Callable[[], Any]) -> int:
         return count
 
 
-def test_entries_written_while_a_segment_is_scanned_are_no_damage(log: Log) -> None:
+def test_entries_written_during_a_scan_are_not_reported_as_corruption(log: Log) -> None:
     assert scanned(log, lambda: [log.append(b"%d" % i).wait() for i in range(5)]) == 6
 
 
-def test_damage_before_the_end_that_is_written_is_told(log: Log) -> None:
+def test_corruption_before_the_growing_tail_is_reported(log: Log) -> None:
     def damage() -> None:
         for i in range(5):
             log.append(b"%d" % i * 40).wait()
@@ -93,7 +93,7 @@ def test_segments_collected_while_a_log_is_verified_are_no_problem(log: Log) -> 
 
 
 @pytest.mark.real_time
-def test_every_tool_finds_a_busy_log_whole(log: Log, tmp_path: Path) -> None:
+def test_every_tool_finds_a_busy_log_intact(log: Log, tmp_path: Path) -> None:
     stop = threading.Event()
 
     def write() -> None:

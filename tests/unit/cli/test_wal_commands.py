@@ -53,7 +53,7 @@ def kinds(folder: Path) -> list[tuple[str, int | None]]:
 
 
 # -- verify ------------------------------------------------------------------------------------------------------------
-def test_verify_of_a_whole_log_finds_no_problem(log: Path) -> None:
+def test_verify_of_an_intact_log_finds_no_problem(log: Path) -> None:
     report = verify(log)
     assert report.ok
     assert [(s.sequence, s.entries, s.replicates, s.commits, s.min_index, s.max_index, s.footer, s.status, s.codec)
@@ -75,7 +75,7 @@ def test_torn_tail_of_an_earlier_segment_and_what_is_missing_then_are_problems(l
     assert kinds(log) == [("torn_tail", 1), ("missing_operations", 2)]
 
 
-def test_damage_in_a_closed_segment_names_segment_offset_and_advice(log: Path) -> None:
+def test_corruption_in_a_closed_segment_names_segment_offset_and_advice(log: Path) -> None:
     flip(log / FIRST, 20_000)
     problem = verify(log).problems[0]
     assert (problem.kind, problem.segment) == ("bad_checksum", 1)
@@ -183,7 +183,7 @@ def contents(folder: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in folder.iterdir()}
 
 
-def test_repair_of_a_whole_log_is_a_copy(log: Path, tmp_path: Path) -> None:
+def test_repair_of_an_intact_log_is_a_copy(log: Path, tmp_path: Path) -> None:
     report = repair(log, tmp_path / "out")
     assert report.complete and contents(tmp_path / "out") == contents(log)
 
@@ -195,7 +195,7 @@ def test_repair_does_not_write_below_its_input(log: Path) -> None:
     assert sorted(log.iterdir()) == before
 
 
-def test_repair_cuts_the_damaged_segment_drops_what_follows_and_spares_its_input(log: Path, tmp_path: Path) -> None:
+def test_repair_truncates_at_corruption_drops_the_rest_and_keeps_its_input(log: Path, tmp_path: Path) -> None:
     flip(log / FIRST, 20_000)
     before = contents(log)
     report = repair(log, tmp_path / "out")
@@ -207,7 +207,7 @@ def test_repair_cuts_the_damaged_segment_drops_what_follows_and_spares_its_input
     assert after.ok and after.segments[0].entries == report.pieces[0].entries > 0
 
 
-def test_repair_keeps_going_after_a_segment_whose_footer_alone_is_damaged(log: Path, tmp_path: Path) -> None:
+def test_repair_continues_after_a_segment_with_only_a_corrupt_footer(log: Path, tmp_path: Path) -> None:
     for number, offset in enumerate((-1, -4, -12)):           # length, length, magic
         shutil.copyfile(golden("lz4-closed"), log / FIRST)
         change(log / FIRST, lambda data, at=offset: data.__setitem__(at, data[at] ^ 0x40))     # type: ignore[misc]
@@ -230,7 +230,7 @@ def test_repair_cuts_a_torn_tail(log: Path, tmp_path: Path) -> None:
     assert (tmp_path / "out" / SECOND).read_bytes() == golden("lz4-unclosed").read_bytes()
 
 
-def test_repair_refuses_a_folder_that_is_not_empty_or_is_its_input(log: Path, tmp_path: Path) -> None:
+def test_repair_refuses_an_output_directory_that_is_not_empty_or_is_its_input(log: Path, tmp_path: Path) -> None:
     (tmp_path / "full").mkdir()
     (tmp_path / "full" / "x").touch()
     for out in (tmp_path / "full", log):
@@ -307,7 +307,7 @@ def test_tail_waits_for_a_log_to_begin(log: Path) -> None:
     assert got == batches_of("lz4-closed")
 
 
-def test_tail_believes_damage_only_after_looking_again(log: Path) -> None:
+def test_tail_reports_corruption_only_after_reading_again(log: Path) -> None:
     good = (log / FIRST).read_bytes()
     flip(log / FIRST, 20_000)
     got = follow(log, Script(lambda: (log / FIRST).write_bytes(good)), from_start=True)
@@ -324,7 +324,7 @@ def test_tail_command_prints_a_line_an_entry(log: Path) -> None:
     assert lines[0].startswith("wal-000000001  REPLICATE 1.1@") and lines[-1].startswith("wal-000000002  COMMIT")
 
 
-def test_tail_command_waits_for_a_log_in_an_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tail_command_waits_for_a_log_in_an_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def make_log(_: float) -> None:
         if os.listdir(tmp_path):
             raise KeyboardInterrupt
@@ -338,12 +338,12 @@ def test_tail_command_waits_for_a_log_in_an_empty_folder(tmp_path: Path, monkeyp
 # -- options of grep ---------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize(("text", "expected"), [(None, None), ("5", (5, 5)), ("5-9", (5, 9)), ("5-", (5, None)),
                                                 ("-9", (None, 9))])
-def test_index_ranges(text: str | None, expected: tuple[int | None, int | None] | None) -> None:
+def test_index_ranges_are_parsed(text: str | None, expected: tuple[int | None, int | None] | None) -> None:
     assert parse_index_range(text) == expected
 
 
 @pytest.mark.parametrize("text", ["", "-", "x", "1-x", "1-2-3"])
-def test_what_is_no_index_range_is_a_usage_error(text: str, log: Path) -> None:
+def test_an_invalid_index_range_is_a_usage_error(text: str, log: Path) -> None:
     assert run("grep", "--index", text, str(log)).exit_code == 2
 
 
@@ -383,7 +383,7 @@ def test_a_path_that_does_not_exist_is_not_found(tmp_path: Path) -> None:
     assert kinds(tmp_path) == [("not_found", 1)]        # a link that leads nowhere was not removed by a writer
 
 
-def test_an_empty_log_is_one(tmp_path: Path) -> None:
+def test_commands_accept_an_empty_log(tmp_path: Path) -> None:
     from kudu_storage import Log
 
     Log.open(tmp_path / "log", create=True).close()
@@ -393,7 +393,7 @@ def test_an_empty_log_is_one(tmp_path: Path) -> None:
     assert run("repair", str(tmp_path / "log"), "--out", str(tmp_path / "out")).exit_code == 0
 
 
-def test_a_file_that_is_no_segment_says_what_it_is(tmp_path: Path) -> None:
+def test_a_non_segment_file_is_identified_in_the_error(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("some notes of mine\n")
     for command in ("verify", "stat", "dump"):
         result = run(command, str(tmp_path / "notes.txt"))

@@ -66,7 +66,7 @@ def test_a_text_stream_gets_the_same_text(closed_segment: Path) -> None:
     assert text.getvalue() == dump(closed_segment)
 
 
-def test_entries_before_damage_are_printed_and_no_footer_after_it(closed_segment: Path) -> None:
+def test_entries_before_corruption_are_printed_without_a_footer(closed_segment: Path) -> None:
     whole = dump(closed_segment, print_entries="id")
     data = bytearray(closed_segment.read_bytes())
     batches, _ = spec.read_batches(bytes(data), spec.parse_segment(bytes(data)))

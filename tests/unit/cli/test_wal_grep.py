@@ -70,7 +70,7 @@ def test_times_are_hybrid_or_iso(text: int | str | None, hybrid: int | None) -> 
     assert parse_time(text) == hybrid
 
 
-def test_a_time_or_kind_that_is_none_is_refused(tmp_path: Path) -> None:
+def test_an_invalid_time_or_kind_is_refused(tmp_path: Path) -> None:
     source = write_log(random_log(1), tmp_path)
     with pytest.raises(InvalidArgument):
         parse_time("yesterday")
@@ -131,7 +131,7 @@ def test_all_formats_hold_the_same_rows(tmp_path: Path) -> None:
     assert [line[3] for line in read[1:]] == [row["op"] for row in rows]
 
 
-def test_export_up_to_damage_is_written_before_the_error(tmp_path: Path) -> None:
+def test_export_writes_the_rows_before_corruption_and_then_fails(tmp_path: Path) -> None:
     log = next(log for log in map(random_log, range(100)) if len(log.segments) > 1)
     source = write_log(log, tmp_path)
     whole = exported(source)

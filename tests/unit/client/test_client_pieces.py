@@ -72,7 +72,7 @@ def test_addresses_are_read_as_people_write_them(given: object, found: list[tupl
 
 @pytest.mark.parametrize("given", ["", ",", "http://a:1", "a:", "a:b", "a:0", "a:70000", ":1", "a b:1", b"a:1", 5, [5],
                                    "[::1"])
-def test_what_is_no_address_is_refused(given: object) -> None:
+def test_invalid_addresses_are_refused(given: object) -> None:
     with pytest.raises(InvalidArgument):
         parse_addresses(given)
 
@@ -197,7 +197,7 @@ def test_a_request_keeps_its_number_through_all_attempts() -> None:
     assert parsed(ids.attempt(second, 2)).first_incomplete_seq_no == second
 
 
-def test_masters_that_nobody_knows_are_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unresolvable_masters_are_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     def look_up(host: str, *_: object, **__: object) -> NoReturn:
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
@@ -210,7 +210,7 @@ def test_masters_that_nobody_knows_are_not_waited_for(monkeypatch: pytest.Monkey
 
 # -- masters -----------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("order", [(0, 1, 2), (1, 0, 2), (2, 1, 0)])
-def test_a_masters_word_on_a_wrong_jwt_is_told_whichever_master_answers_first(order: tuple[int, ...]) -> None:
+def test_a_jwt_rejection_is_reported_whichever_master_responds_first(order: tuple[int, ...]) -> None:
     """Masters that no leader has signed a certificate for yet do not look at JWTs at all."""
     answers = [AuthenticationRefused("it knows only PLAIN"), AuthenticationRefused("it knows only PLAIN"),
                AuthenticationRefused("FATAL_INVALID_JWT: expired", code=RpcCode.FATAL_INVALID_JWT)]
@@ -234,7 +234,7 @@ def test_a_masters_word_on_a_wrong_jwt_is_told_whichever_master_answers_first(or
 
 
 @in_loop
-async def test_disconnecting_ends_a_search_for_the_leader_master_that_nobody_waits_for(monkeypatch) -> None:
+async def test_disconnecting_cancels_an_unawaited_search_for_the_leader_master(monkeypatch) -> None:
     async def ask_in_vain(*_: object) -> None:
         await asyncio.Event().wait()
 

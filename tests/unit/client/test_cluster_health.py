@@ -72,18 +72,18 @@ def only_tablet(survey: Survey) -> tuple[TabletHealth, str]:
     return tablet.health, tablet.reason
 
 
-def test_a_tablet_is_well_when_all_agree() -> None:
+def test_a_tablet_is_healthy_when_all_replicas_agree() -> None:
     assert only_tablet(surveyed()) == (TabletHealth.HEALTHY, "")
 
 
-def test_copies_under_way_go_before_all_else() -> None:
+def test_a_tablet_with_copies_in_flight_is_reported_as_recovering() -> None:
     survey = surveyed()
     survey.tablet_servers["s2"].replicas["t"] = status("INITIALIZED", "TABLET_DATA_COPYING")
     survey.tablet_servers["s3"].replicas.clear()
     assert only_tablet(survey) == (TabletHealth.RECOVERING, "1 on-going tablet copies")
 
 
-def test_a_majority_decides_between_lacking_and_gone() -> None:
+def test_a_majority_separates_under_replicated_from_unavailable() -> None:
     survey = surveyed()
     survey.tablet_servers["s2"].replicas["t"] = status("FAILED")
     assert only_tablet(survey) == (TabletHealth.UNDER_REPLICATED, "1 replica(s) not RUNNING")
@@ -91,7 +91,7 @@ def test_a_majority_decides_between_lacking_and_gone() -> None:
     assert only_tablet(survey) == (TabletHealth.UNAVAILABLE, "2 replica(s) not RUNNING")
 
 
-def test_fewer_voters_than_the_table_wants_and_no_leader_are_told() -> None:
+def test_too_few_voters_and_a_missing_leader_are_reported() -> None:
     assert only_tablet(surveyed(num_replicas=5)) == (
         TabletHealth.UNDER_REPLICATED, "configuration has 3 replicas vs desired 5")
     assert only_tablet(surveyed(leader=None)) == (TabletHealth.UNAVAILABLE, "expected one LEADER replica")
@@ -117,7 +117,7 @@ def test_the_matrix_marks_leaders_and_those_that_do_not_vote() -> None:
             "B,    B*  C~  D   ,4,,No\nC,[config not available],,,\n\n") in text
 
 
-def test_a_replica_that_does_not_run_shows_its_last_words() -> None:
+def test_a_replica_that_is_not_running_shows_its_last_status() -> None:
     survey = surveyed()
     survey.tablet_servers["s2"].replicas["t"] = status("FAILED")
     survey.tablet_servers["s3"].replicas.clear()
@@ -162,7 +162,7 @@ def test_a_wrong_or_unauthorized_server_is_an_error() -> None:
 
 
 # -- checksums ---------------------------------------------------------------------------------------------------------
-def test_replicas_with_other_sums_are_a_mismatch_and_those_without_are_none() -> None:
+def test_differing_checksums_are_a_mismatch_and_missing_ones_are_not() -> None:
     well = {uuid: ReplicaChecksum(f"{uuid}:1", 7) for uuid in IDS}
     lost = ReplicaChecksum("s3:1", 0, Trouble(statuses.TIMED_OUT, "too late"))
     assert not TabletChecksum(well | {"s3": lost}).has_mismatch
@@ -188,7 +188,7 @@ class SilentServers:
 @pytest.mark.parametrize(("settings", "word"), [
     (ChecksumSettings(timeout_s=0.05), "complete within the timeout"),
     (ChecksumSettings(idle_timeout_s=0.05), "make progress within the idle timeout")])
-def test_sums_that_do_not_come_end_with_their_timeout(settings: ChecksumSettings, word: str) -> None:
+def test_checksums_that_never_arrive_time_out(settings: ChecksumSettings, word: str) -> None:
     looks = []
     found: Any = asyncio.run(checksum_tables(SimpleNamespace(servers=SilentServers()), surveyed(), settings,    # type: ignore[arg-type]
                                              lambda progress, is_done: looks.append(is_done)))
@@ -205,11 +205,11 @@ def test_servers_with_far_more_or_fewer_replicas_than_others_are_named() -> None
 
 @pytest.mark.parametrize(("number", "text"), [(0, "0"), (999, "999"), (1000, "1.00k"), (12_345_678, "12.35M"),
                                               (2_000_000_000, "2.00B")])
-def test_counts_are_short(number: int, text: str) -> None:
+def test_counts_are_abbreviated(number: int, text: str) -> None:
     assert human_count(number) == text
 
 
-def test_an_empty_cluster_has_nothing_to_say() -> None:
+def test_an_empty_cluster_has_no_findings() -> None:
     report = judge(Survey(surveyed().masters))
     assert isinstance(report, Report) and report.result is None
     assert "The cluster doesn't have any matching tables" in HealthText(report).text()

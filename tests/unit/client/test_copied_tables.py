@@ -29,13 +29,13 @@ def table(*dimensions: HashDimension, ranged: tuple[int, ...] = (0,),
     return TableInfo("1", "t", SCHEMA, PartitionSchema(SCHEMA, dimensions, ranged, own), 1)
 
 
-def test_ids_that_are_gone_are_taken_for_a_moment() -> None:
+def test_gaps_in_column_ids_are_filled_with_temporary_columns() -> None:
     schema, dropped = with_gaps_filled(SCHEMA)
     assert schema.names == ["a", "b", *dropped, "v"] and len(set(dropped)) == 2
     assert schema.key_column_count == 2 and with_gaps_filled(schema) == (schema, [])
 
 
-def test_ranges_are_told_once_with_their_own_buckets() -> None:
+def test_each_range_is_listed_once_with_its_own_hash_schema() -> None:
     five = b"\x85"
     found = partitions_of(table(BY_A, own=(RangeHashSchema(five, b"", (BY_B,)),)), [
         tablet(b"", five, 0), tablet(b"", five, 1), *(tablet(five, b"", bucket) for bucket in range(3))])
@@ -48,7 +48,7 @@ def test_a_table_may_have_no_ranges() -> None:
     assert partitions_of(table(ranged=()), [tablet(b"", b"")]) == Partitions((), ())
 
 
-def test_numbers_of_buckets_can_be_others() -> None:
+def test_bucket_counts_can_be_overridden() -> None:
     assert partitions_of(table(BY_A, BY_B, ranged=()), [], [4, 5]).hashed == (
         HashLevel(("a",), 4, 7), HashLevel(("b",), 5))
     for dimensions, buckets in (((), [2]), ((BY_A,), [2, 2]), ((BY_A,), [1])):
@@ -56,7 +56,7 @@ def test_numbers_of_buckets_can_be_others() -> None:
             partitions_of(table(*dimensions), [], buckets)
 
 
-def test_rows_come_no_faster_than_allowed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_copied_rows_are_rate_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     now = [100.0]
     monkeypatch.setattr("time.monotonic", lambda: now[0])
     monkeypatch.setattr("time.sleep", lambda seconds: now.append(now.pop() + seconds))

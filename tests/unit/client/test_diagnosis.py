@@ -160,7 +160,7 @@ def test_each_error_has_its_advice(made, expected):
     assert expected in made.said() and "The cluster is not healthy" in made.said()
 
 
-def test_a_user_without_rights_is_not_told_that_servers_are_lost():
+def test_an_unauthorized_user_gets_no_finding_of_lost_servers():
     made = Made().down("abc", ServerHealth.UNAUTHORIZED)
     assert "--superuser_acl" in made.said() and made.commands() == []
 
@@ -196,7 +196,7 @@ def test_any_mix_of_faults_is_an_error_exactly_when_ksck_says_so():
 
 
 @pytest.mark.parametrize("name", ["it's", "$(touch x) `y`; z", "a\n      kudu-storage evil", "\x1b[2J\\é'", "--force"])
-def test_names_stay_text(name, tmp_path):
+def test_names_are_printed_literally(name, tmp_path):
     line = command_line(Command("table", [name], ["--flag"]), ["--jwt_file=a b"])
     echoed = subprocess.run(["bash", "-c", f"kudu-storage() {{ printf '%s\\0' \"$@\"; }}; {line}"], cwd=tmp_path,
                             capture_output=True, check=True).stdout.decode().split("\0")[1:-1]

@@ -116,7 +116,7 @@ def test_an_operation_without_its_key_is_named() -> None:
         Router(1, [0], [(b"", b"", [], [0])]).split(batch)
 
 
-def test_tablets_that_are_not_known_are_told() -> None:
+def test_rows_for_unknown_tablets_are_returned_as_uncovered() -> None:
     batch = RowBatch(one_column())
     for i in range(20):
         batch.add(INSERT, [i])

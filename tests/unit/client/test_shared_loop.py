@@ -29,7 +29,7 @@ def test_the_caller_drives_the_loop_itself(loop: SharedLoop) -> None:
     assert loop.run(thread_of()) == threading.get_ident()
 
 
-def test_threads_that_call_at_once_all_get_their_own_answers(loop: SharedLoop) -> None:
+def test_concurrent_threads_each_get_their_own_result(loop: SharedLoop) -> None:
     barrier = threading.Barrier(8)
     found: dict[int, list[int]] = {}
 
@@ -77,7 +77,7 @@ def test_errors_reach_their_caller(loop: SharedLoop) -> None:
 
 
 @pytest.mark.real_time
-def test_an_interrupt_ends_the_work_and_leaves_the_loop_whole(loop: SharedLoop) -> None:
+def test_an_interrupt_ends_the_work_and_leaves_the_loop_usable(loop: SharedLoop) -> None:
     ended = []
 
     async def wait() -> None:
@@ -116,7 +116,7 @@ def test_an_interrupt_at_any_line_leaves_the_loop_to_other_threads(loop: SharedL
         assert answers == [5], line
 
 
-def test_a_loop_closes_whoever_drove_it_last() -> None:
+def test_a_loop_closes_whichever_thread_drove_it_last() -> None:
     """Another thread drives when it is closed, and stops before the closing has begun."""
     ended = []
 

@@ -62,20 +62,20 @@ def test_a_client_keeps_what_servers_said_and_nothing_of_its_own_clock(machine: 
     assert machine.alone.latest == 9
 
 
-def test_nothing_is_believed_that_is_further_ahead_than_clocks_differ(machine: Machine) -> None:
+def test_timestamps_beyond_the_maximum_clock_skew_are_rejected(machine: Machine) -> None:
     latest = from_micros(BEGIN_US + AHEAD_US_MAX, 4095)
     assert machine.clock.believes(latest) and not machine.clock.believes(latest + 1)
     assert machine.clock.timestamp() == from_micros(BEGIN_US), "asking changes nothing"
 
 
-def test_clocks_that_were_ahead_together_and_were_set_right_go_on_believing_each_other(machine: Machine) -> None:
+def test_clocks_corrected_after_running_ahead_together_accept_each_other(machine: Machine) -> None:
     machine.clock.timestamp()
     machine.wall_us -= 3600 * SECOND_US
     assert machine.clock.believes(from_micros(BEGIN_US + AHEAD_US_MAX))
     assert not machine.clock.believes(from_micros(BEGIN_US + AHEAD_US_MAX + 1))
 
 
-def test_a_reading_that_nobody_got_leaves_no_trace(machine: Machine) -> None:
+def test_an_unused_clock_reading_has_no_effect(machine: Machine) -> None:
     assert machine.clock.reading() == from_micros(BEGIN_US)
     machine.wall_us -= 600 * SECOND_US
     assert machine.clock.timestamp() == from_micros(machine.wall_us)
@@ -83,7 +83,7 @@ def test_a_reading_that_nobody_got_leaves_no_trace(machine: Machine) -> None:
 
 
 # -- leaps -------------------------------------------------------------------------------------------------------------
-def test_a_leap_is_followed_at_a_pace_that_others_believe(machine: Machine) -> None:
+def test_a_clock_jump_is_followed_at_a_rate_that_peers_accept(machine: Machine) -> None:
     clock = machine.clock
     clock.timestamp()
     machine.wall_us += 3600 * SECOND_US
@@ -113,7 +113,7 @@ def test_a_process_that_talks_to_no_other_follows_a_leap_at_once(machine: Machin
     assert machine.alone.timestamp() == from_micros(machine.wall_us)
 
 
-def test_a_leap_is_told_once(machine: Machine, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_clock_jump_is_reported_once(machine: Machine, caplog: pytest.LogCaptureFixture) -> None:
     machine.clock.timestamp()
     machine.wall_us += 3600 * SECOND_US
     for _ in range(3):
@@ -130,7 +130,7 @@ def test_clocks_are_compared_once_a_second_and_not_for_each_timestamp(machine: M
 
 
 # -- what is safe to read at -------------------------------------------------------------------------------------------
-def test_all_that_comes_later_is_above_a_time_that_was_settled(machine: Machine) -> None:
+def test_timestamps_after_a_settled_time_are_greater_than_it(machine: Machine) -> None:
     for clock in (machine.clock, machine.alone):
         machine.wall_us = BEGIN_US
         now = from_micros(BEGIN_US)
@@ -140,7 +140,7 @@ def test_all_that_comes_later_is_above_a_time_that_was_settled(machine: Machine)
         assert clock.settle(now + 1) and clock.settle(0) and clock.latest == now + 1
 
 
-def test_a_time_to_come_is_not_safe_and_asking_changes_nothing(machine: Machine) -> None:
+def test_a_future_time_is_not_safe_and_asking_changes_nothing(machine: Machine) -> None:
     for clock in (machine.clock, machine.alone):
         assert not clock.settle(from_micros(BEGIN_US) + 1) and not clock.settle(TIMESTAMP_MAX)
         assert clock.timestamp() == from_micros(BEGIN_US)

@@ -62,7 +62,7 @@ def test_strings_end_with_a_separator_except_in_the_last_column() -> None:
 
 
 @pytest.mark.parametrize("encoded", [b"no separator", b"a\x00", b"a\x00\x02b\x00\x00c", b""])
-def test_bytes_that_are_no_key_are_refused(encoded: bytes) -> None:
+def test_malformed_key_bytes_are_refused(encoded: bytes) -> None:
     with pytest.raises(BadFormat):
         decode_key(key_schema("STRING", "STRING"), encoded)
 

@@ -77,7 +77,7 @@ def test_partitions_are_named_as_kudu_names_them() -> None:
     (b"abcdefg", 0, 2601573339036254301),
     (b"quick brown fox", 42, 3575930248840144026),
 ])
-def test_hash_gives_the_known_answers(data: bytes, seed: int, expected: int) -> None:
+def test_the_hash_matches_known_test_vectors(data: bytes, seed: int, expected: int) -> None:
     assert murmur2_64(data, seed) == expected
 
 
@@ -105,7 +105,7 @@ def test_range_keys_sort_as_their_values(values: list[tuple[bytes, int]]) -> Non
 
 @pytest.mark.parametrize(("start", "end", "text"), [
     (None, None, "UNBOUNDED"), (None, 7, "VALUES < 7"), (3, None, "3 <= VALUES"), (3, 7, "3 <= VALUES < 7")])
-def test_open_and_closed_ranges_as_text(start: int | None, end: int | None, text: str) -> None:
+def test_open_and_closed_ranges_render_as_text(start: int | None, end: int | None, text: str) -> None:
     parted = plain(table(column("k")), ranges=(0,))
     bounds = [b"" if v is None else parted.encode_range([struct.pack("<i", v)]) for v in (start, end)]
     assert parted.describe_range(*bounds) == text
@@ -203,7 +203,7 @@ def test_columns_are_found_by_id_or_by_name() -> None:
     assert PartitionSchema.from_pb(pb, schema).range_columns == (1, 0)
 
 
-def test_nonsense_is_refused_by_name() -> None:
+def test_invalid_partition_schemas_are_refused_by_name() -> None:
     schema = table(column("k"))
     pb = message()
     hashed(pb.hash_schema, ["k"], 0)

@@ -40,13 +40,13 @@ def test_conditions_are_joined(tablet: Tablet) -> None:
     assert found(tablet, []) == list(range(10))
 
 
-def test_between_has_both_ends_unless_told(tablet: Tablet) -> None:
+def test_between_includes_both_bounds_by_default(tablet: Tablet) -> None:
     ends = {how: found(tablet, tablet["id"].between(3, 5, how)) for how in ("both", "left", "right", "neither")}
     assert ends == {"both": [3, 4, 5], "left": [3, 4], "right": [4, 5], "neither": [4]}
     assert found(tablet, tablet["id"].between(3, 5)) == [3, 4, 5] and found(tablet, tablet["id"].between(5, 3)) == []
 
 
-def test_is_not_equal_where_kudu_can_say_it(tablet: Tablet) -> None:
+def test_not_equal_works_only_where_kudu_can_express_it(tablet: Tablet) -> None:
     assert found(tablet, tablet["even"] != True) == [1, 3, 5, 7, 9]      # noqa: E712
     assert found(tablet, tablet["even"] != False) == [0, 2, 6, 8]        # noqa: E712
     assert found(tablet, tablet["name"] != "") == [1, 2, 4, 5, 7, 8]
@@ -63,7 +63,7 @@ def test_values_of_numpy_may_stand_on_the_left(tablet: Tablet) -> None:
         _ = numpy.int64(3) < tablet["id"] < 6
 
 
-def test_names_of_pandas_and_polars(tablet: Tablet) -> None:
+def test_method_names_of_pandas_and_polars_are_accepted(tablet: Tablet) -> None:
     assert found(tablet, tablet["id"].is_in({1, 2})) == found(tablet, tablet["id"].isin(iter([2, 1]))) == [1, 2]
     assert found(tablet, tablet["name"].isnull()) == [3] and 3 not in found(tablet, tablet["name"].notnull())
 
@@ -76,14 +76,15 @@ def test_names_of_pandas_and_polars(tablet: Tablet) -> None:
     lambda c: (c > 3) & c, lambda c: (c > 3) & True, lambda c: c == None, lambda c: c.between(None, 5),     # noqa: E711
     lambda c: c == c, lambda c: c.in_list(5), lambda c: c.between(1, 2, "none"),
 ])
-def test_what_would_drop_a_condition_is_refused(tablet: Tablet, written: Callable[[Column], object]) -> None:
+def test_expressions_that_would_drop_a_condition_are_refused(tablet: Tablet,
+                                                             written: Callable[[Column], object]) -> None:
     with pytest.raises(InvalidArgument) as refused:
         written(tablet["id"])
     assert refused.value.advice
 
 
 @pytest.mark.parametrize("wrong", [True, "id > 3", 3, None, {"id": 3}])
-def test_what_is_no_predicate_is_refused(tablet: Tablet, wrong: Any) -> None:
+def test_non_predicates_are_refused(tablet: Tablet, wrong: Any) -> None:
     with pytest.raises(WrongType, match="not a predicate"):
         tablet.scanner().add_predicate(wrong)
     with pytest.raises(WrongType, match="alone is not a predicate"):

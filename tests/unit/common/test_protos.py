@@ -108,7 +108,7 @@ def test_a_description_is_complete_and_lists_imports_first() -> None:
     assert described == {f.name for f in read_container(metadata_files(SUPERBLOCK)[0]).descriptor_set.file}
 
 
-def test_the_first_name_of_a_number_is_its_name_and_unknown_numbers_are_told() -> None:
+def test_enum_name_returns_the_first_name_or_the_unknown_number() -> None:
     assert enum_name("kudu.DataType", 5) == "INT32"
     assert enum_name("kudu.DataType", 12345) == "number 12345"
 

@@ -72,7 +72,7 @@ def test_client_columns_are_matched_by_name_in_any_order_and_may_be_fewer() -> N
     (RowOp.INSERT, {0: ONE, 1: bytes(65537)},
      "Invalid argument: value too large for column 's' (65537 bytes, maximum is 65536 bytes)"),
 ])
-def test_a_refused_row_says_why_in_the_words_of_the_real_server(op: RowOp, cells: dict[int, bytes | None],
+def test_a_refused_row_has_the_error_message_of_the_real_server(op: RowOp, cells: dict[int, bytes | None],
                                                                 message: str) -> None:
     assert str(decode(op, cells).failure) == message
 

@@ -33,7 +33,7 @@ def test_columns_are_described_in_one_call_or_in_a_chain() -> None:
     assert price.read_default == price.write_default == (150).to_bytes(8, "little")
 
 
-def test_columns_can_be_null_unless_they_are_keys_or_say_no() -> None:
+def test_columns_are_nullable_by_default_except_keys() -> None:
     builder = kudu.schema_builder()
     builder.add_column("id", kudu.int64).primary_key()
     builder.add_column("a", kudu.bool)
@@ -97,7 +97,7 @@ def _key_twice(b: SchemaBuilder) -> None:
     (lambda b: b.add_column("x", kudu.date, default=2_932_897), "years 1 to 9999"),
     (lambda b: [b.add_column(f"x{i}", kudu.int8) for i in range(300)], "301 columns"),
 ])
-def test_what_no_table_can_be_is_refused_by_name(describe: Callable[[SchemaBuilder], object], words: str) -> None:
+def test_invalid_schemas_are_refused_by_name(describe: Callable[[SchemaBuilder], object], words: str) -> None:
     builder = kudu.schema_builder()
     builder.add_column("id", kudu.int64)
     if words not in ("no primary key",):
@@ -156,7 +156,7 @@ def test_names_that_no_master_gives_a_table_are_refused(name: str, tmp_path: Pat
         SchemaAlterer().rename(name)
 
 
-def test_an_alterer_refuses_what_a_builder_refuses_and_mends_what_is_there() -> None:
+def test_an_alterer_validates_like_a_builder_and_can_fix_a_stored_schema() -> None:
     stored = with_column_ids(by_hand(name="auto_incrementing_id", cfile_block_size=24 << 20))
     for change in (lambda a: a.add_column("auto_incrementing_id", "int64"),
                    lambda a: a.alter_column("id", rename_to="auto_incrementing_id"),

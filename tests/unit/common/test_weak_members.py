@@ -9,7 +9,7 @@ class Member:
     pass
 
 
-def test_members_are_there_until_they_are_discarded_or_dropped():
+def test_weak_members_remain_until_discarded_or_unreferenced():
     members, (kept, discarded, dropped) = WeakMembers(), (Member() for _ in range(3))
     for member in (dropped, discarded, kept, kept):
         members.add(member)

@@ -255,7 +255,7 @@ def test_query_engines_read_a_table_with_push_down(tmp_path):
         assert table.to_dataset().count_rows() == len(polars.DataFrame(table)) == 5
 
 
-def test_tables_of_the_same_name_are_told_apart_by_their_ids(tmp_path, caplog):
+def test_tables_of_the_same_name_are_distinguished_by_id(tmp_path, caplog):
     for key in (1, 2):
         with Tablet.open(tmp_path / str(key), create=schema(), table_name="t") as tablet:
             write(tablet, tablet, [key])
@@ -264,7 +264,7 @@ def test_tables_of_the_same_name_are_told_apart_by_their_ids(tmp_path, caplog):
     assert "several tables are named 't'" in caplog.text
 
 
-def test_directories_that_cannot_be_meant_are_refused(killed, copy, tmp_path):
+def test_invalid_directories_are_refused(killed, copy, tmp_path):
     (tmp_path / "empty").mkdir()
     for path in (tmp_path / "empty", tmp_path / "absent"):
         with pytest.raises(NotFound, match=path.name):

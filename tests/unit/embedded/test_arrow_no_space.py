@@ -20,7 +20,7 @@ ROWS = 40_000       # more than a batch has
 SCHEMA = pyarrow.schema([("id", pyarrow.int64())])
 
 
-def test_nothing_is_written_behind_rows_that_found_no_space(tmp_path: Path) -> None:
+def test_nothing_is_written_after_rows_that_hit_a_full_disk(tmp_path: Path) -> None:
     builder = kudu.schema_builder()
     builder.add_column("id", kudu.int64, nullable=False, primary_key=True)
     disk = RecordingDisk()
@@ -43,7 +43,7 @@ def test_nothing_is_written_behind_rows_that_found_no_space(tmp_path: Path) -> N
         assert caught.value.intact == f"{again.count()} rows are written, none after them"
 
 
-def test_a_session_keeps_its_order_when_space_is_found_between_two_batches(tmp_path: Path) -> None:
+def test_a_session_keeps_its_order_when_space_returns_between_two_batches(tmp_path: Path) -> None:
     builder = kudu.schema_builder()
     builder.add_column("id", kudu.int64, nullable=False, primary_key=True)
     builder.add_column("v", kudu.string)
@@ -79,7 +79,7 @@ def test_a_session_keeps_its_order_when_space_is_found_between_two_batches(tmp_p
         assert not calls and tablet.get(1) == (1, "second")
 
 
-def test_a_child_of_a_fork_waits_for_no_writer(tmp_path: Path) -> None:
+def test_a_forked_child_waits_for_no_writer(tmp_path: Path) -> None:
     builder = kudu.schema_builder()
     builder.add_column("id", kudu.int64, nullable=False, primary_key=True)
     with Tablet.create(tmp_path / "t", builder.build(), maintenance="manual") as tablet:

@@ -46,7 +46,7 @@ def tablet(tmp_path: Path) -> Iterator[Tablet]:
 
 
 @pytest.mark.real_time
-def test_a_pool_of_processes_gives_rows_results_and_errors_back(tablet: Tablet) -> None:
+def test_rows_results_and_errors_come_back_from_a_process_pool(tablet: Tablet) -> None:
     expected, whole = tablet.get(1), list(tablet.scanner().ordered())
     tablet.close()
     with concurrent.futures.ProcessPoolExecutor(1, mp_context=multiprocessing.get_context("spawn")) as pool:
@@ -74,7 +74,7 @@ def test_results_keep_all_cells(tablet: Tablet, way: str) -> None:
         assert again.schema == result.schema and list(again.tuples()) == list(result.tuples())
 
 
-def test_a_block_whose_parts_do_not_fit_is_refused(tablet: Tablet) -> None:
+def test_unpickling_an_inconsistent_block_is_refused(tablet: Tablet) -> None:
     [block] = tablet.scanner().set_projected_column_names(["id", "text"]).to_arrow().blocks
     restore, (schema, rows, columns) = block.__reduce__()
     validity, offsets, data = columns[1]
@@ -89,7 +89,7 @@ def test_a_block_whose_parts_do_not_fit_is_refused(tablet: Tablet) -> None:
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_operations_set_the_same_columns(tablet: Tablet, way: str) -> None:
+def test_copied_operations_set_the_same_columns(tablet: Tablet, way: str) -> None:
     operations = WAYS[way]([tablet.new_upsert({"id": 3, "text": "new"}), tablet.new_delete({"id": 4})])
     session = tablet.new_session()
     for operation in operations:
@@ -100,7 +100,7 @@ def test_operations_set_the_same_columns(tablet: Tablet, way: str) -> None:
 
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("kind", ERRORS)
-def test_errors_keep_all_that_they_say(kind: type[KuduStorageError], way: str) -> None:
+def test_copied_errors_keep_all_their_details(kind: type[KuduStorageError], way: str) -> None:
     needed = [p.name for p in inspect.signature(kind).parameters.values()
               if p.default is p.empty and p.kind is not p.VAR_KEYWORD]
     error: Any = kind(**{name: SOME[name] for name in needed})
@@ -116,13 +116,13 @@ def test_errors_keep_all_that_they_say(kind: type[KuduStorageError], way: str) -
 
 
 @pytest.mark.parametrize("way", ["pickle", "deepcopy"])
-def test_what_holds_files_says_that_it_stays(tablet: Tablet, way: str) -> None:
+def test_tablets_and_scanners_cannot_be_pickled(tablet: Tablet, way: str) -> None:
     for value in (tablet, tablet.scanner()):
         with pytest.raises(WrongType, match="cannot be pickled"):
             WAYS[way](value)
 
 
 @pytest.mark.parametrize("package", [kudu_storage, consensus])
-def test_dir_names_what_there_is(package: Any) -> None:
+def test_dir_lists_all_public_names_and_each_resolves(package: Any) -> None:
     assert set(package.__all__) <= set(dir(package))
     assert all(getattr(package, name) is not None for name in dir(package))

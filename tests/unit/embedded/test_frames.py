@@ -61,7 +61,7 @@ def write(tablet: Tablet, name: str, values: Any) -> list[Any]:
 
 
 # -- pandas' index -----------------------------------------------------------------------------------------------------
-def test_an_index_without_a_name_is_no_column(tablet: Tablet) -> None:
+def test_an_unnamed_index_is_not_written_as_a_column(tablet: Tablet) -> None:
     frame = pd.DataFrame({"id": [1, 2, 2, 4], "text": list("abcd")})
     assert tablet.upsert_arrow(frame.drop_duplicates("id")) == 3
     assert tablet.upsert_arrow(frame[frame.text.isin(["a", "d"])]) == 2
@@ -69,7 +69,7 @@ def test_an_index_without_a_name_is_no_column(tablet: Tablet) -> None:
     assert column(tablet, "text") == ["a", "b", "d"]
 
 
-def test_a_named_index_that_matches_a_column_is_one(tablet: Tablet) -> None:
+def test_a_named_index_is_written_to_the_matching_column(tablet: Tablet) -> None:
     frame = pd.DataFrame({"id": [3, 1, 3], "i64": [1, 2, 3]})
     tablet.upsert_arrow(frame.groupby("id").sum())
     assert column(tablet, "i64") == [2, 4]
@@ -79,12 +79,12 @@ def test_a_named_index_that_matches_a_column_is_one(tablet: Tablet) -> None:
         tablet.upsert_arrow(pd.DataFrame({"id": [1]}, index=pd.Index(["x"], name="region")))
 
 
-def test_a_counting_index_with_another_name_is_no_column(tablet: Tablet) -> None:
+def test_a_range_index_with_an_unknown_name_is_ignored(tablet: Tablet) -> None:
     assert tablet.upsert_arrow(pd.DataFrame({"id": [1]}).rename_axis("line")) == 1
 
 
 # -- dictionaries ------------------------------------------------------------------------------------------------------
-def test_categories_are_their_values(tablet: Tablet) -> None:
+def test_categorical_columns_are_stored_as_their_values(tablet: Tablet) -> None:
     ids = [1, 2, 3]
     tablet.upsert_arrow(pd.DataFrame({"id": ids, "text": pd.Categorical(["red", None, "red"]),
                                       "i8": pd.Categorical([5, 6, None])}))
@@ -97,7 +97,7 @@ def test_categories_are_their_values(tablet: Tablet) -> None:
 
 
 @pytest.mark.parametrize("index", ["int8", "uint8", "int16", "uint16", "int32", "uint32", "int64", "uint64"])
-def test_dictionaries_with_any_index_nulls_and_offsets(tablet: Tablet, index: str) -> None:
+def test_dictionary_arrays_work_with_any_index_type_nulls_and_offsets(tablet: Tablet, index: str) -> None:
     words = pa.array(["not this", "a", None, "c" * 20]).slice(1)
     values = pa.DictionaryArray.from_arrays(pa.array([0, 2, None, 1, 0], getattr(pa, index)()), words)
     assert write(tablet, "text", values) == ["a", "c" * 20, None, None, "a"]
@@ -151,8 +151,8 @@ def test_the_same_value_in_another_type_is_stored(
     ("day", [datetime.datetime(2020, 1, 1), datetime.datetime(2020, 1, 1, 5)], None, "01T05:00:00.* a time of day"),
     ("at", [0, 1001], pa.timestamp("ns"), r"1970-01-01T00:00:00.000001001 would lose digits"),
 ])
-def test_a_value_that_would_change_is_refused_and_told(
-        tablet: Tablet, name: str, values: Any, type: Any, words: str) -> None:
+def test_a_lossy_conversion_is_refused_and_the_error_counts_the_rows_written(tablet: Tablet, name: str, values: Any,
+                                                                             type: Any, words: str) -> None:
     with pytest.raises(InvalidArgument, match=words) as raised:
         write(tablet, name, pa.array(values, type))
     assert raised.value.intact == "1 rows before it are written" and tablet.count() == 1
@@ -168,19 +168,19 @@ def test_a_value_that_would_change_is_refused_and_told(
     ("price", pa.array(["1.5"], pa.large_string()), "large string"), ("raw", pa.array(["x"]), "string"),
     ("price", pa.array([D(0)], pa.decimal256(76, 60)), r"decimal\(76, 60\)"),
 ])
-def test_a_type_that_does_not_fit_is_called_by_its_name(tablet: Tablet, name: str, values: Any, words: str) -> None:
+def test_an_incompatible_type_is_named_in_the_error(tablet: Tablet, name: str, values: Any, words: str) -> None:
     with pytest.raises(InvalidArgument, match=rf"'{name}' \(\w+\): Arrow's type {words} does not fit"):
         write(tablet, name, values)
 
 
-def test_rows_refused_before_a_value_that_does_not_fit_are_told(tablet: Tablet) -> None:
+def test_rows_refused_before_an_invalid_value_are_reported(tablet: Tablet) -> None:
     tablet.upsert_arrow(pa.table({"id": [1]}))
     with pytest.raises(InvalidArgument) as raised:
         tablet.insert_arrow(pa.table({"id": [0, 1, 2], "i8": [0, 0, 300]}))
     assert str(raised.value.intact).startswith("1 rows before it are written, 1 were rejected (the first: ")
 
 
-def test_a_frame_that_is_no_arrow_data_is_refused_in_our_words(tablet: Tablet) -> None:
+def test_a_frame_that_is_not_arrow_data_is_refused_with_a_clear_error(tablet: Tablet) -> None:
     with pytest.raises(InvalidArgument, match="the DataFrame cannot be read as Arrow data"):
         tablet.upsert_arrow(pd.DataFrame({"id": [1, 2], "text": ["a", 5]}))
 
@@ -227,14 +227,14 @@ def test_numpy_and_pandas_scalars_are_keys_values_and_predicates(tablet: Tablet)
     ("i64", np.array([1, 2]), "not a value of that type"), ("flag", np.int64(1), "not a bool"),
     ("real", Decimal("0.1234567890123456"), "lose digits"), ("i64", True, "not a value of that type"),
 ])
-def test_a_single_value_that_would_change_is_refused(tablet: Tablet, name: str, value: Any, words: str) -> None:
+def test_a_lossy_conversion_of_a_single_value_is_refused(tablet: Tablet, name: str, value: Any, words: str) -> None:
     with pytest.raises(InvalidArgument, match=rf"column '{name}' \(\w+\)( row 0)?: .*{words}"):
         tablet.new_session().apply(tablet.new_upsert({"id": 1, name: value}))
     with pytest.raises(InvalidArgument, match=f"'{name}'"):
         tablet[name] == value       # noqa: B015
 
 
-def test_rows_of_a_pandas_loop_are_records(tablet: Tablet) -> None:
+def test_rows_from_a_pandas_loop_are_accepted_as_records(tablet: Tablet) -> None:
     frame = pd.DataFrame({"id": [1, 2], "i64": [5, None], "text": ["a", None]}, index=[30, 40])
     for rows in (frame.itertuples(), frame.itertuples(index=False), (row for _, row in frame.iterrows())):
         with tablet.new_session() as session:
@@ -263,7 +263,7 @@ WAYS = {
 
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("gaps", [True, False])
-def test_what_comes_out_goes_in_again_unchanged(tablet: Tablet, way: str, gaps: bool) -> None:
+def test_exported_frames_can_be_written_back_unchanged(tablet: Tablet, way: str, gaps: bool) -> None:
     rows = list(zip(*ROWS.values(), strict=True))
     if not gaps:
         rows = [tuple(next(value for value in values if value is not None) for values in ROWS.values())]
@@ -292,7 +292,7 @@ def test_pandas_gets_numpys_types_where_they_hold_every_value(tablet: Tablet) ->
         tablet.scanner().to_pandas("polars")        # type: ignore[arg-type]
 
 
-def test_nan_of_pandas_is_a_number_where_nothing_can_be_null(tmp_path: Path) -> None:
+def test_a_pandas_nan_stays_a_number_in_a_non_nullable_column(tmp_path: Path) -> None:
     described = pa.schema([("id", pa.int64()), pa.field("x", pa.float64(), nullable=False)])
     with Tablet.create(tmp_path / "t", kudu.schema_builder_from(described, "id").build()) as tablet:
         tablet.upsert_arrow(pd.DataFrame({"id": [1, 2], "x": [0.5, float("nan")]}))
@@ -301,7 +301,7 @@ def test_nan_of_pandas_is_a_number_where_nothing_can_be_null(tmp_path: Path) -> 
 
 
 # -- schemas -----------------------------------------------------------------------------------------------------------
-def test_a_schema_comes_from_any_frame(tablet: Tablet) -> None:
+def test_a_schema_can_be_inferred_from_any_frame(tablet: Tablet) -> None:
     frame = pd.DataFrame({"n": [1], "when": [pd.Timestamp("2020-01-01")], "kind": pd.Categorical(["a"])}, index=[5])
     for data in (frame, pl.DataFrame(frame), pa.table(frame), pa.table(frame).schema, pa.table(frame).to_reader()):
         made = kudu.schema_builder_from(data, "n").build()
@@ -314,7 +314,7 @@ def test_a_schema_comes_from_any_frame(tablet: Tablet) -> None:
         (c.name, c.type, c.precision, c.scale, c.length) for c in schema()]
 
 
-def test_asking_for_a_schema_leaves_a_reader_unread() -> None:
+def test_inferring_a_schema_does_not_consume_a_reader() -> None:
     reader = pa.table({"id": [1, 2]}).to_reader()
     kudu.schema_builder_from(reader, "id")
     assert reader.read_all().num_rows == 2
@@ -333,7 +333,7 @@ def test_a_column_of_no_plain_type_is_refused_by_name(values: Any, words: str) -
     assert made.columns[1].type.name == "INT64"
 
 
-def test_keys_and_types_of_columns_that_are_not_there_are_refused() -> None:
+def test_keys_and_types_for_unknown_columns_are_refused() -> None:
     for arguments in ({"primary_keys": "nope"}, {"primary_keys": "id", "types": {"nope": "int8"}}):
         with pytest.raises(InvalidArgument, match="no column named 'nope'"):
             kudu.schema_builder_from(pa.table({"id": [1]}), **arguments)      # type: ignore[arg-type]

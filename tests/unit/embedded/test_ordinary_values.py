@@ -76,7 +76,7 @@ def test_the_missing_value_of_each_library_is_null(tablet: Tablet, name: str) ->
 
 
 @pytest.mark.parametrize("value", [float("nan"), "false", "False", "0"])
-def test_the_client_does_not_store_true_for_what_is_missing_or_says_false(value: Any) -> None:
+def test_the_client_never_stores_true_for_a_missing_or_false_value(value: Any) -> None:
     with pytest.raises(InvalidArgument, match=r"'flag' \(BOOL\) cannot hold"):
         client_row({"flag": value})
     assert [client_row({"flag": given})["flag"] for given in (1, 0, "true")] == [True, False, True]
@@ -94,7 +94,7 @@ def test_the_client_takes_rows_of_a_pandas_loop_by_their_names() -> None:
 
 
 @pytest.mark.parametrize("kind", [pa.float64(), pa.string(), pa.list_(pa.int8()), pa.dictionary(pa.int8(), pa.utf8())])
-def test_a_column_without_values_fits_whatever_its_type_is(tablet: Tablet, kind: Any) -> None:
+def test_an_all_null_column_fits_any_type(tablet: Tablet, kind: Any) -> None:
     stored(tablet, "text", "before")
     nulls = dict.fromkeys(SCHEMA.names[1:], pa.nulls(1, kind))
     assert tablet.upsert_arrow(pa.table({"id": [1], **nulls})) == 1
@@ -114,7 +114,7 @@ def test_a_column_of_the_wrong_type_is_refused_at_its_first_batch_with_a_value(t
 
 # -- reals in decimals -------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("text", ["19.9", "0.07", "-1249.5", "9999999.99", "0", "1e3"])
-def test_a_real_fits_a_decimal_by_its_shortest_form(tablet: Tablet, text: str) -> None:
+def test_a_float_converts_to_a_decimal_by_its_shortest_representation(tablet: Tablet, text: str) -> None:
     assert stored(tablet, "price", float(text)) == client_row({"price": float(text)})["price"] == Decimal(text)
     assert tablet.scanner().add_predicate(tablet["price"] == float(text)).count() == 1
     assert (TABLE["price"] == float(text)).cells == (TABLE["price"] == Decimal(text)).cells
@@ -124,7 +124,7 @@ def test_a_real_fits_a_decimal_by_its_shortest_form(tablet: Tablet, text: str) -
 
 
 @pytest.mark.parametrize("value", [0.1 + 0.2, 19.999, 1e7, 1e-300, 1e300, float("inf")])
-def test_a_real_whose_shortest_form_does_not_fit_is_refused(tablet: Tablet, value: float) -> None:
+def test_a_float_whose_shortest_representation_does_not_fit_is_refused(tablet: Tablet, value: float) -> None:
     with pytest.raises(InvalidArgument, match="'price'"):
         stored(tablet, "price", value)
     with pytest.raises(InvalidArgument, match=r"'price'.*(has scale 2|out of range)"):
@@ -133,7 +133,7 @@ def test_a_real_whose_shortest_form_does_not_fit_is_refused(tablet: Tablet, valu
         client_row({"price": value})
 
 
-def test_reals_of_both_widths_become_the_decimals_that_they_print_as() -> None:
+def test_floats_and_doubles_become_the_decimals_that_they_print_as() -> None:
     luck, column = random.Random(1), COLUMNS["huge"]
     for _ in range(2000):
         value = float(f"{luck.randrange(-10**luck.randrange(1, 17), 10**6)}e{luck.randrange(-11, 9)}")
@@ -150,7 +150,8 @@ def test_reals_of_both_widths_become_the_decimals_that_they_print_as() -> None:
     ("at", "2026-03-14T09:30:00Z", MORNING), ("at", "2026-03-14T10:30:00+01:00", MORNING),
     ("at", "2026-03-14T09:30:00.000000000", MORNING), ("day", "2026-03-14", DAY), ("day", "2026-03-14T00:00Z", DAY),
 ])
-def test_a_date_or_iso_text_is_a_value_and_a_predicate(tablet: Tablet, name: str, given: Any, meant: Any) -> None:
+def test_dates_and_iso_strings_work_as_values_and_in_predicates(tablet: Tablet, name: str, given: Any,
+                                                                meant: Any) -> None:
     assert stored(tablet, name, given) == client_row({name: given})[name] == meant
     assert (tablet[name] >= given).cells == (TABLE[name] >= given).cells == (cell_of(COLUMNS[name], meant),)
 

@@ -35,8 +35,8 @@ def shift_clock(monkeypatch: pytest.MonkeyPatch, seconds: int) -> None:
 
 @pytest.mark.parametrize("is_killed", [False, True], ids=["closed", "killed"])
 @pytest.mark.parametrize("reads", ["now", "snapshot"])
-def test_changes_after_a_restart_are_above_what_was_read_before(reads: str, is_killed: bool, tmp_path: Path,
-                                                                monkeypatch: pytest.MonkeyPatch) -> None:
+def test_writes_after_a_restart_get_timestamps_above_earlier_reads(reads: str, is_killed: bool, tmp_path: Path,
+                                                                   monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "t"
     tablet = Tablet.create(path, schema(), maintenance="manual")
     insert(tablet, 1)
@@ -56,7 +56,7 @@ def test_changes_after_a_restart_are_above_what_was_read_before(reads: str, is_k
         assert [row[0] for row in tablet.scanner().set_snapshot(mark).open().read_all_tuples()] == [1]
 
 
-def test_promises_cost_a_write_a_second_and_are_exact_once_closed(tmp_path: Path) -> None:
+def test_the_read_time_bound_is_written_once_a_second_and_is_exact_after_close(tmp_path: Path) -> None:
     disk = RecordingDisk()
     times = ReadTimes(str(tmp_path), disk)
     for time_ in range(1000, 1000 + AHEAD, AHEAD // 100):
@@ -68,7 +68,7 @@ def test_promises_cost_a_write_a_second_and_are_exact_once_closed(tmp_path: Path
     assert ReadTimes(str(tmp_path)).bound == time_
 
 
-def test_a_record_cut_by_a_power_cut_leaves_the_one_before(tmp_path: Path) -> None:
+def test_a_record_torn_by_a_power_loss_falls_back_to_the_previous_one(tmp_path: Path) -> None:
     times = ReadTimes(str(tmp_path))
     times.promise(1000)
     times.promise(1000 + 2 * AHEAD)

@@ -55,7 +55,7 @@ def test_refused_rows_are_raised_when_the_tablet_is_closed(tmp_path: Path) -> No
     assert rows_of(tmp_path / "t") == 2
 
 
-def test_closing_says_how_many_operations_found_no_space(tmp_path: Path) -> None:
+def test_close_reports_how_many_operations_hit_a_full_disk(tmp_path: Path) -> None:
     disk = RecordingDisk()
     tablet = Tablet.create(tmp_path / "t", schema(), disk=disk, maintenance="manual")
     session = tablet.new_session()
@@ -68,8 +68,8 @@ def test_closing_says_how_many_operations_found_no_space(tmp_path: Path) -> None
     assert rows_of(tmp_path / "t") == 0
 
 
-def test_a_block_left_by_an_exception_tells_what_a_manual_session_held(tmp_path: Path,
-                                                                       caplog: pytest.LogCaptureFixture) -> None:
+def test_a_with_block_left_by_an_exception_reports_unflushed_operations(tmp_path: Path,
+                                                                        caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.WARNING), pytest.raises(ZeroDivisionError), \
             Tablet.create(tmp_path / "t", schema()) as tablet:
         manual, background = tablet.new_session(), tablet.new_session("background")
@@ -81,7 +81,7 @@ def test_a_block_left_by_an_exception_tells_what_a_manual_session_held(tmp_path:
     assert rows_of(tmp_path / "t") == 3
 
 
-def test_a_session_that_is_dropped_tells_what_it_held(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_dropped_session_reports_its_unflushed_operations(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with Tablet.create(tmp_path / "t", schema()) as tablet, caplog.at_level(logging.WARNING):
         session = tablet.new_session()
         session.apply(tablet.new_insert({"id": 1}))
@@ -130,8 +130,8 @@ def test_rows_refused_in_the_background_are_raised_at_the_end(tmp_path: Path) ->
     assert caught.value.count == 1 and len(kept.get_pending_errors()[0]) == 1
 
 
-def test_rows_refused_in_the_background_are_told_when_their_session_is_dropped(
-        tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_background_row_errors_are_reported_when_the_session_is_dropped(tmp_path: Path,
+                                                                        caplog: pytest.LogCaptureFixture) -> None:
     with Tablet.create(tmp_path / "t", schema()) as tablet:
         tablet.new_session("sync").apply(tablet.new_insert({"id": 1}))
         tablet.new_session("background").apply(tablet.new_insert({"id": 1}))
@@ -140,14 +140,15 @@ def test_rows_refused_in_the_background_are_told_when_their_session_is_dropped(
 
 
 @pytest.mark.parametrize("ends", ["session", "tablet"])
-def test_rows_refused_before_an_exception_are_told(ends: str, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_rows_refused_before_an_exception_are_reported(ends: str, tmp_path: Path,
+                                                       caplog: pytest.LogCaptureFixture) -> None:
     with Tablet.create(tmp_path / "t", schema()) as tablet, caplog.at_level(logging.WARNING):
         session = with_a_refused_row(tablet)
         (session if ends == "session" else tablet).__exit__(ZeroDivisionError, None, None)
         assert "1 row operations were rejected" in caplog.text and "ZeroDivisionError" in caplog.text
 
 
-def test_what_found_no_space_does_not_overtake_what_came_later(tmp_path: Path) -> None:
+def test_operations_retried_after_a_full_disk_do_not_overwrite_later_ones(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Tablet.create(tmp_path / "t", schema(), disk=disk, maintenance="manual") as tablet:
         session = tablet.new_session()

@@ -71,7 +71,7 @@ def test_rows_are_readable_after_a_flush_and_not_before(tablet: Tablet) -> None:
     assert tablet.scanner().open().read_all_tuples() == [(1, None, -1, None), (2, "two", 7, None)]
 
 
-def test_each_verb_does_to_a_row_what_its_name_says(tablet: Tablet) -> None:
+def test_each_operation_type_has_its_documented_effect_on_a_row(tablet: Tablet) -> None:
     session = tablet.new_session()
     insert(tablet, (1, "a", 1, 1), (2, "b", 2, 2), (3, "c", 3, 3))
     session.apply(session.new_update({"id": 1, "name": "A"}))
@@ -88,7 +88,7 @@ def test_each_verb_does_to_a_row_what_its_name_says(tablet: Tablet) -> None:
         (1, "A", 1, 1), (2, "again", 7, None), (3, "C", 30, 3), (4, "d", 7, None)]
 
 
-def test_refused_rows_are_told_with_key_and_reason_and_the_others_stand(tablet: Tablet) -> None:
+def test_refused_rows_are_reported_with_key_and_reason_and_others_are_applied(tablet: Tablet) -> None:
     insert(tablet, (1, "a", 1, 1))
     session = tablet.new_session()
     session.apply(session.new_insert({"id": 1}))
@@ -158,7 +158,7 @@ def test_background_sessions_write_without_a_flush(tablet: Tablet) -> None:
     session.close()
 
 
-def test_background_sessions_send_whole_batches_and_hold_no_more_than_their_bound(tablet: Tablet) -> None:
+def test_background_sessions_send_full_batches_and_respect_their_buffer_limit(tablet: Tablet) -> None:
     session = tablet.new_session(flush_mode="background", buffer_size="2MiB")
     text = "x" * 10_000
     for key in range(1000):
@@ -168,7 +168,7 @@ def test_background_sessions_send_whole_batches_and_hold_no_more_than_their_boun
     assert tablet.count() == 1000
 
 
-def test_a_full_session_refuses_and_keeps_what_it_has(tablet: Tablet) -> None:
+def test_a_full_session_refuses_new_operations_and_keeps_buffered_ones(tablet: Tablet) -> None:
     session = tablet.new_session(buffer_size=1000)
     session.apply(session.new_insert({"id": 1, "name": "x" * 1000}))
     with pytest.raises(SessionFull):
@@ -187,7 +187,7 @@ def test_a_full_session_refuses_and_keeps_what_it_has(tablet: Tablet) -> None:
     ({"id": 1, "name": "x" * 65_537}, "65537 bytes"), ((1, 2, 3, 4, 5), "5 values"),
     ({"id": 1, "once": 128}, "out of range"),
 ])
-def test_values_that_fit_no_column_are_refused_and_leave_nothing(tablet: Tablet, record: object, words: str) -> None:
+def test_invalid_values_are_refused_and_leave_nothing(tablet: Tablet, record: object, words: str) -> None:
     session = tablet.new_session()
     session.apply(session.new_insert({"id": 77}))
     with pytest.raises(InvalidArgument, match=words):
@@ -210,7 +210,7 @@ def test_async_flushes_are_awaited(tablet: Tablet) -> None:
     assert ids(tablet) == list(range(10))
 
 
-def test_threads_write_and_scan_side_by_side(tablet: Tablet) -> None:
+def test_threads_write_and_scan_concurrently(tablet: Tablet) -> None:
     failures: list[BaseException] = []
 
     def work(first: int) -> None:
@@ -269,7 +269,7 @@ def test_batches_come_one_by_one(tablet: Tablet) -> None:
     assert sizes == [4, 4, 2]
 
 
-def test_a_snapshot_shows_what_was_so_and_does_not_change(tablet: Tablet) -> None:
+def test_a_snapshot_shows_past_rows_and_never_changes(tablet: Tablet) -> None:
     insert(tablet, (1, "a"), (2, "b"))
     before = tablet.now()
     session = tablet.new_session()
@@ -339,7 +339,7 @@ def test_get_takes_keys_in_several_forms(tmp_path: Path) -> None:
         assert scanner.open().read_all_tuples() == [("x", 2, None)]
 
 
-def test_results_leave_as_arrow(tablet: Tablet) -> None:
+def test_results_can_be_exported_as_arrow(tablet: Tablet) -> None:
     pyarrow = pytest.importorskip("pyarrow")
     insert(tablet, (1, "a"), (2, None))
     result = tablet.scanner().to_arrow()
@@ -350,7 +350,7 @@ def test_results_leave_as_arrow(tablet: Tablet) -> None:
     assert pyarrow.table(tablet.scanner().set_limit(0).to_arrow()).num_columns == 4
 
 
-def test_polars_is_asked_for_by_name_where_it_is_missing(tablet: Tablet) -> None:
+def test_a_missing_polars_is_named_in_the_error(tablet: Tablet) -> None:
     try:
         import polars  # noqa: F401
     except ImportError:
@@ -360,7 +360,7 @@ def test_polars_is_asked_for_by_name_where_it_is_missing(tablet: Tablet) -> None
         assert tablet.scanner().to_polars().shape == (0, 4)
 
 
-def test_scanners_refuse_what_they_cannot_do(tablet: Tablet) -> None:
+def test_scanners_refuse_unsupported_requests(tablet: Tablet) -> None:
     for wrong in (lambda: tablet["nope"], lambda: tablet.scanner().set_projected_column_names(["nope"]),
                   lambda: tablet["id"] == None, lambda: tablet["id"] >= "x", lambda: tablet["n"] < 2**31,    # noqa: E711
                   lambda: tablet["id"] != 1, lambda: tablet.scanner().set_read_mode("dirty"),    # type: ignore[arg-type]
@@ -390,7 +390,7 @@ def test_reopening_finds_the_rows_again(tmp_path: Path) -> None:
         assert ids(tablet) == [2, 3]
 
 
-def test_what_was_sent_and_not_waited_for_is_there_after_a_close(tmp_path: Path) -> None:
+def test_writes_that_were_not_awaited_survive_a_close(tmp_path: Path) -> None:
     with Tablet.create(tmp_path / "t", small_schema()) as tablet:
         batch = tablet._leader.new_batch()
         batch.add(1, [1])
@@ -420,7 +420,7 @@ def test_operations_without_a_commit_are_committed_when_opening(tmp_path: Path) 
         assert tablet.log.term == term + 1              # nothing was left to be committed
 
 
-def test_a_tablet_that_nobody_closed_lets_go_of_its_folder(tmp_path: Path) -> None:
+def test_an_unreferenced_tablet_releases_its_directory(tmp_path: Path) -> None:
     tablet = Tablet.create(tmp_path / "t", small_schema())
     insert(tablet, (1, "a"))
     del tablet
@@ -434,7 +434,7 @@ def test_a_second_opener_is_refused(tablet: Tablet) -> None:
         Tablet.open(tablet.path)
 
 
-def test_a_closed_tablet_says_so(tmp_path: Path) -> None:
+def test_a_closed_tablet_raises_tablet_closed(tmp_path: Path) -> None:
     tablet = Tablet.create(tmp_path / "t", small_schema())
     session, scanner = tablet.new_session(), tablet.scanner()
     session.apply(session.new_insert({"id": 1}))
@@ -447,7 +447,7 @@ def test_a_closed_tablet_says_so(tmp_path: Path) -> None:
             use()
 
 
-def test_create_refuses_what_it_would_overwrite(tmp_path: Path) -> None:
+def test_create_refuses_to_overwrite_existing_data(tmp_path: Path) -> None:
     (tmp_path / "full").mkdir()
     (tmp_path / "full" / "file").write_text("x")
     with pytest.raises(InvalidArgument, match="not empty"):
@@ -462,7 +462,7 @@ def test_create_refuses_what_it_would_overwrite(tmp_path: Path) -> None:
         Tablet.open(tmp_path / "nothing")
 
 
-def test_a_part_of_a_table_can_be_read_and_not_written(tmp_path: Path) -> None:
+def test_one_partition_of_a_table_is_readable_but_not_writable(tmp_path: Path) -> None:
     with Tablet.create(tmp_path / "t", small_schema()) as tablet:
         insert(tablet, (1, "a"))
         path = tmp_path / "t" / "tablet-meta" / tablet.tablet_id

@@ -45,7 +45,7 @@ def rows(tablet: Tablet) -> list[tuple[Any, ...]]:
     return tablet.scanner().ordered().open().read_all_tuples()
 
 
-def test_columns_come_go_and_change_their_names(tablet: Tablet) -> None:
+def test_columns_can_be_added_dropped_and_renamed(tablet: Tablet) -> None:
     before, at = tablet.schema, tablet.now()
     alterer = tablet.new_table_alterer()
     alterer.add_column("age", kudu.int32, nullable=False, default=7)
@@ -61,7 +61,7 @@ def test_columns_come_go_and_change_their_names(tablet: Tablet) -> None:
     assert ids[:2] == [column.id for column in before][:2] and ids[2] not in [column.id for column in before]
 
 
-def test_a_change_of_defaults_leaves_the_rows_that_are_there(tablet: Tablet) -> None:
+def test_changing_a_default_does_not_change_existing_rows(tablet: Tablet) -> None:
     alterer = tablet.new_table_alterer()
     alterer.add_column("age", kudu.int32, nullable=False, default=7)
     alterer.alter()
@@ -84,7 +84,7 @@ def test_a_dropped_column_never_comes_back(tablet: Tablet) -> None:
         tablet.flush()
 
 
-def test_impossible_changes_leave_all_as_it_is(tmp_path: Path) -> None:
+def test_invalid_alterations_change_nothing(tmp_path: Path) -> None:
     with Tablet.create(tmp_path / "t", AlteringModel().schema(), **OPTIONS) as tablet:
         altering_model.impossible_changes(tablet)
         last = tablet.log.last
@@ -92,7 +92,7 @@ def test_impossible_changes_leave_all_as_it_is(tmp_path: Path) -> None:
         assert tablet.log.last == last
 
 
-def test_operations_of_before_are_mapped_by_name_or_refused(tablet: Tablet) -> None:
+def test_operations_built_before_an_alter_are_mapped_by_name_or_refused(tablet: Tablet) -> None:
     mapped, refused = tablet.new_session(), tablet.new_session()
     mapped.apply(tablet.new_upsert({"id": 2, "name": "two"}))
     refused.apply(tablet.new_upsert({"id": 3, "note": "three"}))
@@ -110,7 +110,7 @@ def test_operations_of_before_are_mapped_by_name_or_refused(tablet: Tablet) -> N
     assert rows(tablet) == [(1, "one", None), (2, "two", None)]
 
 
-def test_an_open_scan_goes_on_as_it_began(tablet: Tablet) -> None:
+def test_an_open_scan_keeps_its_schema_during_an_alter(tablet: Tablet) -> None:
     scan = tablet.scanner().open()
     alterer = tablet.new_table_alterer()
     alterer.drop_column("note")
@@ -119,7 +119,7 @@ def test_an_open_scan_goes_on_as_it_began(tablet: Tablet) -> None:
     assert scan.read_all_tuples() == [(1, "one", "n")]
 
 
-def test_the_schema_is_there_again_after_opening_and_in_the_log(tmp_path: Path) -> None:
+def test_an_altered_schema_is_logged_and_survives_reopening(tmp_path: Path) -> None:
     root = tmp_path / "t"
     with Tablet.create(root, people(), **OPTIONS) as tablet:
         alterer = tablet.new_table_alterer()
@@ -133,7 +133,7 @@ def test_the_schema_is_there_again_after_opening_and_in_the_log(tmp_path: Path) 
     assert replay(root, data_dirs=[root]).report.rows == 1
 
 
-def test_writers_wait_for_a_change_in_threads_and_in_event_loops(tablet: Tablet) -> None:
+def test_writers_in_threads_and_event_loops_wait_for_an_alter(tablet: Tablet) -> None:
     inside, go = threading.Event(), threading.Event()
 
     def quiet() -> None:
@@ -186,7 +186,7 @@ def test_a_signal_handler_within_a_change_is_refused_instead_of_waiting_for_it(t
     assert tablet.count() == 2
 
 
-def test_one_thread_sends_for_a_session_while_a_change_holds_it_up(tablet: Tablet) -> None:
+def test_only_one_thread_flushes_a_session_that_an_alter_blocks(tablet: Tablet) -> None:
     session = tablet.new_session("background", flush_interval=0)
     with tablet._leader.quiesced():
         session.apply(tablet.new_upsert({"id": 2}))

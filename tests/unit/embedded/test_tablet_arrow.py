@@ -62,7 +62,7 @@ def in_order() -> list[tuple[Any, ...]]:
     return sorted(zip(*VALUES.values(), strict=True), key=lambda row: row[0])
 
 
-def test_every_type_goes_in_and_comes_out_the_same(tablet: Tablet) -> None:
+def test_every_type_round_trips_through_arrow(tablet: Tablet) -> None:
     assert tablet.insert_arrow(table(**VALUES)) == 3
     assert tablet.scanner().open().read_all_tuples() == in_order()
     back = pa.table(tablet.scanner().to_arrow())
@@ -82,7 +82,7 @@ def test_other_layouts_of_the_same_values_give_the_same_rows(tablet: Tablet) -> 
         assert row is not None and row["c_time"] == datetime.datetime(1970, 1, 1, 0, 0, 7, tzinfo=datetime.UTC)
 
 
-def test_views_and_long_values_in_their_buffers(tablet: Tablet) -> None:
+def test_arrow_views_with_long_values_are_read_from_their_buffers(tablet: Tablet) -> None:
     texts = ["short", "x" * 13, None, "y" * 5000, ""]
     data = [None if t is None else t.encode() for t in texts]
     tablet.upsert_arrow(pa.table({"k": list(range(5)), "c_string": pa.array(texts, pa.string_view()),
@@ -91,7 +91,7 @@ def test_views_and_long_values_in_their_buffers(tablet: Tablet) -> None:
     assert rows == [(t, None if t is None else t.encode()) for t in texts]
 
 
-def test_sliced_batches_and_null_columns(tablet: Tablet) -> None:
+def test_sliced_batches_and_null_columns_are_written_correctly(tablet: Tablet) -> None:
     data = table(k=list(range(100)), c_int32=[None if i % 3 == 0 else i for i in range(100)],
                  c_bool=[i % 2 == 0 for i in range(100)]).append_column("c_string", pa.nulls(100))
     tablet.upsert_arrow(data.slice(13, 50))
@@ -150,8 +150,8 @@ def test_streams_that_do_not_fit_are_refused_before_a_row_is_written(tablet: Tab
     ("c_time", [1, 2**62], pa.timestamp("s"), "out of range"),
     ("d32", [Decimal("1.00"), Decimal("12345678.00")], pa.decimal128(12, 2), "out of range"),
 ])
-def test_a_value_that_does_not_fit_names_its_row_and_leaves_those_before_it(
-        tablet: Tablet, column: str, values: list[Any], type: Any, words: str) -> None:
+def test_an_invalid_value_names_its_row_and_earlier_rows_are_kept(tablet: Tablet, column: str, values: list[Any],
+                                                                  type: Any, words: str) -> None:
     with pytest.raises(InvalidArgument, match=f"'{column}'.*row 1.*{words}") as raised:
         tablet.upsert_arrow(pa.table({"k": [10, 11], column: pa.array(values, type)}))
     assert raised.value.intact == "1 rows before it are written"
@@ -169,7 +169,7 @@ def test_an_empty_stream_writes_nothing(tablet: Tablet) -> None:
     assert tablet.log.last == last
 
 
-def test_a_stream_that_fails_says_so(tablet: Tablet) -> None:
+def test_an_error_in_the_stream_is_raised(tablet: Tablet) -> None:
     def batches() -> Iterator[Any]:
         yield pa.record_batch({"k": pa.array([1], pa.int64())})
         raise OSError("the cable was pulled")
@@ -189,7 +189,7 @@ def test_a_scan_of_one_tablet_flows_into_another(tmp_path: Path, tablet: Tablet)
         other.upsert_arrow(table(k=[1]))
 
 
-def test_a_stream_is_read_as_the_one_before_only_if_all_about_it_is_the_same(tablet: Tablet, tmp_path: Path) -> None:
+def test_a_stream_reuses_the_previous_conversion_only_if_its_schema_is_equal(tablet: Tablet, tmp_path: Path) -> None:
     narrow = pa.array([-7], pa.int8())
     coded = pa.DictionaryArray.from_arrays(pa.array([1], pa.int8()), pa.array([5, -7], pa.int8()))
     columns = [("c_int64", narrow), ("c_int64", narrow), ("c_int64", coded), ("c_int64", pa.array([-700])),

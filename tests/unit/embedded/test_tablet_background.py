@@ -58,7 +58,7 @@ def scheduler() -> Iterator[Scheduler]:
     found.policy, found.memory_budget_bytes = policy, budget
 
 
-def test_it_is_the_default_and_can_be_left_to_the_user(tmp_path: Path, scheduler: Scheduler) -> None:
+def test_background_maintenance_is_the_default_and_can_be_turned_off(tmp_path: Path, scheduler: Scheduler) -> None:
     with Tablet.create(tmp_path / "t", schema()) as tablet:
         assert tablet.stats()["maintenance"]["mode"] == "background"
         assert scheduler.stats()["tablets"] == [tablet.tablet_id]
@@ -69,7 +69,7 @@ def test_it_is_the_default_and_can_be_left_to_the_user(tmp_path: Path, scheduler
         assert scheduler.stats()["tablets"] == []
 
 
-def test_what_is_written_is_flushed_and_its_log_goes(tmp_path: Path, scheduler: Scheduler) -> None:
+def test_written_rows_are_flushed_and_their_log_is_collected(tmp_path: Path, scheduler: Scheduler) -> None:
     scheduler.policy = EAGER
     with Tablet.create(tmp_path / "t", schema(), durability="os", segment_size="64KiB", compression="none") as tablet:
         tablet.insert_arrow(rows())
@@ -142,7 +142,7 @@ def full_tablet(tmp_path: Path, scheduler: Scheduler) -> Iterator[Tablet]:
         go.set()
 
 
-def test_a_write_that_finds_no_room_in_time_says_so(full_tablet: Tablet) -> None:
+def test_a_write_times_out_under_memory_backpressure(full_tablet: Tablet) -> None:
     with pytest.raises(MemoryBackpressure,
                        match=r"budget is 1048576; .* did not free enough memory within 0\.01 s") as caught:
         full_tablet.insert_arrow(rows(100_000, 10), timeout=0.01)
@@ -150,7 +150,7 @@ def test_a_write_that_finds_no_room_in_time_says_so(full_tablet: Tablet) -> None
     assert full_tablet.count() == 60_000
 
 
-def test_a_session_keeps_what_found_no_room(full_tablet: Tablet) -> None:
+def test_a_session_keeps_operations_refused_by_memory_backpressure(full_tablet: Tablet) -> None:
     session = full_tablet.new_session(timeout=0.01)
     session.apply(session.new_insert({"key": 100_000, "text": "late"}))
     for _ in range(2):
@@ -163,7 +163,8 @@ def test_a_session_keeps_what_found_no_room(full_tablet: Tablet) -> None:
     assert full_tablet.count() == 60_001
 
 
-def test_a_session_in_the_background_waits_there(full_tablet: Tablet, scheduler: Scheduler) -> None:
+def test_a_background_session_waits_for_memory_without_blocking_the_caller(full_tablet: Tablet,
+                                                                           scheduler: Scheduler) -> None:
     session = full_tablet.new_session("background", flush_interval=0.001)
     session.apply(session.new_insert({"key": 100_000, "text": "late"}))
     wait_for_scheduler(lambda: full_tablet.stats()["maintenance"]["memory"]["writers_waiting"] == 1, scheduler)
@@ -173,7 +174,7 @@ def test_a_session_in_the_background_waits_there(full_tablet: Tablet, scheduler:
     assert full_tablet.get(100_000) is not None
 
 
-def test_an_event_loop_is_told_at_once_and_may_try_again(full_tablet: Tablet) -> None:
+def test_an_async_flush_fails_fast_under_backpressure_and_can_be_retried(full_tablet: Tablet) -> None:
     async def write() -> None:
         session = full_tablet.new_session()
         session.apply(session.new_insert({"key": 100_000, "text": "late"}))
@@ -191,7 +192,7 @@ def test_an_event_loop_is_told_at_once_and_may_try_again(full_tablet: Tablet) ->
     assert full_tablet.get(100_000) is not None
 
 
-def test_a_tablet_in_nobodys_care_is_not_made_to_wait(tmp_path: Path, scheduler: Scheduler) -> None:
+def test_a_tablet_with_manual_maintenance_gets_no_backpressure(tmp_path: Path, scheduler: Scheduler) -> None:
     scheduler.memory_budget_bytes = 1
     with Tablet.create(tmp_path / "t", schema(), durability="os", maintenance="manual") as tablet:
         tablet.insert_arrow(rows(), timeout=0)
@@ -223,7 +224,7 @@ def test_a_flush_that_fails_is_reported_and_tried_again(code: int, tmp_path: Pat
         assert (tablet.count(), tablet.stats()["rowsets"]) == (TABLE_ROWS, int(code == errno.ENOSPC))
 
 
-def test_a_tablet_whose_folder_was_deleted_ends_quietly(tmp_path: Path, scheduler: Scheduler) -> None:
+def test_a_tablet_whose_directory_was_deleted_stops_quietly(tmp_path: Path, scheduler: Scheduler) -> None:
     tablet = Tablet.create(tmp_path / "t", schema(), durability="os")
     tablet.insert_arrow(rows())
     shutil.rmtree(tmp_path / "t")
@@ -254,8 +255,7 @@ def test_closing_waits_for_the_action_that_runs(full_tablet: Tablet, scheduler: 
         assert (tablet.count(), tablet.stats()["rowsets"]) == (60_000, 1)
 
 
-def test_a_writer_that_waits_for_room_is_told_that_the_tablet_was_closed(full_tablet: Tablet, scheduler: Scheduler
-                                                                        ) -> None:
+def test_a_writer_waiting_for_memory_fails_when_the_tablet_is_closed(full_tablet: Tablet, scheduler: Scheduler) -> None:
     outcome: list[BaseException] = []
 
     def write() -> None:
@@ -295,8 +295,8 @@ def test_many_tablets_have_one_thread_for_their_maintenance(tmp_path: Path, sche
     assert scheduler.stats()["tablets"] == []
 
 
-def test_what_can_only_be_read_is_left_alone(tmp_path: Path, scheduler: Scheduler, monkeypatch: pytest.MonkeyPatch
-                                             ) -> None:
+def test_a_tablet_that_is_not_writable_gets_no_maintenance(tmp_path: Path, scheduler: Scheduler,
+                                                           monkeypatch: pytest.MonkeyPatch) -> None:
     with Tablet.create(tmp_path / "t", schema(), durability="os", maintenance="manual") as tablet:
         tablet.insert_arrow(rows())
     monkeypatch.setattr(recovery, "_part_of_a_table", lambda superblock: "a part of a table")
@@ -339,8 +339,8 @@ def run_process(tmp_path: Path, script: str, *, early: bool = False) -> subproce
 @pytest.mark.parametrize(("script", "code", "said"), [
     ("", 0, ""), ("sys.exit(3)", 3, ""), ("raise KeyboardInterrupt", -2, "KeyboardInterrupt"),
     ("del tablet, run, running", 0, "")])
-def test_the_interpreter_ends_while_a_flush_runs(script: str, code: int, said: str, early: bool, tmp_path: Path
-                                                 ) -> None:
+def test_the_interpreter_can_exit_during_a_flush(script: str, code: int, said: str, early: bool,
+                                                 tmp_path: Path) -> None:
     done = run_process(tmp_path, script, early=early)
     assert done.returncode in (code, 130 if code == -2 else code), done.stderr
     assert (said in done.stderr) if said else done.stderr == ""

@@ -147,7 +147,7 @@ def test_a_checkpoint_older_than_the_history_is_an_error(tmp_path):
             mirror.catch_up(tablet)
 
 
-def test_a_checkpoint_is_one_line_of_text_and_any_damage_is_noticed(tablet, tmp_path):
+def test_a_checkpoint_is_one_line_of_text_and_any_corruption_is_detected(tablet, tmp_path):
     checkpoint = Mirror().catch_up(tablet)[-1]
     assert checkpoint.isascii() and checkpoint.split() == [checkpoint]
     assert Checkpoint(json.loads(json.dumps(checkpoint)) + "\n").time == pickle.loads(pickle.dumps(checkpoint)).time

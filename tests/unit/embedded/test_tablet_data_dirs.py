@@ -124,7 +124,7 @@ def test_blocks_spread_over_the_tablets_directories(place: Place) -> None:
         check_rows(tablet, model)
 
 
-def test_a_tablet_takes_as_many_directories_as_it_is_told(tmp_path: Path) -> None:
+def test_a_tablet_uses_the_requested_number_of_data_directories(tmp_path: Path) -> None:
     place = Place(tmp_path, 5)
     for count, name in ((1, "one"), (2, "two"), (0, "all")):
         with place.create(name, count) as tablet:
@@ -135,7 +135,7 @@ def test_a_tablet_takes_as_many_directories_as_it_is_told(tmp_path: Path) -> Non
         place.create("none", -1)
 
 
-def test_a_tablet_without_a_group_has_all_directories(place: Place) -> None:
+def test_a_tablet_without_a_directory_group_uses_all_directories(place: Place) -> None:
     with place.create("t", 1) as tablet:
         path = place.root / "tablet-meta" / tablet.tablet_id
     message = read_superblock(path).message
@@ -150,7 +150,7 @@ def test_a_tablet_without_a_group_has_all_directories(place: Place) -> None:
         check_rows(tablet, model)
 
 
-def test_directories_that_are_not_named_are_asked_for(place: Place) -> None:
+def test_omitted_data_directories_are_requested_in_the_error(place: Place) -> None:
     with place.create("t") as tablet:
         fill_and_flush(tablet, Model(), 1)
     with pytest.raises(NotFound, match="--fs_data_dirs"):
@@ -162,7 +162,7 @@ def test_directories_that_are_not_named_are_asked_for(place: Place) -> None:
         place.open("t")
 
 
-def test_ids_in_a_directory_that_is_not_named_are_not_given_out(place: Place) -> None:
+def test_block_ids_in_an_omitted_directory_are_not_reused(place: Place) -> None:
     """What a crash left there is no garbage that could be seen."""
     with place.create("both"):
         pass
@@ -186,7 +186,7 @@ def test_options_are_refused_before_anything_is_made(wrong: dict[str, Any], tmp_
     assert not (tmp_path / "new").exists()
 
 
-def test_a_log_without_metadata_is_not_written_over(tmp_path: Path) -> None:
+def test_a_log_without_metadata_is_not_overwritten(tmp_path: Path) -> None:
     tablet_id = "a" * 32
     with Tablet.create(tmp_path, model_schema(), tablet_id=tablet_id, **OPTIONS):
         pass
@@ -302,7 +302,7 @@ def test_threads_open_and_close_tablets_of_one_file_system(place: Place) -> None
     assert (report.missing, report.orphaned) == ([], [])
 
 
-def test_threads_create_tables_in_a_folder_that_is_new(tmp_path: Path) -> None:
+def test_threads_create_tables_concurrently_in_a_new_directory(tmp_path: Path) -> None:
     """One of them lays the file system out, the others wait for it."""
     for turn in range(5):
         root = tmp_path / str(turn)
@@ -348,7 +348,7 @@ def test_a_failed_directory_fails_the_tablets_with_blocks_there_and_no_other(pla
         check_rows(again, models[0])
 
 
-def test_a_flush_whose_directory_fails_under_it_goes_elsewhere_next_time(place: Place) -> None:
+def test_a_flush_whose_directory_fails_retries_in_another_directory(place: Place) -> None:
     disk, model = RecordingDisk(), Model()
     with place.create("t", disk=disk) as tablet:
         fill(tablet, model)
@@ -365,7 +365,7 @@ def test_a_flush_whose_directory_fails_under_it_goes_elsewhere_next_time(place: 
                     if (blocks.find_path(block_id) or "").startswith(failed.value.path)]
 
 
-def test_a_read_that_fails_fails_the_directory(place: Place) -> None:
+def test_a_read_error_marks_the_directory_as_failed(place: Place) -> None:
     names = (f"t{number}" for number in range(1000))
     model = Model()
     with tablet_in(place, 0, names) as tablet:
@@ -383,7 +383,7 @@ def test_a_read_that_fails_fails_the_directory(place: Place) -> None:
     tablet.close()
 
 
-def test_maintenance_of_the_process_goes_on_beside_a_failed_tablet(place: Place) -> None:
+def test_maintenance_of_other_tablets_continues_after_one_fails(place: Place) -> None:
     scheduler: Scheduler = process_scheduler()
     before = scheduler.policy
     names = (f"t{number}" for number in range(1000))
@@ -414,7 +414,7 @@ def test_maintenance_of_the_process_goes_on_beside_a_failed_tablet(place: Place)
         broken.close()
 
 
-def test_a_directory_that_is_missing_when_opening(place: Place) -> None:
+def test_a_directory_missing_at_open_is_treated_as_failed(place: Place) -> None:
     models = [Model(), Model()]
     names = (f"t{number}" for number in range(1000))
     there, elsewhere = tablet_in(place, 0, names), tablet_in(place, 1, names)
@@ -438,7 +438,7 @@ def test_a_directory_that_is_missing_when_opening(place: Place) -> None:
     assert (report.missing, report.orphaned, report.malformed) == ([], [], [])
 
 
-def test_a_root_that_the_system_refuses_to_look_at_keeps_no_other_from_opening(place: Place) -> None:
+def test_an_inaccessible_root_does_not_keep_the_others_from_opening(place: Place) -> None:
     model = Model()
     with tablet_in(place, 0, (f"t{number}" for number in range(1000))) as tablet:
         fill_and_flush(tablet, model, 0)
@@ -518,7 +518,7 @@ def test_a_full_file_system_gets_another_directory(tmp_path: Path, monkeypatch: 
 
 
 @pytest.mark.parametrize("call", ["make_dir", "rename", "sync_dir"])
-def test_adding_directories_is_done_again_where_it_failed(call: str, tmp_path: Path) -> None:
+def test_a_failed_addition_of_directories_is_retried(call: str, tmp_path: Path) -> None:
     for attempt in range(1, 8):
         place, model = Place(tmp_path / str(attempt), 2), Model()
         with place.create("t") as tablet:

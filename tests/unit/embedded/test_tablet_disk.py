@@ -82,7 +82,7 @@ def around_swaps(tablet: Tablet, work: Callable[[int], None]) -> None:
 
 
 # -- writes ------------------------------------------------------------------------------------------------------------
-def test_rows_on_disk_take_every_verb(tablet: Tablet) -> None:
+def test_flushed_rows_accept_every_operation_type(tablet: Tablet) -> None:
     fill(tablet, range(10))
     tablet.flush()
     assert tablet.stats()["memrowset"]["keys"] == 0
@@ -132,7 +132,7 @@ def test_a_change_during_the_second_half_of_a_flush_or_merge_names_both_stores(t
 
 
 # -- the log -----------------------------------------------------------------------------------------------------------
-def test_flushing_lets_the_log_go(tablet: Tablet) -> None:
+def test_a_flush_allows_log_gc(tablet: Tablet) -> None:
     for first in range(0, 2000, 100):
         fill(tablet, range(first, first + 100), "x" * 60)
     held = tablet.log.gc()
@@ -155,7 +155,7 @@ def test_flushing_lets_the_log_go(tablet: Tablet) -> None:
         assert opened.stats()["memrowset"]["keys"] == 0, "what is flushed was replayed"
 
 
-def test_operations_since_the_last_step_are_kept_before_any_store_has_an_anchor_of_them(tablet: Tablet) -> None:
+def test_recent_operations_are_retained_before_any_store_anchors_them(tablet: Tablet) -> None:
     fill(tablet, range(10))
     tablet.flush()
     for first in range(100, 600, 100):
@@ -190,7 +190,7 @@ def test_one_operation_changes_rows_on_disk_in_the_order_of_its_rows(tablet: Tab
     assert rows_of(tablet) == expected
 
 
-def test_a_commit_that_found_no_space_is_written_before_a_superblock_counts_on_it(tablet: Tablet) -> None:
+def test_a_commit_that_hit_a_full_disk_is_rewritten_before_the_superblock(tablet: Tablet) -> None:
     class Refused:
         done = property(lambda self: self.wait())
 
@@ -216,7 +216,7 @@ def test_a_commit_that_found_no_space_is_written_before_a_superblock_counts_on_i
 
 
 # -- readers -----------------------------------------------------------------------------------------------------------
-def test_an_open_scan_reads_on_while_its_files_are_replaced(tablet: Tablet) -> None:
+def test_an_open_scan_continues_while_its_files_are_replaced(tablet: Tablet) -> None:
     for first in (0, 100):
         fill(tablet, range(first, first + 100))
         tablet.flush()
@@ -240,7 +240,7 @@ def test_an_open_scan_reads_on_while_its_files_are_replaced(tablet: Tablet) -> N
     assert named <= tablet.maintenance._blocks.live_blocks().keys()
 
 
-def test_a_snapshot_is_what_it_was_through_flushes_and_merges(tablet: Tablet) -> None:
+def test_a_snapshot_is_stable_across_flushes_and_merges(tablet: Tablet) -> None:
     seen: list[tuple[int, list[tuple[Any, ...]]]] = []
     for life in range(4):
         fill(tablet, range(20), f"life {life}")
@@ -258,7 +258,7 @@ def test_a_snapshot_is_what_it_was_through_flushes_and_merges(tablet: Tablet) ->
         assert tablet.count(at) == len(rows)
 
 
-def test_a_snapshot_below_the_history_mark_is_refused_and_dead_rows_go(tmp_path: Path) -> None:
+def test_a_snapshot_below_the_history_mark_is_refused_and_dead_rows_are_removed(tmp_path: Path) -> None:
     with Tablet.create(tmp_path / "t", numbers(), history_seconds=0, maintenance="manual") as tablet:
         fill(tablet, range(20))
         at = tablet.now()
@@ -281,7 +281,7 @@ def test_a_snapshot_below_the_history_mark_is_refused_and_dead_rows_go(tmp_path:
 
 
 # -- plans -------------------------------------------------------------------------------------------------------------
-def test_plans_say_what_a_step_frees_and_running_them_ends(tablet: Tablet) -> None:
+def test_plans_report_what_a_step_frees_and_running_them_terminates(tablet: Tablet) -> None:
     for first in range(0, 1000, 50):
         fill(tablet, range(first, first + 50), "x" * 60)
     policy = Policy(MaintenancePolicy(log_bytes_max=1, flush_after_s=0, disk_bytes_min=0))
@@ -307,7 +307,7 @@ def test_plans_say_what_a_step_frees_and_running_them_ends(tablet: Tablet) -> No
     assert tablet.stats()["memrowset"]["keys"] == 0
 
 
-def test_overlapping_rowsets_are_merged_and_others_are_left(tablet: Tablet) -> None:
+def test_only_overlapping_rowsets_are_merged(tablet: Tablet) -> None:
     for step in range(3):
         fill(tablet, range(step, 300, 3))
         tablet.flush()
@@ -320,7 +320,7 @@ def test_overlapping_rowsets_are_merged_and_others_are_left(tablet: Tablet) -> N
 
 
 # -- ends --------------------------------------------------------------------------------------------------------------
-def test_closing_waits_for_what_runs_and_ends_it(tablet: Tablet) -> None:
+def test_close_stops_running_maintenance_and_waits_for_it(tablet: Tablet) -> None:
     fill(tablet, range(10))
     flushing, go_on = threading.Event(), threading.Event()
     sync_log = tablet._leader.sync_log
@@ -346,7 +346,7 @@ def test_closing_waits_for_what_runs_and_ends_it(tablet: Tablet) -> None:
         assert opened.count() == 10 and opened.stats()["rowsets"] == 1
 
 
-def test_a_flushed_tablet_that_nobody_closed_lets_go_of_its_folder(tmp_path: Path) -> None:
+def test_an_unreferenced_flushed_tablet_releases_its_directory(tmp_path: Path) -> None:
     tablet = Tablet.create(tmp_path / "t", numbers(), maintenance="manual")
     fill(tablet, range(10))
     tablet.flush()
@@ -376,7 +376,7 @@ def test_blocks_that_a_crash_left_are_deleted_at_the_next_opening(tmp_path: Path
 
 # -- scans -------------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("threads", [1, 3])
-def test_predicates_limit_and_order_mean_the_same_whatever_lies_where(threads: int, tablet: Tablet) -> None:
+def test_predicates_limit_and_order_do_not_depend_on_where_rows_are_stored(threads: int, tablet: Tablet) -> None:
     fill(tablet, range(0, 3000, 3))
     tablet.flush()
     fill(tablet, range(1, 3000, 3))
@@ -405,13 +405,13 @@ def test_predicates_limit_and_order_mean_the_same_whatever_lies_where(threads: i
         assert some.open().read_all_tuples() == expected[:7]
 
 
-def test_a_scan_has_a_sound_number_of_threads(tablet: Tablet) -> None:
+def test_a_scan_uses_a_reasonable_number_of_threads(tablet: Tablet) -> None:
     for wrong in (0, -1, 100_000):
         with pytest.raises(InvalidArgument, match="threads"):
             tablet.scanner().set_threads(wrong)
 
 
-def test_a_diff_scan_shows_what_changed_and_what_went_whatever_was_flushed_between(tablet: Tablet) -> None:
+def test_a_diff_scan_shows_changes_and_deletes_across_any_flushes(tablet: Tablet) -> None:
     fill(tablet, range(100))
     tablet.flush()
     since = tablet.now()
@@ -465,7 +465,7 @@ def test_changes_of_rows_on_disk_are_replayed_in_their_order(tmp_path: Path) -> 
             assert sum(rowset["delta_store"]["changes"] for rowset in tablet.stats()["layout"]) > 0
 
 
-def test_one_operation_changes_rows_on_disk_again_and_again(tablet: Tablet) -> None:
+def test_one_operation_can_change_a_flushed_row_repeatedly(tablet: Tablet) -> None:
     """Its first rows are looked for one by one, then the rest at once: what changed meanwhile must count."""
     fill(tablet, range(300))
     tablet.flush()

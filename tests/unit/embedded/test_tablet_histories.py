@@ -53,8 +53,8 @@ def test_a_random_history_agrees_with_the_model_through_restarts(seed: int, tmp_
 
 @settings(max_examples=40, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(seed=st.integers(0, 2**32), sizes=st.lists(st.integers(1, 12), min_size=1, max_size=6))
-def test_any_operations_leave_what_the_rules_say(seed: int, sizes: list[int],
-                                                 tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_random_operations_give_the_rows_that_the_rules_predict(seed: int, sizes: list[int],
+                                                                tmp_path_factory: pytest.TempPathFactory) -> None:
     rng = random.Random(seed)
     folder = tmp_path_factory.mktemp("t") / "t"
     model = Model()
@@ -91,7 +91,7 @@ while True:
 
 @pytest.mark.parametrize("others", ["alone", "flushing"])
 @pytest.mark.parametrize("seed", range(3))
-def test_a_killed_process_loses_nothing_that_a_flush_returned_for(seed: int, others: str, tmp_path: Path) -> None:
+def test_a_killed_process_loses_no_acknowledged_write(seed: int, others: str, tmp_path: Path) -> None:
     support = str(Path(__file__).resolve().parents[2])
     Tablet.create(tmp_path / "t", model_schema()).close()
     child = subprocess.Popen([sys.executable, "-c", _CHILD.format(support=support), str(tmp_path / "t"), str(seed),

@@ -60,7 +60,7 @@ def owners(tablet: Tablet) -> set[str]:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_all_that_is_worth_doing_gets_done_and_rows_stay(seed: int, tmp_path: Path) -> None:
+def test_all_worthwhile_maintenance_runs_and_rows_are_unchanged(seed: int, tmp_path: Path) -> None:
     rng, model = random.Random(seed), Model()
     kinds: set[str] = set()
     with Tablet.create(tmp_path / "t", model_schema(), history_seconds=0, **OPTIONS) as tablet:
@@ -81,7 +81,7 @@ def test_all_that_is_worth_doing_gets_done_and_rows_stay(seed: int, tmp_path: Pa
         check_rows(tablet, model)
 
 
-def test_what_a_plan_says_is_what_happens(tmp_path: Path) -> None:
+def test_maintenance_does_what_its_plan_says(tmp_path: Path) -> None:
     rng, model = random.Random(7), Model()
     with Tablet.create(tmp_path / "t", model_schema(), **OPTIONS) as tablet:
         writes(tablet, model, rng)
@@ -112,7 +112,7 @@ def test_what_a_plan_says_is_what_happens(tmp_path: Path) -> None:
         check_rows(tablet, model)
 
 
-def test_files_that_a_merge_reads_are_those_that_go(tmp_path: Path) -> None:
+def test_a_merge_removes_exactly_the_files_that_it_reads(tmp_path: Path) -> None:
     rng, model = random.Random(8), Model()
     with Tablet.create(tmp_path / "t", model_schema(), **OPTIONS) as tablet:
         for _ in range(3):
@@ -131,7 +131,7 @@ def test_files_that_a_merge_reads_are_those_that_go(tmp_path: Path) -> None:
         check_rows(tablet, model)
 
 
-def test_short_memory_flushes_the_store_that_holds_most_log(tmp_path: Path) -> None:
+def test_memory_pressure_flushes_the_store_that_anchors_the_most_log(tmp_path: Path) -> None:
     rng, model = random.Random(9), Model()
     with Tablet.create(tmp_path / "t", model_schema(), **OPTIONS) as tablet:
         writes(tablet, model, rng)
@@ -151,7 +151,7 @@ def test_a_reader_that_holds_the_log_is_named(tmp_path: Path) -> None:
         assert [action.kind for action in run_all(eager(tablet))] == ["log_gc"]
 
 
-def test_a_closed_tablet_has_no_facts(tmp_path: Path) -> None:
+def test_a_closed_tablet_reports_no_maintenance_facts(tmp_path: Path) -> None:
     tablet = Tablet.create(tmp_path / "t", model_schema(), **OPTIONS)
     scheduler = eager(tablet)
     tablet.close()
@@ -159,7 +159,7 @@ def test_a_closed_tablet_has_no_facts(tmp_path: Path) -> None:
     assert scheduler.run_one() is None and scheduler.stats()["failures"] == []
 
 
-def test_a_table_that_is_not_to_be_compacted_is_not(tmp_path: Path) -> None:
+def test_a_table_with_compaction_disabled_is_not_compacted(tmp_path: Path) -> None:
     rng, model = random.Random(11), Model()
     with Tablet.create(tmp_path / "t", model_schema(), **OPTIONS) as tablet:
         tablet.maintenance.extra_config.disable_compaction = True
@@ -172,7 +172,7 @@ def test_a_table_that_is_not_to_be_compacted_is_not(tmp_path: Path) -> None:
 
 # -- in the background -------------------------------------------------------------------------------------------------
 @pytest.mark.real_time
-def test_a_process_cares_for_its_tablets_while_they_are_written(tmp_path: Path) -> None:
+def test_background_maintenance_runs_while_tablets_are_written(tmp_path: Path) -> None:
     """Its scheduler, its thread: what is written meanwhile is there, also after the next opening."""
     scheduler = process_scheduler()
     before = outcomes(scheduler)        # other tests' tablets: some were made to fail
@@ -218,7 +218,7 @@ def write_until(tablet: Tablet, model: Model, rng: random.Random, done: threadin
         write_batch(tablet, model, [random_operation(rng) for _ in range(10)])
 
 
-def test_a_tablet_in_care_that_nobody_closed_lets_go_of_its_folder(tmp_path: Path) -> None:
+def test_an_unreferenced_scheduled_tablet_releases_its_directory(tmp_path: Path) -> None:
     tablet = Tablet.create(tmp_path / "t", model_schema(), durability="os", segment_size="16KiB")
     threads = list(process_scheduler()._threads)
     del tablet
@@ -233,6 +233,6 @@ def test_a_tablet_in_care_that_nobody_closed_lets_go_of_its_folder(tmp_path: Pat
     Tablet.open(tmp_path / "t", **OPTIONS).close()
 
 
-def test_another_kind_of_maintenance_is_refused(tmp_path: Path) -> None:
+def test_an_unknown_mode_of_background_maintenance_is_refused(tmp_path: Path) -> None:
     with pytest.raises(InvalidArgument, match="maintenance"):
         Tablet.create(tmp_path / "t", model_schema(), maintenance="never")

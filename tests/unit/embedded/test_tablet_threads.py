@@ -68,7 +68,7 @@ def bank(tmp_path: Path) -> Bank:
 
 
 @pytest.mark.real_time
-def test_scans_see_batches_whole_and_snapshots_that_do_not_change(bank: Bank) -> None:
+def test_scans_see_batches_atomically_and_snapshots_never_change(bank: Bank) -> None:
     tablet = bank.tablet
     done = threading.Event()
 
@@ -115,7 +115,7 @@ def test_scans_see_batches_whole_and_snapshots_that_do_not_change(bank: Bank) ->
     tablet.close()
 
 
-def test_writers_and_readers_go_on_while_stores_are_flushed_and_compacted(bank: Bank) -> None:
+def test_writers_and_readers_continue_during_flushes_and_compactions(bank: Bank) -> None:
     """Money is moved between accounts, a pair in each batch: the sum of no snapshot ever changes."""
     tablet = Tablet.open(close(bank.tablet), durability="os", segment_size="64KiB", rowset_size=3000,
                          maintenance="manual")
@@ -194,7 +194,7 @@ def test_sessions_of_both_kinds_write_at_once(bank: Bank) -> None:
         assert tablet.checksum() == checksum
 
 
-def test_arrow_streams_and_scans_run_side_by_side(bank: Bank) -> None:
+def test_arrow_streams_and_scans_run_concurrently(bank: Bank) -> None:
     pyarrow = pytest.importorskip("pyarrow")
     tablet = bank.tablet
     count = 20_000

@@ -64,7 +64,7 @@ def files_below(folder: Path) -> dict[str, tuple[int, int]]:
     return {str(path): (path.stat().st_size, path.stat().st_mtime_ns) for path in folder.rglob("*")}
 
 
-def test_it_sees_the_tablet_as_it_was_until_it_is_refreshed(tablet: Tablet) -> None:
+def test_a_read_only_tablet_is_a_snapshot_until_it_is_refreshed(tablet: Tablet) -> None:
     before = rows(tablet)
     view = Tablet.open(tablet.path, read_only=True)
     assert rows(view) == before and view.count() == 150 and view.checksum() == tablet.checksum()
@@ -94,7 +94,7 @@ def test_nothing_is_written_and_no_lock_is_taken_or_needed(tablet: Tablet) -> No
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="a read-only mount needs root")
-def test_media_that_cannot_be_written(tablet: Tablet, tmp_path: Path) -> None:
+def test_a_tablet_on_a_read_only_mount_can_be_read(tablet: Tablet, tmp_path: Path) -> None:
     wanted = rows(tablet)
     tablet.close()
     mount = tmp_path / "mount"
@@ -117,7 +117,7 @@ def test_media_that_cannot_be_written(tablet: Tablet, tmp_path: Path) -> None:
     assert done.stdout.splitlines()[:1] == [f"{len(wanted)} (60, 'second') True"], done.stderr
 
 
-def test_writes_that_were_acknowledged_and_have_no_commit_are_there(tablet: Tablet, tmp_path: Path) -> None:
+def test_acknowledged_writes_without_a_commit_are_visible(tablet: Tablet, tmp_path: Path) -> None:
     """As a machine leaves them that stopped at once."""
     upsert(tablet, [1000], "acknowledged")
     copy = tmp_path / "copy"
@@ -135,7 +135,7 @@ def test_writes_that_were_acknowledged_and_have_no_commit_are_there(tablet: Tabl
             assert rows(view) == wanted
 
 
-def test_files_that_the_writer_replaced_are_told_and_never_read_as_others(tablet: Tablet) -> None:
+def test_files_that_the_writer_replaced_raise_and_are_never_misread(tablet: Tablet) -> None:
     view = Tablet.open(tablet.path, read_only=True, block_cache_size=0)
     before = rows(view)
     scan = view.scanner().ordered().open()
@@ -153,7 +153,7 @@ def test_files_that_the_writer_replaced_are_told_and_never_read_as_others(tablet
     view.close()
 
 
-def test_a_position_whose_rows_the_writer_replaced(tablet: Tablet) -> None:
+def test_a_scan_position_over_replaced_rows_raises_view_outdated(tablet: Tablet) -> None:
     view = Tablet.open(tablet.path, read_only=True, block_cache_size=0)
     scan = view.scanner().set_projected_column_names(["text"]).ordered().set_batch_rows(10).open()
     scan.next_batch()
@@ -168,8 +168,8 @@ def test_a_position_whose_rows_the_writer_replaced(tablet: Tablet) -> None:
 
 
 @pytest.mark.parametrize("change", ["flush", "flush and update", "flush and delete", "merge", "alter"])
-def test_a_writer_that_goes_on_while_the_log_is_read(tablet: Tablet, change: str, monkeypatch: pytest.MonkeyPatch
-                                                     ) -> None:
+def test_a_view_is_consistent_when_the_writer_continues_during_log_replay(tablet: Tablet, change: str,
+                                                                          monkeypatch: pytest.MonkeyPatch) -> None:
     """The superblock of before does not know the stores of what the log has by then."""
     read_log, steps = read_replica.read_log, [change]
 
@@ -200,7 +200,7 @@ def test_a_writer_that_goes_on_while_the_log_is_read(tablet: Tablet, change: str
         assert rows(view) == rows(tablet) and not steps
 
 
-def test_a_server_that_rewrites_the_log_when_it_starts(tablet: Tablet) -> None:
+def test_a_view_reads_the_recovery_log_while_a_server_rewrites_its_log(tablet: Tablet) -> None:
     """The old log lies beside the new one until that is whole."""
     wanted = rows(tablet)
     tablet.close()
@@ -219,7 +219,7 @@ def test_a_server_that_rewrites_the_log_when_it_starts(tablet: Tablet) -> None:
         assert rows(view) == wanted
 
 
-def test_a_tablet_that_was_deleted(tablet: Tablet) -> None:
+def test_refreshing_a_deleted_tablet_fails_and_keeps_the_view(tablet: Tablet) -> None:
     tablet.close()
     with Tablet.open(tablet.path, read_only=True) as view:
         Path(tablet.path, "tablet-meta", tablet.tablet_id).unlink()
@@ -228,7 +228,7 @@ def test_a_tablet_that_was_deleted(tablet: Tablet) -> None:
         assert view.count() == 150
 
 
-def test_a_forked_child_lets_go_of_nothing(tablet: Tablet) -> None:
+def test_a_forked_child_releases_nothing(tablet: Tablet) -> None:
     with Tablet.open(tablet.path, read_only=True) as view:
         view._refreshing.acquire()          # as another thread may have it at the fork
         child = os.fork()
@@ -241,7 +241,7 @@ def test_a_forked_child_lets_go_of_nothing(tablet: Tablet) -> None:
         assert os.waitpid(child, 0)[1] == 0 and view.count() == 150
 
 
-def test_damage_is_not_taken_for_a_writer(tablet: Tablet) -> None:
+def test_corruption_is_not_mistaken_for_a_concurrent_writer(tablet: Tablet) -> None:
     tablet.flush()
     tablet.close()
     view = Tablet.open(tablet.path, read_only=True, block_cache_size=0)
@@ -254,7 +254,7 @@ def test_damage_is_not_taken_for_a_writer(tablet: Tablet) -> None:
 
 
 @pytest.mark.real_time
-def test_a_writer_that_flushes_and_merges_all_the_time(tablet: Tablet) -> None:
+def test_views_are_consistent_while_a_writer_flushes_and_merges_constantly(tablet: Tablet) -> None:
     """Each view shows a state that was: each write changes all rows together."""
     keys, stop, failures = range(40), threading.Event(), []
     rng = random.Random(5)
@@ -292,7 +292,7 @@ def test_a_writer_that_flushes_and_merges_all_the_time(tablet: Tablet) -> None:
     assert not failures
 
 
-def test_what_changes_a_tablet_is_refused(tablet: Tablet) -> None:
+def test_all_changes_are_refused_by_a_read_only_tablet(tablet: Tablet) -> None:
     with Tablet.open(tablet.path, read_only=True) as view:
         for call in (view.new_session, view.flush, view.compact, view.new_table_alterer,
                      lambda: view.apply_arrow(None), lambda: view.hold_files("me"), lambda: view.maintenance,
@@ -310,7 +310,7 @@ def test_what_changes_a_tablet_is_refused(tablet: Tablet) -> None:
         view.refresh()
 
 
-def test_what_cannot_be_opened(tmp_path: Path, tablet: Tablet) -> None:
+def test_bad_arguments_and_missing_tablets_fail_a_read_only_open(tmp_path: Path, tablet: Tablet) -> None:
     with pytest.raises(WrongType, match="read_only"):
         Tablet.open(tablet.path, read_only="no")  # type: ignore[arg-type]
     with pytest.raises(InvalidArgument, match="cannot create a table"):
@@ -338,7 +338,7 @@ def test_snapshots_go_up_to_the_newest_operation(tablet: Tablet) -> None:
             view.count(at=-1)
 
 
-def test_a_scan_is_of_the_view_in_which_it_is_opened(tablet: Tablet) -> None:
+def test_a_scan_keeps_the_view_in_which_it_was_opened(tablet: Tablet) -> None:
     with Tablet.open(tablet.path, read_only=True) as view:
         opened, described = view.scanner().ordered().open(), view.scanner().ordered()
         wanted = rows(view)
@@ -347,7 +347,7 @@ def test_a_scan_is_of_the_view_in_which_it_is_opened(tablet: Tablet) -> None:
         assert list(opened) == wanted and list(described) == [*wanted, (999, "new")]
 
 
-def test_columns_that_were_changed_before_the_log_begins(tablet: Tablet) -> None:
+def test_a_view_has_columns_that_were_altered_before_the_log_begins(tablet: Tablet) -> None:
     alterer = tablet.new_table_alterer()
     alterer.add_column("n", kudu.int32, nullable=False, default=7)
     alterer.alter()
@@ -360,7 +360,7 @@ def test_columns_that_were_changed_before_the_log_begins(tablet: Tablet) -> None
         assert view.schema == tablet.schema
 
 
-def test_a_replica_among_several_shows_what_was_committed(tablet: Tablet) -> None:
+def test_a_view_of_a_replicated_tablet_shows_committed_operations(tablet: Tablet) -> None:
     from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 
     path = Path(tablet.path, "consensus-meta", tablet.tablet_id)

@@ -48,7 +48,7 @@ CALLS: dict[str, Callable[[Any, Any], object]] = {
 
 @pytest.mark.parametrize("call", CALLS)
 @pytest.mark.parametrize("wrong", [b"x", [[]], {"a": []}, object(), ...], ids=type)
-def test_a_call_refuses_what_means_nothing_to_it(tablet: Tablet, call: str, wrong: Any) -> None:
+def test_methods_refuse_arguments_of_wrong_types(tablet: Tablet, call: str, wrong: Any) -> None:
     if (call, type(wrong)) == ("get_many", list):
         wrong = 5
     with pytest.raises(KuduStorageError) as refused:
@@ -61,7 +61,7 @@ def test_a_call_refuses_what_means_nothing_to_it(tablet: Tablet, call: str, wron
     {"table_name": 5}, {"tablet_id": 5}, {"history_seconds": "1d"}, {"history_seconds": 1.5}, {"fs_data_dirs": 5},
     {"fs_data_dirs": [None]}, {"fs_metadata_dir": None}, {"fs_target_data_dirs_per_tablet": 1.5},
 ])
-def test_nothing_is_made_with_a_wrong_argument(tmp_path: Path, wrong: dict[str, Any]) -> None:
+def test_a_wrong_argument_creates_nothing(tmp_path: Path, wrong: dict[str, Any]) -> None:
     with pytest.raises(WrongType):
         Tablet.create(**{"path": tmp_path / "t", "schema": schema(), **OPTIONS, **wrong})
     assert not (tmp_path / "t").exists()

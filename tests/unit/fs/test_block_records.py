@@ -155,7 +155,7 @@ def test_a_flipped_bit_is_no_torn_tail() -> None:
                 assert not torn_tail(read, bytes(image)), at
 
 
-def test_a_lost_sector_before_a_later_append_is_damage() -> None:
+def test_a_lost_sector_before_a_later_append_is_corruption() -> None:
     data = bytearray(container(append_of(1, 40, 1000), append_of(50, 2, 2000), append_of(60, 2, 3000)))
     data[1536:2048] = bytes(512)
     assert not is_torn(bytes(data))

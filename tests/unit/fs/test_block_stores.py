@@ -102,7 +102,7 @@ def test_an_error_inside_a_transaction_drops_its_blocks(roots: list[Path]) -> No
         assert put(manager, 5)
 
 
-def test_a_block_stays_readable_for_whoever_has_it_open_when_it_is_deleted(roots: list[Path]) -> None:
+def test_an_open_block_stays_readable_after_it_is_deleted(roots: list[Path]) -> None:
     with open_block_manager(roots, options=TINY) as manager:
         kept, gone = put(manager, 5000, 50_000)
         opened = manager.open_block(gone)
@@ -316,7 +316,7 @@ def _all_files(roots: list[Path]) -> Iterator[Path]:
     return (path for root in roots for path in sorted(root.rglob("*")) if path.is_file())
 
 
-def test_roots_that_were_not_formatted_and_kinds_that_are_not_known_are_told(tmp_path: Path) -> None:
+def test_unformatted_roots_and_unknown_block_manager_kinds_are_reported(tmp_path: Path) -> None:
     with pytest.raises(NotFound, match="fs format"):
         open_block_manager([tmp_path])
     with pytest.raises(InvalidArgument):
@@ -419,7 +419,7 @@ def test_a_block_beyond_the_end_of_its_file_costs_that_block(log_roots: list[Pat
     goes_on_beside(log_roots, path, 5, known=(6,))
 
 
-def test_a_block_in_two_containers_is_neither(log_roots: list[Path]) -> None:
+def test_a_block_id_in_two_containers_is_reported_and_unreadable(log_roots: list[Path]) -> None:
     with open_block_manager(log_roots) as manager:
         block_id, other = put(manager, 10, 20)
     path = damaged(log_roots, create_record(block_id, Extent(0, 5), 1))
@@ -431,7 +431,7 @@ def test_a_block_in_two_containers_is_neither(log_roots: list[Path]) -> None:
 
 @pytest.mark.parametrize("which", [0, 1])
 @pytest.mark.parametrize("kind", ["log", "file"])
-def test_a_damaged_instance_file_costs_no_reader_a_block(kind: str, which: int, tmp_path: Path) -> None:
+def test_a_corrupt_instance_file_does_not_keep_blocks_from_being_read(kind: str, which: int, tmp_path: Path) -> None:
     roots = data_roots(tmp_path, kind, 2)
     with open_block_manager(roots) as manager:
         blocks = {}
@@ -447,7 +447,7 @@ def test_a_damaged_instance_file_costs_no_reader_a_block(kind: str, which: int, 
         open_block_manager(roots)
 
 
-def test_a_misaligned_block_is_told_read_and_its_neighbours_survive_its_deletion(log_roots: list[Path]) -> None:
+def test_a_misaligned_block_is_reported_and_its_deletion_spares_neighbours(log_roots: list[Path]) -> None:
     path = damaged(log_roots, create_record(5, Extent(0, 100), 1), create_record(6, Extent(100, 300), 1))
     with open_block_manager(log_roots) as manager:
         assert manager.report.misaligned == [(str(path.with_suffix("")), 6)]
@@ -507,7 +507,7 @@ def test_a_container_that_lost_a_file_costs_its_blocks(log_roots: list[Path], mi
             put(manager, 10)
 
 
-def test_space_that_a_crash_left_taken_is_given_back_when_opening(log_roots: list[Path]) -> None:
+def test_space_leaked_by_a_crash_is_reclaimed_at_open(log_roots: list[Path]) -> None:
     with open_block_manager(log_roots, options=BlockOptions(preallocate_bytes=0)) as manager:
         first, second, third = put(manager, 300_000, 300_000, 300_000)
         manager.delete_blocks([second])

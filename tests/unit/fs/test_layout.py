@@ -40,7 +40,7 @@ def ids(folder: Path) -> list[str]:
     return [files.tablet_id for files in find_tablets(folder)]
 
 
-def test_names_of_segments_go_both_ways() -> None:
+def test_segment_names_round_trip() -> None:
     assert segment_name(1) == "wal-000000001"
     assert (segment_sequence("wal-000000001"), segment_sequence("wal-1234567890")) == (1, 1234567890)
     for name in (".kudutmp.newsegmentAbc123", "wal-", "wal-1.bak", "xwal-1", "wal-000000001\n", "index.1x"):
@@ -62,13 +62,13 @@ def test_all_tablets_of_a_root_are_found_whatever_part_of_them_is_there(server: 
     assert found[C].log_dir is not None and found[C].superblock_path is None and found[C].cmeta_path is None
 
 
-def test_a_tablet_is_found_from_the_root_the_wals_folder_and_its_own_folder(server: Path) -> None:
+def test_a_tablet_is_found_from_the_root_the_wals_directory_or_its_own(server: Path) -> None:
     assert ids(server) == ids(server / "wals") == sorted([A, B, C])
     (own,) = find_tablets(server / "wals" / A)
     assert own == find_tablet(server, A)
 
 
-def test_segments_in_a_folder_of_any_name_are_one_tablet_without_metadata(tmp_path: Path) -> None:
+def test_segments_in_any_directory_are_one_tablet_without_metadata(tmp_path: Path) -> None:
     touch(tmp_path, "log/wal-000000001")
     (found,) = find_tablets(tmp_path / "log")
     assert (found.tablet_id, found.log_dir, found.superblock_path) == ("log", tmp_path / "log", None)
@@ -91,7 +91,7 @@ def test_temporary_and_foreign_names_are_passed_over(server: Path) -> None:
     assert ids(server) == sorted([A, B, C])
 
 
-def test_a_folder_of_something_else_and_an_unknown_tablet_are_told(server: Path, tmp_path: Path) -> None:
+def test_an_unrelated_directory_and_an_unknown_tablet_are_reported(server: Path, tmp_path: Path) -> None:
     with pytest.raises(NotFound, match="wals"):
         find_tablets(server / "tablet-meta")
     with pytest.raises(NotFound, match="no such directory"):
@@ -118,7 +118,7 @@ def test_metadata_is_in_the_wal_root_unless_the_first_data_root_has_it_or_it_is_
         server_roots("")
 
 
-def test_one_folder_stands_for_all_roots(server: Path) -> None:
+def test_one_directory_can_serve_as_all_roots(server: Path) -> None:
     assert [f.tablet_id for f in single_root(server).tablets()] == sorted([A, B, C])
     (own,) = single_root(server / "wals" / A).tablets()
     assert own.superblock_path == server / "tablet-meta" / A

@@ -13,7 +13,7 @@ def python(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> N
         monkeypatch.delattr(os, "memfd_create", raising=False)
 
 
-def test_it_is_on_no_disk_and_no_child_inherits_it() -> None:
+def test_a_memory_file_is_on_no_disk_and_no_child_inherits_it() -> None:
     with open(create_memory_file("key"), "wb", buffering=0) as file:
         file.write(b"secret")
         path = f"/proc/self/fd/{file.fileno()}"

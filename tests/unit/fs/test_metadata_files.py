@@ -42,12 +42,12 @@ def test_configuration_with_a_learner_counts_voters_alone(tmp_path: Path) -> Non
     assert found.message == message
 
 
-def test_no_vote_and_no_configuration_change_yet_are_told() -> None:
+def test_metadata_without_a_vote_or_a_config_change_is_read_as_such() -> None:
     found = consensus_metadata.from_message(cmeta())
     assert (found.voted_for, found.opid_index, found.peers) == (None, OPID_INDEX_NONE, ())
 
 
-def test_states_that_no_replica_can_be_in_are_refused() -> None:
+def test_impossible_replica_states_are_refused() -> None:
     for message in (cmeta(voted_for=""), cmeta()):
         if not message.HasField("voted_for"):
             message.current_term = -1
@@ -78,7 +78,7 @@ def test_superblock_of_a_real_tablet_is_read_and_written_again(tmp_path: Path) -
     assert read_superblock(tmp_path / "f") == found
 
 
-def test_flushed_rowsets_and_orphaned_blocks_are_told() -> None:
+def test_flushed_rowsets_and_orphaned_blocks_are_read_from_the_superblock() -> None:
     message: Any = read_superblock(one_file(SUPERBLOCK, "s01")).message.__deepcopy__()
     message.last_durable_mrs_id = 4
     for number in (7, 9):
@@ -98,7 +98,7 @@ def test_a_tombstone_is_not_ready() -> None:
     assert (found.tablet_data_state, found.is_ready) == ("TABLET_DATA_TOMBSTONED", False)
 
 
-def test_array_columns_and_schemas_that_are_none_are_refused_by_name() -> None:
+def test_array_columns_and_invalid_schemas_are_refused_by_name() -> None:
     real = read_superblock(one_file(SUPERBLOCK, "s01")).message
     message: Any = real.__deepcopy__()
     message.schema.columns[-1].nested_type.SetInParent()
@@ -112,7 +112,7 @@ def test_array_columns_and_schemas_that_are_none_are_refused_by_name() -> None:
     assert corrupt.value.path == "the/file"
 
 
-def test_the_two_kinds_are_not_taken_for_each_other() -> None:
+def test_superblocks_and_consensus_metadata_are_not_mistaken_for_each_other() -> None:
     with pytest.raises(BadFormat, match="TabletSuperBlockPB, not"):
         read_consensus_metadata(one_file(SUPERBLOCK, "s01"))
     with pytest.raises(BadFormat, match="ConsensusMetadataPB, not"):

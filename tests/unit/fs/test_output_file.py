@@ -17,7 +17,7 @@ def names(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir())
 
 
-def test_a_file_has_its_name_when_it_is_whole(tmp_path: Path) -> None:
+def test_a_file_gets_its_name_only_when_it_is_complete(tmp_path: Path) -> None:
     out = tmp_path / "rows.csv"
     out.write_bytes(b"older")
     out.chmod(0o640)
@@ -29,7 +29,7 @@ def test_a_file_has_its_name_when_it_is_whole(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("error", [Truncated("the log ends"), KeyboardInterrupt(), BrokenPipeError()])
-def test_what_was_there_stays_when_the_work_fails(error: BaseException, tmp_path: Path) -> None:
+def test_the_existing_file_is_kept_when_writing_fails(error: BaseException, tmp_path: Path) -> None:
     (tmp_path / "old").write_bytes(b"older")
     for name in ("old", "new"):
         with pytest.raises(type(error)), open_output(tmp_path / name) as stream:
@@ -38,7 +38,8 @@ def test_what_was_there_stays_when_the_work_fails(error: BaseException, tmp_path
     assert names(tmp_path) == ["old"] and (tmp_path / "old").read_bytes() == b"older"
 
 
-def test_a_full_disk_leaves_nothing_and_is_told_with_the_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_leaves_nothing_and_the_error_names_the_file(tmp_path: Path,
+                                                                 monkeypatch: pytest.MonkeyPatch) -> None:
     def full(descriptor: int) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
@@ -50,7 +51,7 @@ def test_a_full_disk_leaves_nothing_and_is_told_with_the_name(tmp_path: Path, mo
     assert told.value.errno == errno.ENOSPC and names(tmp_path) == []
 
 
-def test_a_link_stays_one(tmp_path: Path) -> None:
+def test_a_symlink_stays_a_symlink(tmp_path: Path) -> None:
     (tmp_path / "far").mkdir()
     (tmp_path / "rows.csv").symlink_to("far/rows.csv")
     require_writable(tmp_path / "rows.csv")
@@ -81,7 +82,7 @@ def test_a_file_of_a_log_or_tablet_is_not_written_over(magic: bytes, tmp_path: P
         require_writable(tmp_path / "wal-000000001")
 
 
-def test_what_cannot_be_written_is_known_before(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unwritable_path_is_detected_before_the_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(InvalidArgument, match="the output path is a directory"):
         require_writable(tmp_path)
     with pytest.raises(NotFound, match="file's directory does not exist; try: mkdir -p"):

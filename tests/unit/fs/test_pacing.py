@@ -92,8 +92,9 @@ def test_a_slice_that_cannot_be_synced_fails_its_block(tmp_path: Path, disk: Rec
 
 
 @pytest.mark.parametrize(("awaited", "is_much"), [(False, False), (True, False), (True, True)])
-def test_space_is_given_back_in_slices_while_writers_wait_unless_it_is_much(
-        tmp_path: Path, disk: RecordingDisk, monkeypatch: pytest.MonkeyPatch, awaited: bool, is_much: bool) -> None:
+def test_space_is_freed_in_slices_while_writers_wait_unless_it_is_large(tmp_path: Path, disk: RecordingDisk,
+                                                                        monkeypatch: pytest.MonkeyPatch, awaited: bool,
+                                                                        is_much: bool) -> None:
     if is_much:
         monkeypatch.setattr(log_manager, "_PACED_BYTES_MAX", MIB)
     with open_block_manager(data_roots(tmp_path), disk=disk) as manager:
@@ -108,7 +109,7 @@ def test_space_is_given_back_in_slices_while_writers_wait_unless_it_is_much(
         == [(offset, step) for offset in range(3 * MIB, 6 * MIB, step)]
 
 
-def test_slices_have_half_of_the_time_and_computing_counts_as_rest() -> None:
+def test_slices_take_half_of_the_time_and_computation_counts_as_a_pause() -> None:
     device = Device()
     device.slices(10, 0.001)
     assert device.slices(100, 0.001) == pytest.approx(0.2)
@@ -142,7 +143,7 @@ print(awaited_ago_s(device + 1))
 """
 
 
-def test_only_small_synced_writes_ask_for_way_and_only_on_their_device(tmp_path: Path) -> None:
+def test_only_small_synced_writes_throttle_bulk_writes_and_only_on_their_device(tmp_path: Path) -> None:
     """In a process of its own, where no other test has synced a log."""
     told = subprocess.run([sys.executable, "-c", AWAITED, str(tmp_path)], check=True, capture_output=True, text=True,
                           timeout=120, env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}).stdout

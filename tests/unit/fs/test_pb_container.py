@@ -73,7 +73,7 @@ def test_old_version_is_read_with_one_checksum_over_length_and_body() -> None:
     assert (found.version, found.records) == (1, blocks(3))
 
 
-def test_a_container_of_no_messages_is_whole(tmp_path: Path) -> None:
+def test_an_empty_container_is_valid(tmp_path: Path) -> None:
     path = tmp_path / "f"
     write_container(path, BLOCK, [])
     assert read_container(path).records == []
@@ -108,7 +108,7 @@ def test_a_length_above_the_limit_is_refused_before_anything_is_read() -> None:
         parse_container(data, "f")
 
 
-def test_damage_keeps_the_messages_before_it_when_the_reader_is_tolerant() -> None:
+def test_a_tolerant_reader_keeps_the_messages_before_corruption() -> None:
     whole = container(description(BLOCK), *blocks(4))
     for tail, error in ((record(b"x" * 20)[:-1], Truncated), (bytes(100), Truncated), (b"\x01" * 100, BadChecksum)):
         found = parse_container(whole + tail, "f", tolerant=True)
@@ -124,7 +124,7 @@ def test_zeros_with_something_after_them_are_no_torn_write() -> None:
         parse_container(container(description(BLOCK)) + bytes(100) + b"\x01", "f")
 
 
-def test_missing_file_and_folder_are_told_apart(tmp_path: Path) -> None:
+def test_a_missing_file_and_a_directory_give_different_errors(tmp_path: Path) -> None:
     with pytest.raises(NotFound):
         read_container(tmp_path / "nowhere")
     with pytest.raises(DiskError):
@@ -217,13 +217,13 @@ def test_a_failed_write_leaves_the_old_file_and_nothing_else(tmp_path: Path, fai
     assert [p.name for p in tmp_path.iterdir()] == ["f"]
 
 
-def test_a_missing_folder_is_a_disk_error(tmp_path: Path) -> None:
+def test_a_missing_directory_is_a_disk_error(tmp_path: Path) -> None:
     with pytest.raises(DiskError):
         write_single(tmp_path / "nowhere" / "f", block(1))
 
 
 # -- dump --------------------------------------------------------------------------------------------------------------
-def test_messages_before_damage_are_printed_before_the_error(tmp_path: Path) -> None:
+def test_messages_before_corruption_are_printed_before_the_error(tmp_path: Path) -> None:
     path = tmp_path / "f"
     whole = container(description(BLOCK), *blocks(2))
     path.write_bytes(whole + b"\x01" * 30)

@@ -8,7 +8,7 @@ from kudu_servers.master.leader.signal import Signal
 
 
 @in_loop
-async def test_a_duty_ends_although_its_own_timeout_expires_in_the_same_turn(tmp_path):
+async def test_a_role_task_ends_although_its_timeout_expires_in_the_same_iteration(tmp_path):
     """A timeout cancels its task too, and takes that back. A follower that rests so must still come to lead."""
     async def follow():
         await Signal().until(lambda: False, 0)

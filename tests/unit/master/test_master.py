@@ -43,7 +43,7 @@ def only_tablet(master: Master) -> Any:
 
 # -- with tablet servers -----------------------------------------------------------------------------------------------
 @in_loop
-async def test_what_a_server_missed_is_made_up_for_by_the_next_master(tmp_path: Path) -> None:
+async def test_the_next_master_delivers_what_a_server_missed(tmp_path: Path) -> None:
     async with Stage(tmp_path) as stage:
         master, server = await stage.master(), await stage.tserver("1")
         caller = stage.caller(master)
@@ -154,7 +154,7 @@ async def test_an_alteration_is_done_only_when_the_leader_has_applied_it(tmp_pat
 
 
 @in_loop
-async def test_lies_about_health_cost_no_replica(tmp_path: Path) -> None:
+async def test_false_health_reports_evict_no_replica(tmp_path: Path) -> None:
     async with Stage(tmp_path) as stage:
         master = await stage.master()
         servers, caller = await stage.simulated(4), stage.caller(master)
@@ -182,7 +182,7 @@ async def test_lies_about_health_cost_no_replica(tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_registrations(tmp_path: Path) -> None:
+async def test_tablet_servers_register_reregister_and_unregister(tmp_path: Path) -> None:
     (tmp_path / "map").write_text('echo "/rack-$1"')
     async with Stage(tmp_path) as stage:
         master = await stage.master(location_mapping_cmd=f"sh {tmp_path / 'map'}")
@@ -202,7 +202,7 @@ async def test_registrations(tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_damaged_requests_are_answered_and_leave_a_catalog_that_loads(tmp_path: Path) -> None:
+async def test_corrupt_requests_get_a_response_and_leave_a_loadable_catalog(tmp_path: Path) -> None:
     luck, bounds = random.Random(5), rows((LOWER, {"a": 1, "b": b"x"}), (UPPER, {"a": 5}))
     table, schema = {"table_name": "t"}, {"columns": COLUMNS}
     async with Stage(tmp_path) as stage:
@@ -236,7 +236,7 @@ async def test_damaged_requests_are_answered_and_leave_a_catalog_that_loads(tmp_
 
 
 @in_loop
-async def test_what_is_too_large_is_refused_with_its_limit(tmp_path: Path) -> None:
+async def test_oversized_requests_are_refused_with_their_limit(tmp_path: Path) -> None:
     async with Stage(tmp_path) as stage:
         caller = stage.caller(await stage.master(**NO_SERVERS))
         large = {"name": "w", "type": "STRING", "read_default_value": bytes(40_000)}
@@ -279,8 +279,8 @@ async def test_replicas_begin_with_one_schema_though_the_table_is_altered_betwee
 
 @pytest.mark.parametrize("flags", [{}, {"user_acl": "alice"}, {"superuser_acl": "admin"}])
 @in_loop
-async def test_lists_of_users_without_proof_of_names_are_warned_of(flags: dict[str, str], tmp_path: Path,
-                                                                   caplog: pytest.LogCaptureFixture) -> None:
+async def test_user_lists_without_authentication_cause_a_warning(flags: dict[str, str], tmp_path: Path,
+                                                                 caplog: pytest.LogCaptureFixture) -> None:
     async with Stage(tmp_path) as stage:
         await stage.master(**flags)
     assert ("can claim any user name" in caplog.text) == bool(flags)
@@ -303,7 +303,7 @@ async def test_other_users_cannot_read_keys_or_rows(flags: dict[str, str], mode:
 
 # -- its folder --------------------------------------------------------------------------------------------------------
 @in_loop
-async def test_the_only_master_answers_while_its_disk_is_full_and_writes_when_it_is_not(tmp_path: Path) -> None:
+async def test_a_single_master_responds_on_a_full_disk_and_writes_once_space_returns(tmp_path: Path) -> None:
     disk = RecordingDisk()
     async with Stage(tmp_path) as stage:
         master, _ = await stage.master(disk=disk), await stage.tserver("1")
@@ -322,7 +322,7 @@ async def test_the_only_master_answers_while_its_disk_is_full_and_writes_when_it
 
 
 @in_loop
-async def test_folders_ports_and_flags_that_make_no_master(tmp_path: Path) -> None:
+async def test_bad_directories_ports_and_flags_keep_a_master_from_starting(tmp_path: Path) -> None:
     async with Stage(tmp_path) as stage:
         master, server = await stage.master(group="m"), await stage.tserver("1")
         caller = stage.caller(master)
@@ -357,7 +357,7 @@ def test_the_command_ends_when_the_other_masters_do_not_come(tmp_path: Path) -> 
 
 # -- among themselves --------------------------------------------------------------------------------------------------
 @in_loop
-async def test_masters_with_different_lists_found_nothing(tmp_path: Path) -> None:
+async def test_masters_with_different_address_lists_do_not_bootstrap(tmp_path: Path) -> None:
     async with Stage(tmp_path) as stage:
         masters = [await stage.master(name, group) for name, group in (("a", "abc"), ("b", "ab"), ("c", "ab"))]
         for master, words in zip(masters, ("the same --master_addresses",) * 2 + ("including this one",), strict=True):

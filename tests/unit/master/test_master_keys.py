@@ -106,7 +106,7 @@ def test_token_fits_the_operators_ca_and_is_given_neither_for_a_token_nor_in_the
     asyncio.run(run())
 
 
-def test_keys_take_turns_and_expired_ones_leave_the_catalog(tmp_path, monkeypatch):
+def test_keys_rotate_and_expired_ones_leave_the_catalog(tmp_path, monkeypatch):
     async def run():
         async with master_in(tmp_path, rpc_encryption="required") as master:
             await takes_tokens(master)

@@ -51,7 +51,8 @@ def decision(replicas: list[Replica], factor: int, facts: Facts) -> str:
     ("A+r B+ C+ D+", {}, ""), ("A+ B+ C+r D+", {"dead": [b"D"]}, ""),
     ("A+ Bx Cx", {}, ""), ("A+ Bx", {}, ""), ("A+ Bx", {"failed": [b"B"]}, "B"),
 ])
-def test_what_a_tablet_of_three_needs(text: str, facts: dict[str, Any], expected: str) -> None:
+def test_a_tablet_with_three_replicas_gets_the_expected_repair_decision(text: str, facts: dict[str, Any],
+                                                                        expected: str) -> None:
     assert decision(group(text), 3, Facts(**facts)) == expected
 
 
@@ -62,7 +63,7 @@ def test_a_leader_that_is_being_replaced_steps_down_once_it_is_not_needed(text: 
 
 
 @pytest.mark.parametrize("factor", [1, 3, 5])
-def test_each_group_with_a_majority_becomes_whole_and_loses_no_healthy_replica_too_early(factor: int) -> None:
+def test_each_group_with_a_majority_is_repaired_without_early_eviction(factor: int) -> None:
     kinds = [group(word)[0] for word in ("B+", "B+r", "B-", "B-r", "Bx", "b+", "b-")]
     names = (b"%d" % number for number in itertools.count())
     for others in (others for size in range(6) for others in itertools.combinations_with_replacement(kinds, size)):
@@ -160,7 +161,7 @@ def test_neither_an_outsider_nor_a_replica_of_an_unplaced_tablet_names_the_membe
     assert not rebuilt_from("PREPARING", (b"a", report(3, "a", 5, "abc"))).members
 
 
-def test_what_cannot_be_is_not_believed() -> None:
+def test_impossible_consensus_reports_are_rejected() -> None:
     known = Known.of(report(2, "a", 5, "abc").consensus_state)
     for one in (report(2, "b", 5, "abc"), report(3, "b", 6, "abb"), report(3, "", 6, "")):
         assert not reports.is_credible(known, b"b", one.consensus_state)

@@ -65,7 +65,7 @@ def test_both_conversions_agree_on_every_value(format: str) -> None:
     assert held > 50
 
 
-def test_types_and_values_in_words() -> None:
+def test_arrow_types_and_values_are_described_readably() -> None:
     said = {"vu": "string view", "d:12,2": "decimal(12, 2)", "w:16": "binary of 16 bytes", "+ud:1,2": "union",
             "tsn:UTC": "timestamp in nanoseconds, UTC", "tDs": "duration in seconds", "+w:3": "list of 3 values",
             "?": "'?'"}

@@ -92,13 +92,13 @@ def test_blocks_without_columns_keep_their_number_of_rows() -> None:
 
 @pytest.mark.parametrize("kind", sorted(c.type.name for c in ALL_TYPES.columns[1:16]))
 @pytest.mark.parametrize("row_count", [1, 7, 8, 9, 64, 65])
-def test_columns_of_nothing_but_nulls(kind: str, row_count: int) -> None:
+def test_all_null_columns_are_exported(kind: str, row_count: int) -> None:
     block = one_column(kind, *[None] * row_count)
     chunk = table_of(ArrowStream(block.schema, [block])).column("c")
     assert chunk.null_count == row_count and chunk.to_pylist() == [None] * row_count
 
 
-def test_bools_at_every_bit_position() -> None:
+def test_bools_are_exported_at_every_bit_position() -> None:
     values = [n % 3 == 0 if n % 5 else None for n in range(67)]
     block = one_column("BOOL", *values)
     assert table_of(ArrowStream(block.schema, [block])).column("c").to_pylist() == values
@@ -204,7 +204,7 @@ def test_an_ended_stream_stays_ended() -> None:
 
 
 @pytest.mark.parametrize("found", [None, 5, one_column("INT8", 1)])
-def test_what_is_no_block_of_the_schema_is_refused(found: Any) -> None:
+def test_a_block_that_does_not_match_the_schema_is_refused(found: Any) -> None:
     stream = ArrowStream(ALL_TYPES, [found])
     with pytest.raises(pa.ArrowInvalid, match="InvalidArgument"):
         pa.table(stream)
@@ -225,7 +225,7 @@ def test_blocks_are_taken_only_when_asked_for() -> None:
 
 
 # -- lives -------------------------------------------------------------------------------------------------------------
-def test_every_column_holds_the_block_and_lets_go_of_it() -> None:
+def test_every_column_references_the_block_and_releases_it() -> None:
     block = sample_block()
     table = pa.table(ArrowStream(ALL_TYPES, [block]))
     assert block.references == 1 + len(ALL_TYPES)
@@ -302,7 +302,7 @@ def test_arrays_outlive_the_block_object() -> None:
     assert tuples(table)[4] == (4, *SAMPLE_ROW[1:])
 
 
-def test_a_stream_let_go_in_the_middle_lets_go_of_everything() -> None:
+def test_a_stream_released_midway_frees_everything() -> None:
     held = [sample_block() for _ in range(3)]
     source = iter(held)
     reader = pa.RecordBatchReader.from_stream(ArrowStream(ALL_TYPES, source))
@@ -324,7 +324,7 @@ class Source:
         return sample_block()
 
 
-def test_a_capsule_that_nobody_consumes_frees_its_stream() -> None:
+def test_an_unconsumed_capsule_frees_its_stream() -> None:
     source = Source()
     watched = weakref.ref(source)
     stream = ArrowStream(ALL_TYPES, source)

@@ -93,7 +93,7 @@ def test_a_block_of_large_cells_ends_near_its_size_limit() -> None:
     assert sum(row_counts) == 12 and max(row_counts) <= 5
 
 
-def test_a_source_is_not_begun_before_its_turn() -> None:
+def test_a_source_is_not_opened_before_it_is_needed() -> None:
     begun = []
 
     def source(name: str, rows: list[Row]) -> Iterator[ColumnBlock]:

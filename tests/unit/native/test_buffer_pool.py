@@ -59,7 +59,7 @@ def test_a_buffer_taken_again_has_no_old_cells() -> None:
     assert block.to_tuples()[:2] == [(5,), (None,)]
 
 
-def test_what_is_kept_is_bounded() -> None:
+def test_the_memory_kept_by_the_pool_is_bounded() -> None:
     blocks = [one_column("BINARY", bytes(MIB), bytes(MIB), nullable=False) for _ in range(50)]
     assert len(blocks) == 50
     del blocks
@@ -81,7 +81,7 @@ def test_threads_may_take_and_give_at_once() -> None:
     assert not wrong
 
 
-def test_a_child_after_a_fork_may_use_it() -> None:
+def test_a_forked_child_can_use_the_pool() -> None:
     numbers(0)
     child = os.fork()
     if child == 0:
@@ -91,7 +91,7 @@ def test_a_child_after_a_fork_may_use_it() -> None:
 
 
 @pytest.mark.usefixtures("keeps")
-def test_sizes_that_nobody_asks_for_any_more_make_room() -> None:
+def test_buffers_of_unused_sizes_are_evicted() -> None:
     buffer_pool.drop_all()
     blocks = [one_column("BINARY", bytes(3 * MIB), nullable=False) for _ in range(30)]
     del blocks

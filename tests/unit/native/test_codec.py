@@ -31,7 +31,7 @@ def test_engine_names_what_is_used(lz4_engine: str) -> None:
 
 
 @pytest.mark.parametrize("number", CODECS)
-def test_round_trip(number: int, lz4_engine: str) -> None:
+def test_each_codec_round_trips(number: int, lz4_engine: str) -> None:
     for data in (TEXT, b"x", random.Random(1).randbytes(5000), bytes(100_000)):
         assert codec.decompress(codec.compress(data, number), number, len(data)) == data
 

@@ -27,7 +27,7 @@ def test_table_engine_is_always_there_and_the_best_one_is_chosen() -> None:
     assert crc32c.engine() == crc32c.engines()[0]
 
 
-def test_known_answers(engine: str) -> None:
+def test_crc32c_matches_known_test_vectors(engine: str) -> None:
     # RFC 3720, appendix B.4, and the usual check value.
     assert crc32c.crc32c(b"123456789") == 0xE3069283
     assert crc32c.crc32c(bytes(32)) == 0x8A9136AA
@@ -50,7 +50,7 @@ def test_unaligned_windows_agree_with_crcmod(engine: str) -> None:
 
 
 @given(st.binary(max_size=400), st.integers(0, 400))
-def test_continuing_equals_one_go(data: bytes, cut: int) -> None:
+def test_an_incremental_crc_equals_a_single_pass(data: bytes, cut: int) -> None:
     assert crc32c.crc32c(data[cut:], crc32c.crc32c(data[:cut])) == crc32c.crc32c(data) == reference(data)
 
 

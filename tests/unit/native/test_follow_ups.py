@@ -14,7 +14,7 @@ class Loop:
         self.call_soon, self.call_exception_handler = self.soon.append, self.errors.append
 
 
-def test_they_are_called_in_order_behind_the_outermost_callback():
+def test_follow_ups_run_in_order_after_the_outermost_callback():
     loop, seen = Loop(), []
 
     def callback():
@@ -28,14 +28,14 @@ def test_they_are_called_in_order_behind_the_outermost_callback():
     assert [type(error["exception"]) for error in loop.errors] == [ZeroDivisionError]
 
 
-def test_outside_of_its_loops_callback_one_waits_for_the_next_turn():
+def test_a_follow_up_outside_a_loop_callback_waits_for_the_next_iteration():
     loop = Loop()
     follow_up(loop, min)
     with_follow_ups(Loop(), lambda: follow_up(loop, max))
     assert loop.soon == [min, max]
 
 
-def test_one_that_follows_itself_gives_the_loop_its_turn():
+def test_a_follow_up_that_reschedules_itself_yields_to_the_loop():
     loop = Loop()
 
     def again():
@@ -45,7 +45,7 @@ def test_one_that_follows_itself_gives_the_loop_its_turn():
     assert loop.soon == [again]
 
 
-def test_an_interrupt_loses_none():
+def test_an_interrupt_loses_no_follow_up():
     def interrupted():
         raise KeyboardInterrupt
 

@@ -32,7 +32,7 @@ ALL = [Case(op, outcome, row, *facts)
        for op, outcome, row, facts in itertools.product(RowOp, OUTCOMES, KNOWLEDGE, FACTS)]
 
 
-def test_what_failed_or_did_nothing_changes_nothing() -> None:
+def test_failed_and_no_op_row_operations_change_nothing() -> None:
     assert {case.verdict for case in ALL if case.outcome in ("failed", "nothing")} == {"nothing"}
 
 
@@ -47,7 +47,7 @@ def test_an_unknown_row_is_inserted_only_when_its_content_is_certain() -> None:
             assert (case.op in (RowOp.INSERT, RowOp.INSERT_IGNORE) and is_certain) or case.sets_all
 
 
-def test_a_row_without_commit_never_contradicts_and_only_such_a_one_is_refused() -> None:
+def test_only_uncommitted_rows_are_refused_and_they_never_contradict() -> None:
     assert all(case.verdict != "contradiction" for case in ALL if case.outcome == "open")
     assert all(case.verdict not in REFUSALS for case in ALL if case.outcome != "open")
 
@@ -69,7 +69,7 @@ def test_a_commit_that_says_a_row_changed_which_it_cannot_have_is_a_contradictio
 
 @pytest.mark.parametrize(("op", "row"), [(RowOp.INSERT_IGNORE, "live"), (RowOp.UPDATE_IGNORE, "dead"),
                                          (RowOp.DELETE_IGNORE, "dead")])
-def test_what_was_ignored_may_be_marked_as_flushed(op: RowOp, row: str) -> None:
+def test_an_ignored_row_operation_may_be_marked_as_flushed(op: RowOp, row: str) -> None:
     assert row_verdict(op, "flushed", row) == "nothing"
     assert row_verdict(RowOp[op.name.removesuffix("_IGNORE")], "flushed", row) == "contradiction"
 
@@ -87,7 +87,7 @@ def test_a_committed_row_operation_does_what_it_says(op: RowOp, row: str, verdic
     (RowOp.UPDATE_IGNORE, "dead", "nothing"), (RowOp.DELETE, "dead", "absent"),
     (RowOp.DELETE_IGNORE, "dead", "nothing"),
 ])
-def test_what_cannot_be_done_is_refused_with_a_reason_or_ignored(op: RowOp, row: str, verdict: str) -> None:
+def test_an_impossible_row_operation_is_refused_with_a_reason_or_ignored(op: RowOp, row: str, verdict: str) -> None:
     assert row_verdict(op, "open", row) == verdict
 
 

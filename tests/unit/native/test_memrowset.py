@@ -237,8 +237,8 @@ def test_a_flush_writes_what_the_twin_writes(rows: list[list[twin.Op]], snapshot
 
 @settings(UNHURRIED, max_examples=200)
 @given(histories(), snapshots(), snapshots(), snapshots(), st.integers(1, 3))
-def test_what_is_flushed_reads_like_the_memrowset(rows: list[list[twin.Op]], flush_at: Snapshot, until: Snapshot,
-                                                  read_at: Snapshot, rowset_rows: int) -> None:
+def test_a_flushed_rowset_reads_like_the_memrowset(rows: list[list[twin.Op]], flush_at: Snapshot, until: Snapshot,
+                                                   read_at: Snapshot, rowset_rows: int) -> None:
     """Base, UNDO, REDO and the missed changes together, at any snapshot that has no change behind `until`."""
     until = Snapshot(max(flush_at.all_before, until.all_before))
     has_inserts, has_changes = applied_of(flush_at), applied_of(until)
@@ -279,7 +279,7 @@ def test_a_flush_that_lacks_an_insert_is_refused() -> None:
         flushed(rows, Snapshot(5), 1)
 
 
-def test_a_row_reinserted_during_its_flush_is_told() -> None:
+def test_a_row_reinserted_during_its_flush_is_an_internal_error() -> None:
     rows = MemRows(SCHEMA)
     rows.write(5, (RowOp.INSERT, row_of(1)))
     rows.write(7, (RowOp.DELETE, {0: key_of(1)}), (RowOp.INSERT, row_of(1)))

@@ -167,7 +167,7 @@ def test_a_piece_of_no_bytes_is_refused() -> None:
 
 
 # -- CSV ---------------------------------------------------------------------------------------------------------------
-def test_csv_tells_null_from_empty() -> None:
+def test_csv_distinguishes_null_from_empty() -> None:
     schema = Schema((*one_column("INT8").schema, *_named("s", "STRING"), *_named("b", "BINARY")))
     block = ColumnBlock.from_tuples(schema, [(1, None, None), (None, "", b""), (2, "a", b"a")])
     assert csv(block, True) == b'c,s,b\n1,,\n,"",""\n2,a,YQ==\n'
@@ -199,7 +199,7 @@ def test_text_that_a_spreadsheet_would_compute_gets_an_apostrophe(text: str) -> 
 
 
 @pytest.mark.parametrize("text", ["1-1", "a=b", "'", "'quoted'", " =1", "é", "'a-"])
-def test_other_text_gets_none(text: str) -> None:
+def test_ordinary_text_gets_no_apostrophe(text: str) -> None:
     assert csv(one_column("STRING", text)).decode() == f"{text}\n"
 
 

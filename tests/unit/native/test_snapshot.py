@@ -12,7 +12,7 @@ SMALL = st.integers(0, 30)
 
 
 @given(SMALL, SMALL)
-def test_what_is_below_is_applied(all_before: int, timestamp: int) -> None:
+def test_timestamps_below_the_snapshot_are_applied(all_before: int, timestamp: int) -> None:
     assert Snapshot(all_before).includes(timestamp) == (timestamp < all_before)
 
 
@@ -23,12 +23,12 @@ def test_equal_snapshots_apply_the_same(all_before: int) -> None:
     assert hash(snapshot) == hash(Snapshot(all_before))
 
 
-def test_everything_and_nothing() -> None:
+def test_the_full_snapshot_includes_all_and_the_empty_one_none() -> None:
     assert Snapshot.everything().includes(TIMESTAMP_END - 1)
     assert not Snapshot.nothing().includes(0)
 
 
 @pytest.mark.parametrize("wrong", [-1, 2**64])
-def test_numbers_that_are_no_timestamps_are_refused(wrong: int) -> None:
+def test_invalid_timestamps_are_refused(wrong: int) -> None:
     with pytest.raises(InvalidArgument):
         Snapshot(wrong)

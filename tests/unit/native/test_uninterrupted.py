@@ -38,7 +38,7 @@ def handlers():
         signal.signal(signum, handler)
 
 
-def test_an_exception_of_a_handler_comes_out_when_the_block_is_whole():
+def test_a_signal_handler_exception_is_raised_after_the_block_completes():
     steps = []
     with pytest.raises(KeyboardInterrupt):
         with uninterrupted:
@@ -155,7 +155,7 @@ def test_a_step_lock_refuses_its_own_thread():
     lock.release()
 
 
-def test_a_window_lets_signals_out_and_the_block_goes_on_being_whole():
+def test_an_interruptible_window_delivers_signals_and_the_block_resumes():
     steps = []
     with uninterrupted:
         signal.raise_signal(signal.SIGINT)
@@ -190,7 +190,7 @@ def test_ctrl_c_at_any_line_leaves_no_window_open():
         assert signal.getsignal(signal.SIGINT) is before, trace.where
 
 
-def test_a_window_of_an_inner_block_is_none():
+def test_a_window_in_a_nested_block_delivers_no_signal():
     steps = []
     with pytest.raises(KeyboardInterrupt), uninterrupted, uninterrupted, interruptible:
         signal.raise_signal(signal.SIGINT)
@@ -225,7 +225,7 @@ def test_a_handler_that_puts_back_what_it_found_in_a_window_puts_back_the_real_o
 
 
 @pytest.mark.real_time
-def test_a_wait_for_a_lock_held_long_can_be_left(handlers):
+def test_a_long_wait_for_a_lock_can_be_interrupted(handlers):
     lock, held, go = StepLock("a test", held_long=True), threading.Event(), threading.Event()
 
     def hold():
@@ -247,7 +247,7 @@ def test_a_wait_for_a_lock_held_long_can_be_left(handlers):
 
 
 @pytest.mark.real_time
-def test_a_condition_is_whole_after_a_wait_that_was_left(handlers):
+def test_a_condition_is_intact_after_an_interrupted_wait(handlers):
     condition = StepCondition()
     handlers(signal.SIGALRM, signal.default_int_handler)
     with uninterrupted, condition:
@@ -273,7 +273,7 @@ def interrupt():
 
 
 @pytest.mark.parametrize(("last_words", "error"), [(interrupt, KeyboardInterrupt), (sys.exit, SystemExit)])
-def test_what_ends_a_finalizer_is_raised_after_it(last_words, error):
+def test_an_interrupt_in_a_finalizer_is_raised_after_it(last_words, error):
     with pytest.raises(error):
         Dropped(last_words)
         take_what_waits()
@@ -293,7 +293,7 @@ def test_a_signal_from_native_code_cuts_no_finalizer_and_is_not_lost(handlers):
     assert steps == ["whole"] * 3
 
 
-def test_what_a_finalizer_put_off_cuts_no_block():
+def test_a_signal_deferred_by_a_finalizer_interrupts_no_block():
     steps = []
     with pytest.raises(SystemExit), uninterrupted:
         Dropped(sys.exit)

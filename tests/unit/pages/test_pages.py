@@ -259,7 +259,7 @@ async def test_a_page_that_waits_for_a_lock_holds_up_neither_the_server_nor_othe
 
 
 @in_loop
-async def test_forgotten_connections_make_room_for_new_ones(tmp_path, monkeypatch):
+async def test_idle_connections_are_evicted_for_new_ones(tmp_path, monkeypatch):
     monkeypatch.setattr("kudu_servers.base.web.CONNECTIONS_MAX", 4)
     async with served(tmp_path, webserver_port=(port := reserve_port())) as (server, _):
         silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(4)]
@@ -270,7 +270,7 @@ async def test_forgotten_connections_make_room_for_new_ones(tmp_path, monkeypatc
 
 
 @in_loop
-async def test_pages_answer_while_their_replica_is_deleted(tmp_path):
+async def test_pages_respond_while_their_replica_is_deleted(tmp_path):
     async def come_and_go():
         for number in range(1, 5):
             await caller.create(number)

@@ -110,7 +110,7 @@ def config_run(*peers: Peer, index: int = 6, opid_index: int = 6) -> Run:
         "configuration missing", "configuration of another index", "no members", "no voter", "a member twice",
         "too many voters", "a member without a name", "two operations, one configuration",
         "a second leader of the term"])
-def test_an_update_that_no_leader_can_have_sent(follower: Raft, request_: UpdateRequest) -> None:
+def test_a_malformed_update_is_refused(follower: Raft, request_: UpdateRequest) -> None:
     before = frozen(follower.state)
     (reply,) = step(follower, request_)
     assert isinstance(reply, fx.Reply) and isinstance(reply.message, UpdateResponse)
@@ -123,8 +123,8 @@ def test_an_update_that_no_leader_can_have_sent(follower: Raft, request_: Update
 @pytest.mark.parametrize(("request_", "index"), [
     (update(term=3, after=(1, 2), leader="c"), 2), (update(Run(3, 3, 3), term=3, after=(2, 2), leader="c"), 3),
 ], ids=["lacks it", "has another one in its place"])
-def test_a_leader_that_lacks_what_is_committed_here_is_refused_aloud(follower: Raft, request_: UpdateRequest,
-                                                                     index: int) -> None:
+def test_a_leader_that_lacks_committed_operations_is_refused_with_an_alert(follower: Raft, request_: UpdateRequest,
+                                                                           index: int) -> None:
     before = frozen(follower.state)
     alerted, reply = step(follower, request_)
     assert alerted == fx.Alerted(fx.Alert.DIVERGED, ("c",), index)
@@ -147,7 +147,7 @@ def test_logs_are_compared_below_a_snapshot_too(request_: UpdateRequest, index: 
 
 
 @pytest.mark.parametrize("runs", [(), (Run(1, 6, 9),)])
-def test_an_update_of_an_older_term(follower: Raft, runs: tuple[Run, ...]) -> None:
+def test_an_update_of_an_older_term_is_refused(follower: Raft, runs: tuple[Run, ...]) -> None:
     before = frozen(follower.state)
     (reply,) = step(follower, update(*runs, term=1, after=(1, 5), leader="c"))
     assert isinstance(reply, fx.Reply) and isinstance(reply.message, UpdateResponse)
@@ -160,7 +160,7 @@ def test_an_update_of_an_older_term(follower: Raft, runs: tuple[Run, ...]) -> No
     (VoteRequest("c", 3, OpId(2, 5)), VoteDenial.LEADER_IS_ALIVE),
     (VoteRequest("stranger", 3, OpId(9, 99), True), VoteDenial.LEADER_IS_ALIVE),
 ])
-def test_a_vote_that_is_not_given(follower: Raft, request_: VoteRequest, denial: VoteDenial) -> None:
+def test_a_denied_vote_changes_no_state(follower: Raft, request_: VoteRequest, denial: VoteDenial) -> None:
     before = frozen(follower.state)
     (reply,) = step(follower, request_)
     assert isinstance(reply, fx.Reply) and isinstance(reply.message, VoteResponse)
@@ -173,7 +173,7 @@ def test_a_vote_that_is_not_given(follower: Raft, request_: VoteRequest, denial:
     UpdateResponse("stranger", 1), LogDurable(1), LogCut(5), LogCut(99), Sent("c", 3, 9, 9), SendFailed("c", 3),
     SendFailed("c", 3, SendFailure.COLLECTED), CopyDone("c"),
 ], ids=str)
-def test_what_is_no_followers_business(follower: Raft, event: Input) -> None:
+def test_a_follower_ignores_events_that_are_not_meant_for_it(follower: Raft, event: Input) -> None:
     before = frozen(follower.state)
     assert step(follower, event) == []
     assert frozen(follower.state) == before
@@ -186,14 +186,14 @@ def test_what_is_no_followers_business(follower: Raft, event: Input) -> None:
     Sent("b", 2, 99, 10), SendFailed("stranger", 3), SendFailed("b", 0), CopyDone("b"), CopyDone("stranger"),
     VoteResponse("c", 1, False, True), RunElection(), LogDurable(1), LogCut(4),
 ], ids=str)
-def test_a_leader_does_not_believe_it(leader: Raft, event: Input) -> None:
+def test_a_leader_ignores_implausible_events(leader: Raft, event: Input) -> None:
     before = frozen(leader.state)
     assert step(leader, event) == []
     assert frozen(leader.state) == before
     leader.check()
 
 
-def test_an_answer_that_speaks_of_what_the_leader_does_not_have_acknowledges_nothing(leader: Raft) -> None:
+def test_a_response_beyond_the_log_of_the_leader_acknowledges_nothing(leader: Raft) -> None:
     for op in (OpId(1, 99), OpId(2, 4), OpId(0, 4)):
         step(leader, UpdateResponse("c", 1, op, op, 99, seq=leader.state.seq))
         assert leader.state.leadership is not None and leader.state.commit_index == 1
@@ -201,7 +201,7 @@ def test_an_answer_that_speaks_of_what_the_leader_does_not_have_acknowledges_not
         leader.check()
 
 
-def test_learners_acknowledge_and_nothing_is_committed_by_that(leader: Raft) -> None:
+def test_acknowledgements_of_learners_commit_nothing(leader: Raft) -> None:
     step(leader, UpdateResponse("d", 1, OpId(1, 4), OpId(1, 4), 0, seq=leader.state.seq))
     assert leader.state.commit_index == 1
     step(leader, ChangeConfig((Change(ChangeType.MODIFY, "d", MemberType.VOTER),), None, "t"))
@@ -233,7 +233,7 @@ def add(name: str, kind: MemberType | None = MemberType.VOTER) -> Change:
                                                              Refusal.BEHIND_CLOCK),
     (Propose(2, 9, NOW + 20, NOW + 19, None, "t"), Refusal.BEHIND_CLOCK),
 ], ids=str)
-def test_a_request_that_is_refused(leader: Raft, event: Input, refusal: Refusal) -> None:
+def test_a_refused_request_changes_no_state(leader: Raft, event: Input, refusal: Refusal) -> None:
     before = frozen(leader.state)
     (refused,) = step(leader, event)
     assert isinstance(refused, fx.Refused) and (refused.token, refused.refusal) == ("t", refusal)
@@ -241,7 +241,7 @@ def test_a_request_that_is_refused(leader: Raft, event: Input, refusal: Refusal)
     leader.check()
 
 
-def test_a_second_change_while_one_is_pending(leader: Raft) -> None:
+def test_a_second_config_change_is_refused_while_one_is_pending(leader: Raft) -> None:
     step(leader, ChangeConfig((add("e"),), None, "first"))
     before = frozen(leader.state)
     (refused,) = step(leader, ChangeConfig((add("f", MemberType.NON_VOTER),), None, "second"))
@@ -249,7 +249,7 @@ def test_a_second_change_while_one_is_pending(leader: Raft) -> None:
     assert frozen(leader.state) == before
 
 
-def test_the_eighth_voter() -> None:
+def test_a_leader_refuses_an_eighth_voter() -> None:
     core = Raft("a", Recovered(voters(*"abcdefg")))
     step(core, Start())
     step(core, RunElection())
@@ -276,7 +276,7 @@ def test_the_eighth_voter() -> None:
     assert core.state.configs.committed.voters == tuple("acdefgh")
 
 
-def test_a_change_is_a_change(leader: Raft) -> None:
+def test_the_frozen_state_helper_detects_real_changes(leader: Raft) -> None:
     """Else `frozen` would show nothing."""
     for event in (Propose(1, 9, NOW + 20, NOW + 20, None, "t"), ChangeConfig((add("e"),), None, "t"),
                   UpdateResponse("c", 1, OpId(1, 4), OpId(1, 4), seq=2), Transfer("b", "t")):

@@ -34,7 +34,7 @@ from kudu_storage.common.opid import OpId
 
 
 @given(st.lists(st.tuples(st.booleans(), st.integers(1, 4), st.integers(0, 12)), max_size=30), st.integers(0, 3))
-def test_terms_answers_like_a_list_of_terms(changes: list[tuple[bool, int, int]], base: int) -> None:
+def test_terms_behaves_like_a_list_of_terms(changes: list[tuple[bool, int, int]], base: int) -> None:
     terms = Terms(OpId(1 if base else 0, base))
     twin = [0] * base + [1 if base else 0]           # twin[i]: term of operation i, from base on
     for truncates, count, step in changes:
@@ -56,7 +56,7 @@ def test_terms_answers_like_a_list_of_terms(changes: list[tuple[bool, int, int]]
         assert [again.term_at(i) for i in range(base, len(twin))] == twin[base:]
 
 
-def test_index_0_of_an_empty_log_is_a_legal_question() -> None:
+def test_index_0_of_an_empty_log_can_be_queried() -> None:
     terms = Terms()
     assert terms.term_at(0) == 0
     assert terms.holds(OpId(0, 0))
@@ -75,11 +75,11 @@ def test_majority_value_is_what_more_than_half_have_reached(values: list[int]) -
     Config(()), Config((Peer("a", MemberType.NON_VOTER),)), Config((Peer("a"), Peer("a"))), Config((Peer(""),)),
     voters(*"abcdefghi"),
 ], ids=["empty", "no voter", "twice", "nameless", "too many"])
-def test_configurations_that_cannot_be(config: Config) -> None:
+def test_invalid_configurations_are_refused(config: Config) -> None:
     assert not is_sound(config)
 
 
-def test_a_change_keeps_everybody_else_as_they_were() -> None:
+def test_a_config_change_leaves_the_other_members_unchanged() -> None:
     before = Config((Peer("a", address="h:1"), Peer("b", replace=True), Peer("c", MemberType.NON_VOTER, promote=True)))
     after = changed(before, (Change(ChangeType.MODIFY, "c", MemberType.VOTER, promote=False),), "a")
     assert isinstance(after, Config)
@@ -92,7 +92,7 @@ def test_a_change_keeps_everybody_else_as_they_were() -> None:
     (Change(ChangeType.MODIFY, "b"), Refusal.BAD_CONFIG),
     (Change(ChangeType.MODIFY, "a", MemberType.NON_VOTER), Refusal.PEER_IS_LEADER),
 ])
-def test_changes_that_are_refused(change: Change, refusal: Refusal) -> None:
+def test_invalid_config_changes_are_refused(change: Change, refusal: Refusal) -> None:
     assert changed(voters("a", "b", "c"), (change,), "a") is refusal
 
 
@@ -153,7 +153,7 @@ def test_safe_time_follows_the_commit_index() -> None:
     assert times.follow(7) and times.safe == 200
 
 
-def test_many_declarations_do_not_starve_the_first() -> None:
+def test_many_safe_time_declarations_do_not_starve_the_first() -> None:
     times = SafeTimes()
     for index in range(1, 1000):
         times.declare(index, index * 10)
@@ -170,7 +170,7 @@ def test_a_follower_refuses_what_only_a_leader_does(event: Propose | Transfer | 
     core.check()
 
 
-def test_a_leader_tells_how_far_each_peer_is() -> None:
+def test_a_leader_reports_the_progress_of_each_peer() -> None:
     core = Raft("a", Recovered(voters("a"), base=OpId(1, 5), last_index=5, term=1))
     core.step(Start(), 7, 0.5, 1)
     status = core.status()
@@ -233,6 +233,6 @@ def test_a_commit_index_waits_for_operations_to_travel_with_and_then_goes_alone(
     core.check()
 
 
-def test_without_a_delay_a_commit_index_is_told_at_once() -> None:
+def test_without_a_delay_a_commit_index_is_sent_immediately() -> None:
     core, _ = leader_of_two(Timing())
     assert core.state.leadership is not None and core.state.leadership.progress["b"].told_commit == 1

@@ -41,7 +41,7 @@ class New:
         return self.core.state.origin.admitted
 
 
-def test_two_rounds_of_the_same_births_are_a_first_start() -> None:
+def test_two_probe_rounds_with_the_same_incarnation_ids_bootstrap_a_group() -> None:
     a = New()
     first = a.question()
     a.answer("b", 8, first)
@@ -74,7 +74,7 @@ def test_an_admitted_member_counts_as_new_until_its_first_term() -> None:
             assert reply.message.birth == told  # type: ignore[union-attr]
 
 
-def test_an_answer_to_an_earlier_question_or_with_another_birth_does_not_count() -> None:
+def test_a_stale_response_or_one_with_another_incarnation_id_does_not_count() -> None:
     a = New()
     first = a.question()
     a.answer("b", 8, first)
@@ -92,14 +92,14 @@ def test_an_answer_to_an_earlier_question_or_with_another_birth_does_not_count()
     assert a.admitted
 
 
-def test_a_founder_must_name_this_very_birth() -> None:
+def test_a_founder_must_name_the_current_incarnation_id() -> None:
     for founders, admitted in (((("a", 6), ("b", 8), ("c", 9)), False), ((("a", 7), ("b", 8), ("c", 9)), True)):
         a = New()
         a.step(VoteRequest("b", 1, MINIMUM_OPID, True, founders=founders))
         assert a.admitted is admitted
 
 
-def test_only_a_leader_that_names_this_birth_is_followed() -> None:
+def test_only_a_leader_that_names_this_incarnation_id_is_followed() -> None:
     a = New()
     for admits in (0, 6):
         (reply,) = a.step(UpdateRequest("b", 4, MINIMUM_OPID, 0, admits=admits))

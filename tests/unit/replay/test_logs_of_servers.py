@@ -102,7 +102,7 @@ def test_operation_ids_that_overflowed_are_read_as_meant(tmp_path: Path) -> None
 
 
 # -- a beginning that changed no row -----------------------------------------------------------------------------------
-def test_a_log_that_was_collected_before_anything_was_flushed_is_whole(tmp_path: Path) -> None:
+def test_a_log_collected_before_any_flush_is_complete(tmp_path: Path) -> None:
     log = CraftedLog(next_index=500)
     log.applied([insert(1), insert(2)])
     folder = with_log(tmp_path / "t", log)
@@ -112,7 +112,7 @@ def test_a_log_that_was_collected_before_anything_was_flushed_is_whole(tmp_path:
     assert rows_of(folder) == rows_of(folder) == [(1, "v"), (2, "v")]
 
 
-def test_a_log_whose_beginning_had_rows_is_not(tmp_path: Path) -> None:
+def test_a_log_whose_collected_start_had_rows_is_incomplete(tmp_path: Path) -> None:
     log = CraftedLog(next_index=500)
     log.applied([insert(1)])
     log.applied([(RowOp.UPDATE, {0: int64(7), 1: b"changed"})])

@@ -118,7 +118,7 @@ def test_a_log_that_was_collected_needs_the_flushed_rows(tmp_path: Path) -> None
     refused(replicas("s16_log_gc")[0], tmp_path / "out", CorruptionError, "flushed stores")
 
 
-def test_a_damaged_log_is_not_rebuilt(tmp_path: Path) -> None:
+def test_a_corrupt_log_is_not_rebuilt(tmp_path: Path) -> None:
     shutil.copytree(REPLAY / "s01_all_types_lz4", tmp_path / "source")
     files = next(f for folder in (tmp_path / "source").iterdir() if (folder / "wals").is_dir()
                  for f in find_tablets(folder))
@@ -137,7 +137,7 @@ def test_metadata_that_is_missing_is_named(part: str, tmp_path: Path) -> None:
     refused(find_tablets(tmp_path / "source")[0], tmp_path / "out", NotFound, part)
 
 
-def test_which_of_several_servers_it_was_must_be_said(tmp_path: Path) -> None:
+def test_an_ambiguous_server_uuid_must_be_specified(tmp_path: Path) -> None:
     files = replicas("r03_replaced_ops")[0]
     with pytest.raises(NotFound, match="--uuid") as error:
         rebuild(files, tmp_path / "out")
@@ -149,7 +149,7 @@ def test_which_of_several_servers_it_was_must_be_said(tmp_path: Path) -> None:
     assert read_back(tmp_path / "out", files.tablet_id).report.checksum == replay_files(files).report.checksum
 
 
-def test_nothing_is_written_over(tmp_path: Path) -> None:
+def test_existing_files_are_never_overwritten(tmp_path: Path) -> None:
     first, other = replicas("s01_all_types_lz4")[0], replicas("s07_big_cells")[0]
     rebuild(first, tmp_path / "out")
     kept = {path: path.read_bytes() for path in (tmp_path / "out").rglob("*") if path.is_file()}
@@ -166,7 +166,7 @@ def test_nothing_is_written_over(tmp_path: Path) -> None:
     assert {path: path.read_bytes() for path in kept} == kept
 
 
-def test_a_failure_at_any_call_leaves_no_tablet_and_a_folder_for_another_try(tmp_path: Path) -> None:
+def test_a_failure_at_any_step_leaves_no_tablet_and_allows_a_retry(tmp_path: Path) -> None:
     files = replicas("s14_replicate_without_commit")[0]
     expected = replay_files(files).report
     tried = 0

@@ -171,7 +171,7 @@ def test_random_histories_give_the_rows_of_their_model(seed: int) -> None:
         assert replayed.rows_at(timestamp + 1) == log.rows_at(timestamp + 1)
 
 
-def test_random_histories_have_what_they_are_for() -> None:
+def test_random_histories_cover_replaced_pending_and_alter_operations() -> None:
     logs = [random_log(seed) for seed in range(60)]
     assert sum(len(log.replaced) for log in logs) > 100
     assert sum(len(log.pending) for log in logs) > 50

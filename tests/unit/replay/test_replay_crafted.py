@@ -40,7 +40,7 @@ def test_clients_that_take_turns_need_no_stack(tmp_path: Path) -> None:
     assert (report.rows, report.problems) == (60_000, [])
 
 
-def test_more_client_schemas_than_are_remembered(tmp_path: Path) -> None:
+def test_replay_handles_more_client_schemas_than_it_caches(tmp_path: Path) -> None:
     log = CraftedLog()
     plain = client_of(KEY_AND_TEXT)
     clients = [Schema((plain.columns[0], replace(plain.columns[1], comment=f"client {i}"))) for i in range(100)]
@@ -203,8 +203,8 @@ def test_a_schema_change_that_is_logged_twice_counts_once(tmp_path: Path) -> Non
     ((RowOp.INSERT, {0: int64(1), 1: b"one"}), "missing_operations", [(0, "zero"), (1, "one")]),
     ((RowOp.UPDATE, {0: int64(9), 1: b"nine"}), "contradiction", [(0, "zero")]),
 ])
-def test_what_is_committed_comes_before_a_later_entry_that_cannot_be_trusted(
-        tmp_path: Path, second: RowOperation, kind: str, shown: list[object]) -> None:
+def test_committed_operations_before_an_untrusted_entry_are_applied(tmp_path: Path, second: RowOperation, kind: str,
+                                                                    shown: list[object]) -> None:
     """All in one chunk. The second operation's COMMIT says that it changed a row; the first problem is the one told."""
     log = CraftedLog()
     log.applied([(RowOp.INSERT, {0: int64(0), 1: b"zero"})])

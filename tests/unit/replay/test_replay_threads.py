@@ -15,7 +15,8 @@ ROWS = 31_000
 
 
 @pytest.mark.parametrize("key_type", ["int32", "string"])
-def test_each_row_counts_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key_type: str) -> None:
+def test_a_threaded_checksum_counts_each_row_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+                                                  key_type: str) -> None:
     builder = client.schema_builder()
     builder.add_column("id", key_type, nullable=False).primary_key()
     builder.add_column("text", client.binary)

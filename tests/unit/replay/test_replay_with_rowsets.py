@@ -135,7 +135,7 @@ def test_without_a_superblock_no_rows_are_shown(root: Path) -> None:
     assert [p.kind for p in result.report.problems] == ["missing_metadata"]
 
 
-def test_a_commit_of_an_older_operation_into_a_store_that_is_not_flushed_is_told(leader: Path) -> None:
+def test_a_commit_of_a_collected_operation_into_an_unflushed_store_is_reported(leader: Path) -> None:
     """The first segment begins behind the REPLICATE: what it did is nowhere."""
     path, found = batches(leader, ON_LEADER)
     commits = [offset for offset, is_commit in found if is_commit]

@@ -54,7 +54,7 @@ async def elect_a(group: Group) -> consensus.RaftReplica:
 
 @pytest.mark.parametrize("durability", ["fsync", "os"])
 @in_loop
-async def test_a_steady_group_runs_no_python_but_apply_also_with_a_member_down(tmp_path, durability):
+async def test_a_steady_group_runs_no_python_except_apply_even_with_a_member_down(tmp_path, durability):
     async with Group(tmp_path, wire=True, timing=PATIENT, durability=durability) as group:
         leader = await elect_a(group)
         for name in "bc":
@@ -93,7 +93,7 @@ async def test_each_replica_of_a_tablet_takes_the_fast_path(tmp_path):
 
 
 @in_loop
-async def test_no_other_thread_can_run_while_the_fast_path_shows_its_numbers(tmp_path):
+async def test_writing_back_fast_path_state_runs_no_python(tmp_path):
     """A thread that reads `replica.leader` writes them into the core. Python in there would let the loop step on."""
     disk = RecordingDisk()
 
@@ -120,7 +120,7 @@ async def test_no_other_thread_can_run_while_the_fast_path_shows_its_numbers(tmp
 
 @pytest.mark.parametrize("endless", [math.inf, sys.maxsize, 10**30])
 @in_loop
-async def test_limits_of_a_timing_may_be_endless(tmp_path, endless):
+async def test_timing_limits_may_be_infinite(tmp_path, endless):
     timing = replace(PATIENT, commit_delay_us=endless, requests_in_flight_max=endless, bytes_in_flight_max=endless,
                      election_timeout_us=min(endless, 10**30))
     async with Group(tmp_path, "a", wire=True, timing=timing) as group:
@@ -154,7 +154,7 @@ async def test_a_subclass_of_the_transport_sees_each_operation_that_is_sent(tmp_
 
 @pytest.mark.parametrize("express_lane", [True, False])
 @in_loop
-async def test_a_proposal_that_finds_the_log_failed_is_told(tmp_path, express_lane):
+async def test_a_proposal_fails_when_the_log_has_failed(tmp_path, express_lane):
     disk = RecordingDisk()
     async with Group(tmp_path, "a", wire=True, timing=replace(PATIENT, express_lane=express_lane), disk=disk) as group:
         leader = await group.leader()

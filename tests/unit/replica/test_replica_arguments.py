@@ -32,7 +32,7 @@ def test_any_buffer_is_a_payload(payload: Any) -> None:
 
 @pytest.mark.parametrize("payload", [5, 0, True, 1.5, None, "ab", [97, 98], (b"a",), {}, ctypes.c_int(5),
                                      object()])
-def test_what_is_no_buffer_is_no_payload(payload: Any) -> None:
+def test_a_payload_must_be_a_buffer(payload: Any) -> None:
     with pytest.raises(WrongType):
         payload_of(payload)
     with pytest.raises(WrongType):
@@ -40,7 +40,7 @@ def test_what_is_no_buffer_is_no_payload(payload: Any) -> None:
 
 
 @pytest.mark.frames
-def test_numbers_of_numpy_are_no_payloads() -> None:
+def test_numpy_numbers_are_refused_as_payloads() -> None:
     numpy = pytest.importorskip("numpy")
     for number in (numpy.int64(5), numpy.float64(5), numpy.uint8(5), numpy.bool_(True), numpy.str_("ab")):
         with pytest.raises(WrongType):
@@ -49,12 +49,12 @@ def test_numbers_of_numpy_are_no_payloads() -> None:
 
 
 @pytest.mark.parametrize("payloads", [b"abc", b"", bytearray(b"abc"), memoryview(b"abc"), "abc", 5, None])
-def test_one_payload_is_no_list_of_payloads(payloads: Any) -> None:
+def test_a_single_payload_is_refused_as_a_list_of_payloads(payloads: Any) -> None:
     with pytest.raises(WrongType):
         payloads_of(payloads)
 
 
-def test_payloads_come_from_anything_that_gives_them() -> None:
+def test_payloads_may_come_from_any_iterable() -> None:
     assert payloads_of(word for word in (b"a", bytearray(b"b"))) == [b"a", b"b"]
     given = [b"a"]
     assert payloads_of(given) == [b"a"] and payloads_of(given) is not given
@@ -100,7 +100,7 @@ def test_nothing_is_replicated_for_a_call_that_is_refused(tmp_path: Path) -> Non
     asyncio.run(main())
 
 
-def test_a_snapshot_that_is_no_bytes_is_none(tmp_path: Path) -> None:
+def test_a_snapshot_that_is_not_bytes_is_refused(tmp_path: Path) -> None:
     class Wrong(Register):
         def snapshot(self) -> Any:
             return 5
@@ -131,7 +131,7 @@ PEERS = {"a": "127.0.0.1:1", "b": "127.0.0.1:2"}
     {"peers": {**PEERS, "c": "127.0.0.1:2"}}, {"peers": {"a": "h:1", "b": "H:1"}}, {"peers": {**PEERS, "c": " h:3"}},
     {"peers": {"a": "127.0.0.1:1", **{f"m{i}": f"h{i}:1" for i in range(64)}}},
 ], ids=lambda wrong: repr(wrong)[:60])
-def test_a_replica_is_not_made_of_what_cannot_be(wrong: dict[str, Any], tmp_path: Path) -> None:
+def test_invalid_constructor_arguments_are_refused(wrong: dict[str, Any], tmp_path: Path) -> None:
     given: dict[str, Any] = {"dir": tmp_path, "me": "a", "peers": PEERS, "sm": Register(), **wrong}
     with pytest.raises(InvalidArgument):
         RaftReplica(**given)

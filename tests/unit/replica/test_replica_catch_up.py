@@ -62,25 +62,25 @@ class Leader(FakeLog):
         raise AssertionError("the peer stays behind")
 
 
-def test_beside_a_light_load_a_peer_gets_small_requests_at_the_pace_also_from_the_cache() -> None:
+def test_under_light_load_a_lagging_peer_gets_small_paced_requests() -> None:
     leader = Leader(100 * KIB)
     assert run(leader.seconds_until_level()) == pytest.approx(BEHIND_BYTES / BYTES_PER_S, rel=0.25)
     assert set(leader.sizes[25:-1]) == {REQUEST_BYTES_MIN}
 
 
 @pytest.mark.parametrize("load", [0, 10 * MIB])
-def test_a_group_that_commits_nothing_holds_nothing_back(load: int) -> None:
+def test_catch_up_is_not_paced_while_the_group_commits_nothing(load: int) -> None:
     leader = Leader(load, commits_s=0)
     assert run(leader.seconds_until_level()) < len(leader.sizes) * READ_S
     assert set(leader.sizes[:-1]) == {MIB}
 
 
-def test_the_pace_ends_when_the_group_comes_to_need_the_peer() -> None:
+def test_pacing_ends_when_the_majority_needs_the_peer() -> None:
     assert 0.5 < run(Leader(10 * MIB, commits_s=0.5).seconds_until_level()) < 0.5 + 2 * BUSY_S
 
 
 @pytest.mark.parametrize("load", [BYTES_PER_S // 2, BYTES_PER_S, 4 * BYTES_PER_S, 20 * BYTES_PER_S])
-def test_a_peer_gains_on_any_load(load: int) -> None:
+def test_a_lagging_peer_catches_up_under_any_load(load: int) -> None:
     assert run(Leader(load).seconds_until_level()) < BEHIND_BYTES / BYTES_PER_S
 
 
@@ -90,7 +90,7 @@ def test_requests_over_a_slow_link_keep_their_size() -> None:
     assert set(leader.sizes[:-1]) == {MIB}
 
 
-def test_a_paced_read_that_fails_says_so() -> None:
+def test_a_failed_paced_read_is_reported() -> None:
     leader = Leader(10 * MIB, collected_at=20)
     with pytest.raises(Collected):
         run(leader.seconds_until_level())

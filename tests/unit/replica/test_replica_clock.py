@@ -48,7 +48,7 @@ async def test_an_update_from_the_future_changes_nothing() -> None:
 
 
 @in_virtual_time
-async def test_so_do_operations_from_the_future_whoever_sent_them() -> None:
+async def test_operations_from_the_future_are_ignored_from_any_sender() -> None:
     """A Kudu leader sends no floor: its operations say what its clock is."""
     bench = Bench()
     operations = Operations(b"", now_hybrid(AHEAD_US_MAX + 60 * SECOND_US), 1, 1)
@@ -59,7 +59,7 @@ async def test_so_do_operations_from_the_future_whoever_sent_them() -> None:
 
 
 @in_virtual_time
-async def test_timestamps_that_a_good_clock_can_give_are_followed() -> None:
+async def test_plausible_timestamps_advance_the_clock() -> None:
     bench = Bench()
     timestamp = now_hybrid(AHEAD_US_MAX // 2)
     request = replace(update(0), runs=(Run(2, 1, 1, Kind.DATA),), payload=Operations(b"", timestamp, 1, 1))
@@ -91,7 +91,7 @@ async def test_a_vote_from_the_future_does_not_count() -> None:
 
 
 @in_virtual_time
-async def test_what_a_majority_has_is_followed_however_far_ahead() -> None:
+async def test_a_timestamp_that_a_majority_has_is_accepted_however_far_ahead() -> None:
     """A newcomer, or one that was restarted after all clocks were set right."""
     bench = Bench()
     hour = now_hybrid(3600 * SECOND_US)
@@ -101,7 +101,7 @@ async def test_what_a_majority_has_is_followed_however_far_ahead() -> None:
 
 
 @in_virtual_time
-async def test_a_kudu_leaders_safe_time_is_its_own_clock_and_no_proof() -> None:
+async def test_the_safe_time_of_a_kudu_leader_does_not_justify_a_future_timestamp() -> None:
     bench = Bench()
     hour = now_hybrid(3600 * SECOND_US)
     request = replace(update(0), runs=(Run(2, 1, 1, Kind.DATA),), payload=Operations(b"", hour, 1, 1), safe_time=hour)
@@ -124,7 +124,7 @@ async def test_a_candidate_whose_clock_is_ahead_alone_gets_no_vote() -> None:
 
 
 @in_virtual_time
-async def test_each_peer_is_complained_of_once_until_it_is_right_again() -> None:
+async def test_clock_skew_is_logged_once_per_peer_until_it_is_corrected() -> None:
     bench = Bench()
     said: list[object] = []
     from consensus.member import driver
@@ -144,7 +144,7 @@ async def test_each_peer_is_complained_of_once_until_it_is_right_again() -> None
 
 
 @in_virtual_time
-async def test_an_answer_from_the_future_is_only_an_answer() -> None:
+async def test_a_response_from_the_future_does_not_move_the_clock() -> None:
     """What peers promise is never more than what this leader promised itself (safe_time.S1), so it cannot move
     anything."""
     bench = Bench()

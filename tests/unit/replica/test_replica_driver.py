@@ -60,7 +60,7 @@ async def level(bench: Bench) -> None:
 
 
 @in_virtual_time
-async def test_a_candidate_asks_nobody_before_its_vote_is_durable() -> None:
+async def test_a_candidate_requests_no_vote_before_its_own_is_durable() -> None:
     bench = Bench()
     await stand(bench)
     assert bench.take() == ["send b: VoteRequest 2", "send c: VoteRequest 2", "vote 2 a"]
@@ -72,7 +72,7 @@ async def test_a_candidate_asks_nobody_before_its_vote_is_durable() -> None:
 
 
 @in_virtual_time
-async def test_a_vote_is_told_when_it_is_durable() -> None:
+async def test_a_vote_is_sent_only_after_it_is_durable() -> None:
     bench = Bench()
     bench.driver.received("b", VoteRequest("b", 5, MINIMUM_OPID), "call")
     assert bench.take() == ["vote 5 b"]
@@ -96,7 +96,7 @@ async def test_inputs_wait_in_order_while_something_must_become_durable() -> Non
 
 
 @in_virtual_time
-async def test_a_vote_that_cannot_be_written_ends_everything() -> None:
+async def test_a_vote_that_cannot_be_written_stops_the_replica() -> None:
     bench = Bench()
     bench.driver.received("b", VoteRequest("b", 5, MINIMUM_OPID), 1)
     bench.metadata.pending[0].set_exception(DiskError("no"))
@@ -122,7 +122,7 @@ async def test_entries_are_acknowledged_when_durable() -> None:
 
 
 @in_virtual_time
-async def test_a_leader_sends_while_its_own_disk_is_at_work() -> None:
+async def test_a_leader_sends_operations_while_its_own_write_is_in_flight() -> None:
     bench = await lead(Bench())
     await level(bench)
     bench.driver.propose([b"x", b"y"], 2, call())
@@ -157,7 +157,7 @@ async def test_a_batch_is_no_larger_than_a_request() -> None:
 
 
 @in_virtual_time
-async def test_an_append_without_room_is_done_again_before_anything_else() -> None:
+async def test_an_append_refused_by_a_full_queue_is_retried_before_anything_else() -> None:
     bench = await lead(Bench())
     await level(bench)
     bench.log.full = full = asyncio.get_running_loop().create_future()
@@ -176,7 +176,7 @@ async def test_an_append_without_room_is_done_again_before_anything_else() -> No
 
 
 @in_virtual_time
-async def test_what_must_be_fetched_holds_up_nobody_else() -> None:
+async def test_a_disk_read_for_one_peer_does_not_block_the_others() -> None:
     bench = await lead(Bench())
     await level(bench)
     bench.log.cached = False
@@ -207,7 +207,7 @@ async def test_a_peer_whose_operations_are_collected_needs_a_copy() -> None:
 
 
 @in_virtual_time
-async def test_calls_that_nobody_answers_are_given_up() -> None:
+async def test_rpcs_without_a_response_time_out() -> None:
     bench = await lead(Bench())
     await level(bench)
     fed: list[Any] = []
@@ -251,7 +251,7 @@ async def test_a_bug_stops_the_replica() -> None:
 
 
 @in_virtual_time
-async def test_what_comes_before_the_start_waits() -> None:
+async def test_inputs_received_before_the_start_are_queued() -> None:
     bench = Bench(start=False)
     bench.driver.received("b", VoteRequest("b", 5, MINIMUM_OPID), "call")
     assert bench.take() == []

@@ -29,7 +29,7 @@ def knows_that_others_have_files(replica: RaftReplica) -> bool:
     return probe is not None and bool(probe.settled)
 
 
-def test_a_group_begins_when_the_last_of_its_members_is_there(tmp_path: Path) -> None:
+def test_a_group_bootstraps_when_its_last_member_starts(tmp_path: Path) -> None:
     async def main() -> None:
         group = Group(tmp_path)
         a, c = await group.start("a"), await group.start("c")
@@ -50,7 +50,7 @@ def test_a_group_begins_when_the_last_of_its_members_is_there(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("lost", ["", "wals"], ids=["all files", "the log only"])
-def test_a_member_without_its_files_elects_nobody_and_is_taken_back(tmp_path: Path, lost: str) -> None:
+def test_a_wiped_member_does_not_vote_and_is_readmitted(tmp_path: Path, lost: str) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -76,7 +76,7 @@ def test_a_member_without_its_files_elects_nobody_and_is_taken_back(tmp_path: Pa
     asyncio.run(main())
 
 
-def test_a_person_can_begin_a_group_without_a_member(tmp_path: Path) -> None:
+def test_an_operator_can_bootstrap_a_group_without_one_member(tmp_path: Path) -> None:
     async def main() -> None:
         group = Group(tmp_path)
         a, b = await group.start("a"), await group.start("b")
@@ -95,7 +95,7 @@ def test_a_person_can_begin_a_group_without_a_member(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_first_start_without_a_majority_is_refused_and_the_way_that_is_named_works(tmp_path: Path) -> None:
+def test_a_bootstrap_without_a_majority_is_refused_and_its_advice_works(tmp_path: Path) -> None:
     """Alone, one of two can elect no leader, and so could never take in the other one."""
     async def main() -> None:
         group = Group(tmp_path, "ab")
@@ -148,7 +148,7 @@ def test_new_members_begin_with_one_that_an_earlier_version_started(tmp_path: Pa
     asyncio.run(main())
 
 
-def test_a_first_start_that_is_waited_for_ends_with_the_replica(tmp_path: Path) -> None:
+def test_waiting_for_the_bootstrap_ends_when_the_replica_closes(tmp_path: Path) -> None:
     async def main() -> None:
         group = Group(tmp_path)
         a = await group.start("a")
@@ -160,7 +160,7 @@ def test_a_first_start_that_is_waited_for_ends_with_the_replica(tmp_path: Path) 
     asyncio.run(main())
 
 
-def test_a_member_that_joined_and_is_started_as_ever_elects_nobody_without_its_files(tmp_path: Path) -> None:
+def test_a_joined_member_that_is_wiped_does_not_vote_until_readmitted(tmp_path: Path) -> None:
     """`join` says that the group is there, not that this member may vote. The log has no beginning any more: it gets a
     snapshot."""
     async def main() -> None:

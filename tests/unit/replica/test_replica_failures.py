@@ -20,7 +20,8 @@ from consensus.raft.refusals import UpdateError
 WHEN = datetime(2026, 1, 2, tzinfo=UTC)
 
 
-def test_each_change_is_logged_once_and_the_last_failure_stays(caplog: pytest.LogCaptureFixture) -> None:
+def test_each_change_of_peer_health_is_logged_once_and_the_last_failure_is_kept(
+        caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     failures = PeerFailures("a", lambda: WHEN)
     for _ in range(3):
@@ -70,7 +71,7 @@ def test_the_leader_says_why_it_cannot_use_a_peer(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_silent_leader_is_not_named(tmp_path: Path) -> None:
+def test_a_silent_leader_is_not_reported_as_the_leader(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()

@@ -56,7 +56,7 @@ def entries(folder: Path) -> tuple[list[tuple[int, int]], list[tuple[int, int]]]
     return replicates, commits
 
 
-def test_a_group_goes_on_when_its_leader_goes_and_is_the_same_after_a_restart(tmp_path: Path) -> None:
+def test_a_group_survives_the_loss_of_its_leader_and_a_restart(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -107,7 +107,7 @@ def test_followers_name_the_leader(tmp_path: Path) -> None:
     run(main())
 
 
-def test_what_apply_raises_goes_to_the_proposer_and_stops_nobody(tmp_path: Path) -> None:
+def test_an_exception_in_apply_reaches_the_proposer_and_stops_no_replica(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -121,7 +121,7 @@ def test_what_apply_raises_goes_to_the_proposer_and_stops_nobody(tmp_path: Path)
     run(main())
 
 
-def test_proposals_that_arrive_together_travel_together(tmp_path: Path) -> None:
+def test_concurrent_proposals_are_replicated_in_one_batch(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -154,7 +154,7 @@ def test_an_asynchronous_state_machine_is_awaited_in_order(tmp_path: Path) -> No
     run(main())
 
 
-def test_who_waited_for_a_leader_in_vain_leaves_nothing_behind(tmp_path: Path) -> None:
+def test_a_timed_out_wait_for_a_leader_leaks_no_watcher(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             await group.stop("a")
@@ -194,7 +194,7 @@ def test_a_replaced_proposal_is_aborted_only_when_a_later_term_committed(tmp_pat
     assert len(set(commits)) == len(commits) == len({index for _, index in replicates})
 
 
-def test_a_leader_that_is_cut_off_answers_no_read(tmp_path: Path) -> None:
+def test_a_partitioned_leader_serves_no_read(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -218,8 +218,7 @@ def test_a_proposal_without_majority_times_out_and_may_be_applied(tmp_path: Path
     run(main())
 
 
-def test_what_cannot_be_taken_is_refused_before_anything_is_done(tmp_path: Path,
-                                                               monkeypatch: pytest.MonkeyPatch) -> None:
+def test_invalid_proposals_are_refused_before_any_effect(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -240,7 +239,7 @@ def test_what_cannot_be_taken_is_refused_before_anything_is_done(tmp_path: Path,
 
 
 # -- people ------------------------------------------------------------------------------------------------------------
-def test_leadership_is_given_to_whom_it_should(tmp_path: Path) -> None:
+def test_leadership_is_transferred_to_the_requested_voter(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -285,7 +284,7 @@ def test_a_member_is_added_caught_up_promoted_and_removed(tmp_path: Path) -> Non
     run(main())
 
 
-def test_status_tells_how_far_behind_a_peer_is(tmp_path: Path) -> None:
+def test_status_reports_the_lag_of_each_peer(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -319,7 +318,7 @@ def test_a_follower_that_is_far_behind_is_served_from_disk(tmp_path: Path, wire:
 
 
 # -- snapshots ---------------------------------------------------------------------------------------------------------
-def test_snapshots_let_go_of_the_log_and_replicas_start_from_them(tmp_path: Path) -> None:
+def test_snapshots_allow_log_gc_and_replicas_start_from_them(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, segment_size="32KiB", snapshot_every="100KiB") as group:
             leader = await group.leader()
@@ -425,7 +424,7 @@ SMALL: dict[str, Any] = {"segment_size": "32KiB", "snapshot_every": "64KiB", "ca
 
 
 @pytest.mark.parametrize("wire", [False, True], ids=["memory", "krpc"])
-def test_a_follower_that_the_log_cannot_help_gets_a_snapshot(tmp_path: Path, wire: bool) -> None:
+def test_a_follower_behind_the_retained_log_gets_a_snapshot(tmp_path: Path, wire: bool) -> None:
     async def main() -> None:
         async with Group(tmp_path, wire=wire, **SMALL) as group:
             leader = await group.leader()
@@ -448,8 +447,7 @@ def test_a_follower_that_the_log_cannot_help_gets_a_snapshot(tmp_path: Path, wir
     run(main())
 
 
-def test_a_snapshot_whose_sender_loses_its_connection_goes_on_behind_the_last_piece(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_snapshot_transfer_resumes_after_a_lost_connection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot_transfer, "PIECE_BYTES", 40_000)
     offsets: list[int] = []
     take = snapshot_transfer.Inbox.take
@@ -480,7 +478,7 @@ def test_a_snapshot_whose_sender_loses_its_connection_goes_on_behind_the_last_pi
     assert len(offsets) > 5 and offsets == [40_000 * i for i in range(len(offsets))]
 
 
-def test_a_member_joins_although_the_log_has_no_beginning_any_more(tmp_path: Path) -> None:
+def test_a_member_joins_after_the_start_of_the_log_was_collected(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, **SMALL) as group:
             leader = await group.leader()
@@ -500,7 +498,7 @@ def test_a_member_joins_although_the_log_has_no_beginning_any_more(tmp_path: Pat
     run(main())
 
 
-def test_a_snapshot_brings_the_change_of_members_that_it_covers(tmp_path: Path) -> None:
+def test_a_snapshot_carries_the_config_change_that_it_covers(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, **SMALL) as group:
             leader = await group.leader()
@@ -520,7 +518,7 @@ def test_a_snapshot_brings_the_change_of_members_that_it_covers(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("left", ["all", "begin", "nothing"])
-def test_a_crash_after_the_snapshot_came_leaves_a_replica_that_has_it(tmp_path: Path, left: str) -> None:
+def test_a_received_snapshot_survives_a_crash(tmp_path: Path, left: str) -> None:
     """The snapshot is on the disk, the log is still the one of before, whole or in part."""
     async def main() -> None:
         async with Group(tmp_path, **SMALL) as group:
@@ -543,7 +541,7 @@ def test_a_crash_after_the_snapshot_came_leaves_a_replica_that_has_it(tmp_path: 
     run(main())
 
 
-def test_a_snapshot_that_is_damaged_on_the_way_changes_nothing(tmp_path: Path) -> None:
+def test_a_snapshot_corrupted_in_transit_changes_nothing(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, names="ab") as group:
             await (await group.leader()).propose(b"x")
@@ -560,7 +558,7 @@ def test_a_snapshot_that_is_damaged_on_the_way_changes_nothing(tmp_path: Path) -
 
 # -- disks -------------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("wire", [False, True], ids=["memory", "fast_path"])
-def test_a_failed_sync_stops_that_replica_alone(tmp_path: Path, wire: bool) -> None:
+def test_a_failed_sync_stops_only_that_replica(tmp_path: Path, wire: bool) -> None:
     disk = RecordingDisk()
 
     async def main() -> None:
@@ -589,7 +587,7 @@ def test_a_failed_sync_stops_that_replica_alone(tmp_path: Path, wire: bool) -> N
     run(main())
 
 
-def test_a_vote_that_cannot_be_written_is_not_given(tmp_path: Path) -> None:
+def test_a_vote_that_cannot_be_persisted_is_not_granted(tmp_path: Path) -> None:
     disk = RecordingDisk()
 
     async def main() -> None:
@@ -613,7 +611,7 @@ def test_a_vote_that_cannot_be_written_is_not_given(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("wire", [False, True], ids=["memory", "fast_path"])
-def test_a_leader_whose_disk_is_full_steps_down_and_says_that_it_is_not_sure(tmp_path: Path, wire: bool) -> None:
+def test_a_leader_with_a_full_disk_steps_down_and_leaves_the_outcome_open(tmp_path: Path, wire: bool) -> None:
     disk = RecordingDisk()
 
     async def main() -> None:
@@ -644,7 +642,7 @@ def test_a_leader_whose_disk_is_full_steps_down_and_says_that_it_is_not_sure(tmp
 
 
 # -- opening -----------------------------------------------------------------------------------------------------------
-def test_a_folder_belongs_to_one_replica(tmp_path: Path) -> None:
+def test_a_directory_belongs_to_one_replica(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, names="ab") as group:
             with pytest.raises(LogLocked):
@@ -658,7 +656,7 @@ def test_a_folder_belongs_to_one_replica(tmp_path: Path) -> None:
     run(main())
 
 
-def test_a_closed_replica_says_so_and_closing_again_is_nothing(tmp_path: Path) -> None:
+def test_a_closed_replica_raises_and_close_is_idempotent(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, names="a") as group:
             replica = await group.leader()
@@ -674,7 +672,7 @@ def test_a_closed_replica_says_so_and_closing_again_is_nothing(tmp_path: Path) -
     run(main())
 
 
-def test_files_lie_where_kudu_has_them(tmp_path: Path) -> None:
+def test_files_follow_the_directory_layout_of_kudu(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, names="a") as group:
             replica = await group.leader()
@@ -687,7 +685,7 @@ def test_files_lie_where_kudu_has_them(tmp_path: Path) -> None:
         assert [bytes(e) for e in log.read() if e.is_user] == [b"x"]
 
 
-def test_futures_of_proposals_are_told_as_the_proposers_are(tmp_path: Path) -> None:
+def test_submit_futures_get_the_same_outcomes_as_propose(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -725,7 +723,7 @@ class Told:
         self.outcome = error
 
 
-def test_whoever_is_to_be_told_is_told_directly_and_cannot_harm_the_replica(tmp_path: Path) -> None:
+def test_submit_for_calls_its_receiver_directly_and_survives_its_errors(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -742,7 +740,7 @@ def test_whoever_is_to_be_told_is_told_directly_and_cannot_harm_the_replica(tmp_
     run(main())
 
 
-def test_those_who_came_together_are_told_together_each_its_own(tmp_path: Path) -> None:
+def test_submit_each_for_delivers_all_outcomes_together(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -777,7 +775,8 @@ class Again(Told):
 
 
 @pytest.mark.parametrize("names", ["a", "abc"])
-def test_who_proposes_when_told_holds_up_nobody(names: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_proposing_from_a_result_callback_does_not_starve_the_event_loop(names: str, tmp_path: Path,
+                                                                         monkeypatch: pytest.MonkeyPatch) -> None:
     """Without syncs all of it could happen in one turn of the loop, for ever."""
     async def main() -> None:
         async with Group(tmp_path, names, durability="os") as group:
@@ -794,7 +793,8 @@ def test_who_proposes_when_told_holds_up_nobody(names: str, tmp_path: Path, monk
     run(main())
 
 
-def test_who_is_told_has_room_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_applied_bytes_are_released_before_the_result_callback_runs(tmp_path: Path,
+                                                                    monkeypatch: pytest.MonkeyPatch) -> None:
     """What was just applied does not count as waiting any more."""
     class Large(Told):
         again: Told | None = None

@@ -121,7 +121,7 @@ def ported(tmp_path: Path) -> Iterator[Callable[[Callable[[Port], Awaitable[None
     yield run
 
 
-def test_one_report_stands_for_all_that_one_sync_made_durable(ported: Any) -> None:
+def test_one_report_covers_everything_that_one_sync_made_durable(ported: Any) -> None:
     async def test(p: Port) -> None:
         p.append(Run(1, 1, 1, Kind.NO_OP))
         p.propose(1, 2, b"x", b"y")
@@ -133,7 +133,7 @@ def test_one_report_stands_for_all_that_one_sync_made_durable(ported: Any) -> No
     ported(test)
 
 
-def test_what_is_not_written_yet_is_sent(ported: Any) -> None:
+def test_operations_can_be_sent_before_they_are_written(ported: Any) -> None:
     async def test(p: Port) -> None:
         p.append(Run(1, 1, 1, Kind.NO_OP))
         p.propose(1, 2, b"x", b"y")
@@ -154,7 +154,7 @@ def test_a_request_has_at_least_one_operation_and_no_more_than_fit(ported: Any) 
     ported(test)
 
 
-def test_a_truncation_is_reported_and_what_replaces_is_read(ported: Any) -> None:
+def test_a_truncation_is_reported_and_the_replacement_is_read(ported: Any) -> None:
     async def test(p: Port) -> None:
         p.propose(1, 1, b"a", b"b", b"c")
         await p.write()
@@ -172,7 +172,7 @@ def test_a_truncation_is_reported_and_what_replaces_is_read(ported: Any) -> None
     ported(test)
 
 
-def test_what_is_fetched_ends_where_something_is_about_to_be_replaced(ported: Any) -> None:
+def test_a_fetch_stops_before_a_pending_replacement(ported: Any) -> None:
     """The disk still has what the leader's log has no more."""
     async def test(p: Port) -> None:
         for first in range(1, 400, 10):
@@ -188,7 +188,7 @@ def test_what_is_fetched_ends_where_something_is_about_to_be_replaced(ported: An
     ported(test, cache_size="16KiB")
 
 
-def test_what_is_fetched_ends_where_nothing_is_written(ported: Any) -> None:
+def test_a_fetch_stops_at_the_last_written_operation(ported: Any) -> None:
     async def test(p: Port) -> None:
         for first in range(1, 400, 10):
             p.propose(1, first, *[b"x" * 1000] * 10)
@@ -201,7 +201,7 @@ def test_what_is_fetched_ends_where_nothing_is_written(ported: Any) -> None:
     ported(test, cache_size="16KiB")
 
 
-def test_what_was_replaced_in_the_middle_of_a_batch_is_not_fetched(ported: Any) -> None:
+def test_operations_replaced_in_the_middle_of_a_batch_are_not_fetched(ported: Any) -> None:
     """Across segments and within one: the batch on disk still has it."""
     async def test(p: Port) -> None:
         for first in range(1, 100, 20):
@@ -232,7 +232,7 @@ def entries_of(found: Slice) -> bytes:
     return found.payload.write_to(cast(Any, Entries()), found.runs)
 
 
-def test_what_is_fetched_has_no_holes_wherever_it_must_end(ported: Any) -> None:
+def test_a_fetch_has_no_holes_wherever_it_must_stop(ported: Any) -> None:
     async def test(p: Port) -> None:
         first, sizes = 1, []
         for count in (1, 3, 2, 7, 1, 1, 5, 4):
@@ -254,7 +254,7 @@ def test_what_is_fetched_has_no_holes_wherever_it_must_end(ported: Any) -> None:
     ported(test, cache_size="1KiB")
 
 
-def test_a_full_disk_is_one_cut_at_the_first_index_lost(ported: Any) -> None:
+def test_a_full_disk_is_reported_as_one_truncation_at_the_first_lost_index(ported: Any) -> None:
     async def test(p: Port) -> None:
         p.propose(1, 1, b"a", b"b")
         await p.write()
@@ -271,7 +271,7 @@ def test_a_full_disk_is_one_cut_at_the_first_index_lost(ported: Any) -> None:
     ported(test)
 
 
-def test_an_older_term_may_follow_what_a_full_disk_took_back(ported: Any) -> None:
+def test_an_older_term_may_follow_operations_rolled_back_by_a_full_disk(ported: Any) -> None:
     """Of a leader of term 5 nothing stayed; the next leader's log goes on with an operation of term 4."""
     async def test(p: Port) -> None:
         p.propose(3, 1, b"a")
@@ -292,7 +292,7 @@ def test_an_older_term_may_follow_what_a_full_disk_took_back(ported: Any) -> Non
     ported(test)
 
 
-def test_a_failed_sync_is_told_once_and_nothing_after_it(ported: Any) -> None:
+def test_a_failed_sync_is_reported_once_and_nothing_follows_it(ported: Any) -> None:
     told: list[list[Any]] = []
 
     async def test(p: Port) -> None:
@@ -311,7 +311,7 @@ def test_a_failed_sync_is_told_once_and_nothing_after_it(ported: Any) -> None:
     assert told == [[1, "LogPoisoned"]] * 2
 
 
-def test_a_gap_is_a_bug(ported: Any) -> None:
+def test_a_gap_in_appended_indexes_is_an_internal_error(ported: Any) -> None:
     async def test(p: Port) -> None:
         with pytest.raises(InternalError):
             p.propose(1, 5, b"x")
@@ -329,7 +329,7 @@ def test_configurations_are_read_as_they_were_written(ported: Any) -> None:
     ported(test)
 
 
-def test_without_syncs_the_loop_writes_what_is_short_and_is_told_of_the_rest(ported: Any) -> None:
+def test_without_syncs_small_writes_run_on_the_loop_and_all_are_reported(ported: Any) -> None:
     async def test(p: Port) -> None:
         assert not await p.is_written_here()                # a segment must be made
         await p.until_written_here()
@@ -339,7 +339,7 @@ def test_without_syncs_the_loop_writes_what_is_short_and_is_told_of_the_rest(por
     ported(test, by_hand=False, durability="os", compression="none")
 
 
-def test_a_disk_that_holds_up_who_writes_is_left_to_the_logs_threads(ported: Any) -> None:
+def test_writes_to_a_slow_disk_move_from_the_loop_to_the_log_threads(ported: Any) -> None:
     async def test(p: Port) -> None:
         await p.until_written_here()
         p.loop.step_s = 2 * SLOW_WRITE_S

@@ -36,7 +36,7 @@ def check(*changes: Change, by_wire: bool = True) -> tuple[Change, ...]:
     return checked_changes(changes, NOW, lambda peer: peer.address, by_wire)
 
 
-def test_a_member_comes_with_an_address_that_no_other_has() -> None:
+def test_a_new_member_needs_a_unique_address() -> None:
     add = ChangeType.ADD
     for address in ("h:1", "H:1", "", "h", "h:0", "0.0.0.0:4", "[::]:4", "::1"):
         with pytest.raises(InvalidArgument):
@@ -48,7 +48,7 @@ def test_a_member_comes_with_an_address_that_no_other_has() -> None:
     assert check(Change(add, "d", MemberType.NON_VOTER), by_wire=False)
 
 
-def test_changes_have_the_cores_own_types_before_they_are_replicated() -> None:
+def test_config_changes_are_converted_to_core_types_before_replication() -> None:
     """1 is a voter to one member and none to another, if one compares and the other decodes."""
     given: Any = Change(ChangeType.MODIFY, "b", 0, promote=1)  # type: ignore[arg-type]
     (found,) = check(given)
@@ -58,17 +58,17 @@ def test_changes_have_the_cores_own_types_before_they_are_replicated() -> None:
             check(wrong)  # type: ignore[arg-type]
 
 
-def test_one_name_is_no_list_of_its_letters() -> None:
+def test_a_single_name_is_not_treated_as_a_list_of_letters() -> None:
     assert wanted_changes(None, "ab", (), False) == (Change(ChangeType.REMOVE, "ab"),)
 
 
-def test_a_group_has_as_many_members_as_can_be_read_again() -> None:
+def test_the_member_count_is_limited_to_what_can_be_read_back() -> None:
     many = config(**{f"m{i}": f"h:{i + 1}" for i in range(64)})
     with pytest.raises(InvalidArgument, match="the limit is 64"):
         checked_changes((Change(ChangeType.ADD, "d", MemberType.NON_VOTER, "x:1"),), many, lambda p: p.address, True)
 
 
-def test_a_member_known_by_its_uuid_answers_to_its_name() -> None:
+def test_a_member_known_by_its_uuid_can_be_addressed_by_name() -> None:
     uuid = uuid_of_name("d")
     assert known_name("d", config(a="", **{uuid: ""})) == uuid and known_name(uuid, config(d="")) == "d"
     assert known_name("e", NOW) == "e"
@@ -78,13 +78,13 @@ def test_a_member_known_by_its_uuid_answers_to_its_name() -> None:
 @pytest.mark.parametrize(("names", "silent", "quorum", "may_fail"), [
     ("a", "", 1, ""), ("ab", "", 2, ""), ("abc", "", 2, "abc"), ("abc", "c", 2, ""), ("abcd", "", 3, "abcd"),
     ("abcde", "e", 3, "abcd"), ("abcde", "de", 3, ""), ("abc", "bc", 2, "")])
-def test_a_plan_names_who_may_fail(names: str, silent: str, quorum: int, may_fail: str) -> None:
+def test_a_plan_lists_the_members_that_may_fail(names: str, silent: str, quorum: int, may_fail: str) -> None:
     plan = plan_of(config(**dict.fromkeys(names, "")), silent)
     assert (plan.quorum, plan.may_fail, plan.silent) == (quorum, tuple(may_fail), tuple(silent))
     assert plan.can_stall is not bool(may_fail)
 
 
-def test_a_change_that_is_only_tried_changes_nothing(tmp_path: Path) -> None:
+def test_a_dry_run_of_a_config_change_changes_nothing(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -105,7 +105,7 @@ def test_a_change_that_is_only_tried_changes_nothing(tmp_path: Path) -> None:
 
 
 # -- where members are -------------------------------------------------------------------------------------------------
-def test_the_newest_word_about_an_address_wins() -> None:
+def test_the_newest_address_of_a_member_wins() -> None:
     first = config(a="h:1", c="h:3")
     listed = {"a": "h:1", "c": "h:3"}
     book = AddressBook.of(listed, {}, first)
@@ -119,14 +119,14 @@ def test_the_newest_word_about_an_address_wins() -> None:
     assert moved.address(Peer("d", address="h:4")) == "h:4" and moved.address(Peer("d")) == ""
 
 
-def test_a_member_that_comes_back_is_where_it_says_then() -> None:
+def test_a_member_that_is_added_again_uses_its_new_address() -> None:
     book = AddressBook({"c": Given("h:33", "h:3")})
     assert book.address(Peer("c", address="h:3")) == "h:33"
     assert book.forget_missing(config(a="h:1")) and not book.forget_missing(config(a="h:1"))
     assert book.address(Peer("c", address="h:3")) == "h:3"
 
 
-def test_a_member_that_left_and_came_back_in_one_commit_is_where_it_says(tmp_path: Path) -> None:
+def test_a_member_removed_and_added_in_one_commit_uses_its_new_address(tmp_path: Path) -> None:
     """A replica that was away hears of both changes at once, and was told before that the member had moved."""
     async def main() -> None:
         where: dict[str, str] = {}
@@ -142,7 +142,7 @@ def test_a_member_that_left_and_came_back_in_one_commit_is_where_it_says(tmp_pat
     asyncio.run(main())
 
 
-def test_a_folder_of_an_earlier_version_knows_which_addresses_are_old() -> None:
+def test_a_directory_of_an_earlier_release_detects_outdated_addresses() -> None:
     oldest, newest = config(a="h:1", c="h:3"), config(a="h:1", c="h:33")
     old_list = AddressBook.of({"a": "h:1", "c": "h:3"}, {}, newest, oldest)
     assert old_list.address(newest.peers[1]) == "h:33"
@@ -150,12 +150,12 @@ def test_a_folder_of_an_earlier_version_knows_which_addresses_are_old() -> None:
     assert [new_list.address(peer) for peer in newest.peers] == ["h:5", "h:7"]
 
 
-def test_an_address_that_listens_everywhere_is_none_to_call() -> None:
+def test_a_wildcard_address_is_not_a_valid_peer_address() -> None:
     assert AddressBook({}).address(Peer("a", address="0.0.0.0:1")) == ""
     assert AddressBook({"a": Given("h:1", "")}).address(Peer("a", address="0.0.0.0:1")) == "h:1"
 
 
-def test_a_damaged_list_of_addresses_does_not_keep_a_replica_from_starting(tmp_path: Path) -> None:
+def test_a_corrupt_address_list_does_not_keep_a_replica_from_starting(tmp_path: Path) -> None:
     path = book_path(str(tmp_path), "x")
     for damage in (b"", b"{", b"[]", b'{"a": 5}', b"\xff"):
         open_book(path, {"a": "h:1"}, config(a="h:1"), None, Disk())
@@ -185,7 +185,7 @@ def test_a_member_added_again_elsewhere_is_found_there_also_after_a_restart(tmp_
     asyncio.run(main())
 
 
-def test_an_address_in_the_log_that_cannot_be_ends_no_replica(tmp_path: Path) -> None:
+def test_an_invalid_address_in_the_log_stops_no_replica(tmp_path: Path) -> None:
     """Whoever wrote it there: an earlier version, or one of Kudu's tools."""
     async def main() -> None:
         async with Group(tmp_path, "ab") as group:
@@ -238,7 +238,7 @@ def test_a_member_known_by_its_uuid_is_removed_and_added_again_by_its_name(tmp_p
     asyncio.run(main())
 
 
-def test_a_member_that_cannot_be_reached_does_not_take_leadership_and_it_is_said_why(tmp_path: Path) -> None:
+def test_a_transfer_to_an_unreachable_member_fails_with_the_reason(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, wire=True) as group:
             leader = await group.leader()
@@ -252,7 +252,7 @@ def test_a_member_that_cannot_be_reached_does_not_take_leadership_and_it_is_said
     asyncio.run(main())
 
 
-def test_who_took_leadership_is_named_and_leads(tmp_path: Path) -> None:
+def test_a_leadership_transfer_returns_the_new_leader(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()

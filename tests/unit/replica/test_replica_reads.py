@@ -7,7 +7,7 @@ from consensus.member.reads import Reads
 from consensus.raft.inputs import ReadBarrier
 
 
-def test_a_read_waits_until_what_was_committed_when_it_began_is_applied() -> None:
+def test_a_read_waits_until_its_read_index_is_applied() -> None:
     async def main() -> None:
         fed: list[ReadBarrier] = []
         reads = Reads(asyncio.get_running_loop(), fed.append)

@@ -52,7 +52,7 @@ def test_results_may_come_in_any_pieces(counts: list[int], pieces: list[int]) ->
         loop.close()
 
 
-def test_nothing_is_said_of_a_replaced_operation_before_a_later_term_is_committed(loop: Any) -> None:
+def test_a_replaced_operation_has_no_outcome_until_a_later_term_commits(loop: Any) -> None:
     rounds = Rounds()
     mine, later = call(loop), call(loop)
     rounds.appended(1, 5, 5, [mine])
@@ -77,7 +77,7 @@ class Deaf:
     set_exception = set_result
 
 
-def test_who_cannot_be_told_at_all_does_not_keep_the_others_waiting(loop: asyncio.AbstractEventLoop) -> None:
+def test_a_failing_result_callback_does_not_block_the_other_proposers(loop: asyncio.AbstractEventLoop) -> None:
     rounds, mine = Rounds(), call(loop)
     rounds.appended(1, 5, 6, [Call(Deaf(), 1, False), mine])
     rounds.applied(1, 5, ["a", "b"])
@@ -85,7 +85,7 @@ def test_who_cannot_be_told_at_all_does_not_keep_the_others_waiting(loop: asynci
     assert len(rounds) == 0
 
 
-def test_a_later_term_below_ends_what_waits_above(loop: Any) -> None:
+def test_a_later_term_at_a_lower_index_aborts_proposals_above_it(loop: Any) -> None:
     rounds = Rounds()
     mine = call(loop)
     rounds.appended(1, 9, 9, [mine])
@@ -101,7 +101,7 @@ def test_an_old_operation_can_still_be_applied(loop: Any) -> None:
     assert mine.future.result() == "after all"
 
 
-def test_an_exception_is_told_once_all_are_applied(loop: Any) -> None:
+def test_an_exception_is_delivered_after_all_operations_are_applied(loop: Any) -> None:
     rounds = Rounds()
     one, many = call(loop), call(loop, 3, many=True)
     rounds.appended(1, 1, 4, [one, many])
@@ -111,7 +111,7 @@ def test_an_exception_is_told_once_all_are_applied(loop: Any) -> None:
     assert isinstance(many.future.exception(), ValueError)
 
 
-def test_who_gave_up_disturbs_nobody(loop: Any) -> None:
+def test_a_cancelled_proposal_does_not_affect_the_others(loop: Any) -> None:
     rounds = Rounds()
     gone, stays = call(loop), call(loop)
     rounds.appended(1, 1, 2, [gone, stays])
@@ -120,7 +120,7 @@ def test_who_gave_up_disturbs_nobody(loop: Any) -> None:
     assert stays.future.result() == "b"
 
 
-def test_the_end_leaves_nobody_in_the_dark(loop: Any) -> None:
+def test_closing_fails_all_pending_proposals_as_maybe_applied(loop: Any) -> None:
     rounds = Rounds()
     mine = call(loop)
     rounds.appended(1, 1, 1, [mine])
@@ -130,7 +130,7 @@ def test_the_end_leaves_nobody_in_the_dark(loop: Any) -> None:
 
 
 # -- marks of the log ------------------------------------------------------------------------------------------------
-def test_marks_tell_bytes_and_age_of_what_follows() -> None:
+def test_log_marks_give_the_lag_in_bytes_and_seconds() -> None:
     marks = LogMarks()
     marks.note(10, 100, 1.0)
     marks.note(15, 50, 2.0)
@@ -144,7 +144,7 @@ def test_marks_tell_bytes_and_age_of_what_follows() -> None:
     assert marks.total_bytes == 100 and marks.behind(10, 5.0) == (0, 0.0) and marks.total_at(99) == 100
 
 
-def test_marks_stay_small_and_exact_where_it_is_young() -> None:
+def test_log_marks_stay_bounded_and_are_exact_for_recent_indexes() -> None:
     marks = LogMarks()
     for i in range(1, 5 * MARKS_MAX):
         marks.note(i, 1, float(i))

@@ -22,7 +22,7 @@ def test_a_snapshot_is_read_as_it_was_written(tmp_path: Path) -> None:
     assert [p.name for p in tmp_path.iterdir()] == ["s"]
 
 
-def test_a_snapshot_cut_anywhere_is_refused() -> None:
+def test_a_snapshot_truncated_anywhere_is_refused() -> None:
     data = encode(SNAPSHOT)
     for end in range(len(data)):
         with pytest.raises(Truncated):
@@ -46,7 +46,7 @@ def test_files_of_other_kinds_and_versions_are_named() -> None:
         decode(data[:8] + b"\x02" + data[9:])
 
 
-def test_a_configuration_is_no_larger_than_one_can_be() -> None:
+def test_an_oversized_configuration_is_refused() -> None:
     largest = SNAPSHOT._replace(config=bytes(CONFIG_BYTES_MAX))
     assert decode(encode(largest)) == largest
     with pytest.raises(LimitExceeded):

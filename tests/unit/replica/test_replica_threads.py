@@ -24,7 +24,7 @@ def caught(call: Callable[[], Any]) -> Any:
         return error
 
 
-def test_another_threads_loop_is_told_which_call_to_use(tmp_path: Path) -> None:
+def test_a_call_from_another_event_loop_fails_with_the_method_to_use(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, "a") as group:
             leader = await group.leader()
@@ -41,7 +41,7 @@ def test_another_threads_loop_is_told_which_call_to_use(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_threads_have_calls_of_their_own(tmp_path: Path) -> None:
+def test_threads_can_use_the_blocking_methods(tmp_path: Path) -> None:
     def work(replica: RaftReplica) -> list[Any]:
         calls = replica.threadsafe
         return [calls.propose(b"one", timeout=20), calls.propose_many([b"two", b"three"], timeout=20),
@@ -64,7 +64,7 @@ def test_threads_have_calls_of_their_own(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_thread_does_not_wait_longer_than_it_said_for_a_loop_that_hangs(tmp_path: Path) -> None:
+def test_a_thread_times_out_when_the_event_loop_hangs(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, "a") as group:
             leader = await group.leader()
@@ -77,7 +77,7 @@ def test_a_thread_does_not_wait_longer_than_it_said_for_a_loop_that_hangs(tmp_pa
     asyncio.run(main())
 
 
-def test_a_thread_is_told_when_the_loop_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_waiting_thread_fails_when_the_event_loop_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(threadsafe, "POLL_S", 0.01)
     answers: list[Any] = []
 
@@ -140,7 +140,7 @@ def test_a_state_machine_cannot_wait_for_its_own_replica(tmp_path: Path) -> None
     asyncio.run(main())
 
 
-def test_a_state_machine_may_submit_what_is_to_follow(tmp_path: Path) -> None:
+def test_a_state_machine_may_submit_further_proposals(tmp_path: Path) -> None:
     class ReplicaTasks(Register):
         replica: RaftReplica
 

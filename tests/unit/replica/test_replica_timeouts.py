@@ -13,7 +13,7 @@ def call() -> Call:
     return Call(asyncio.get_running_loop().create_future(), 1, False)
 
 
-def test_each_expires_in_its_time_and_not_before() -> None:
+def test_each_proposal_expires_at_its_deadline_and_not_before() -> None:
     async def main() -> None:
         loop = asyncio.get_running_loop()
         timeouts = Timeouts(loop)
@@ -33,7 +33,7 @@ def test_each_expires_in_its_time_and_not_before() -> None:
     run(main())
 
 
-def test_what_has_its_outcome_is_forgotten_and_no_timer_stays_for_it() -> None:
+def test_a_finished_proposal_leaves_no_entry_and_no_timer() -> None:
     async def main() -> None:
         timeouts = Timeouts(asyncio.get_running_loop())
         told, failed, waits = call(), call(), call()
@@ -50,7 +50,7 @@ def test_what_has_its_outcome_is_forgotten_and_no_timer_stays_for_it() -> None:
     run(main())
 
 
-def test_nobody_is_told_after_the_end_but_who_comes_then() -> None:
+def test_close_drops_pending_timeouts_but_later_ones_still_fire() -> None:
     async def main() -> None:
         timeouts = Timeouts(asyncio.get_running_loop())
         made = call()

@@ -51,7 +51,7 @@ async def denial(node: Node, term: int, last: OpId) -> VoteDenial | None:
     return answer.denial
 
 
-def test_it_votes_once_a_term_by_its_last_operation_and_remembers(tmp_path: Path) -> None:
+def test_a_tombstone_votes_once_per_term_by_its_last_opid_and_persists_it(tmp_path: Path) -> None:
     async def run() -> None:
         async with beside_tombstone(tmp_path, LAST) as (a, b, _):
             assert await denial(a, 2, OpId(1, 3)) is VoteDenial.LAST_OPID_TOO_OLD
@@ -64,7 +64,7 @@ def test_it_votes_once_a_term_by_its_last_operation_and_remembers(tmp_path: Path
     asyncio.run(run())
 
 
-def test_it_gives_no_vote_that_it_cannot_judge_or_write(tmp_path: Path) -> None:
+def test_a_tombstone_gives_no_vote_that_it_cannot_evaluate_or_persist(tmp_path: Path) -> None:
     async def run() -> None:
         async with beside_tombstone(tmp_path, None) as (a, _, failures):
             a.transport.send("t", VoteRequest("a", 2, LAST))
@@ -102,7 +102,7 @@ def test_a_leader_asks_for_one_copy_at_a_time_from_its_address_in_the_configurat
     asyncio.run(run())
 
 
-def test_a_server_says_why_it_has_no_replica() -> None:
+def test_a_server_reports_why_it_has_no_replica() -> None:
     async def run() -> None:
         async with group("a", "b") as (a, b):
             service = b.endpoint.service

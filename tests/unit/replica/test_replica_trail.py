@@ -33,7 +33,7 @@ def command(*arguments: object) -> subprocess.CompletedProcess[str]:
                           capture_output=True, text=True, check=False)
 
 
-def test_a_killed_member_has_left_what_it_was(tmp_path: Path) -> None:
+def test_the_trail_of_a_killed_member_shows_its_last_state(tmp_path: Path) -> None:
     async def main() -> None:
         process = ReplicaProcess(tmp_path, "a", free_addresses("a"))
         await process.start()
@@ -57,7 +57,7 @@ def test_a_killed_member_has_left_what_it_was(tmp_path: Path) -> None:
     assert command(tmp_path / "nowhere").returncode == 2
 
 
-def test_members_of_one_program_stand_together(tmp_path: Path) -> None:
+def test_the_command_merges_the_trails_of_all_members_by_time(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
@@ -129,7 +129,7 @@ def test_a_trail_stays_small_and_keeps_the_newest(tmp_path: Path, monkeypatch: p
     assert texts(path) == found
 
 
-def test_attempts_that_repeat_are_counted(tmp_path: Path) -> None:
+def test_repeated_attempts_are_counted_in_the_trail(tmp_path: Path) -> None:
     async def main() -> None:
         trail = TrailFile(str(tmp_path / "x"), "a")
         for _ in range(10):
@@ -143,8 +143,8 @@ def test_attempts_that_repeat_are_counted(tmp_path: Path) -> None:
                                      "follower in term 6, the leader is b (18 repeated role changes omitted)"]
 
 
-def test_a_trail_that_cannot_be_written_is_said_once_and_stops_nothing(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unwritable_trail_is_logged_once_and_stops_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+                                                              caplog: pytest.LogCaptureFixture) -> None:
     def full(*_: object) -> int:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 

@@ -53,7 +53,7 @@ def set_right(group: Clocks) -> None:
 
 
 @in_a_group(ahead_s=HOUR_S)
-async def test_clocks_that_were_ahead_are_set_right(group: Clocks) -> None:
+async def test_a_group_continues_after_fast_clocks_are_corrected(group: Clocks) -> None:
     await group.write(3)
     term = (await group.leader()).status().term
     set_right(group)
@@ -63,7 +63,7 @@ async def test_clocks_that_were_ahead_are_set_right(group: Clocks) -> None:
 
 
 @in_a_group(ahead_s=HOUR_S)
-async def test_after_that_members_restart_and_join(group: Clocks) -> None:
+async def test_members_restart_and_join_after_fast_clocks_are_corrected(group: Clocks) -> None:
     """They know nothing of the hour but what their logs have, and those end a minute earlier."""
     await group.write(3)
     await group.level()
@@ -86,7 +86,7 @@ async def test_after_that_members_restart_and_join(group: Clocks) -> None:
 
 
 @in_a_group()
-async def test_the_leaders_clock_leaps_ahead_alone(group: Clocks) -> None:
+async def test_a_leader_keeps_its_term_when_only_its_clock_jumps_ahead(group: Clocks) -> None:
     await group.write(3)
     leader = await group.leader()
     term = leader.status().term

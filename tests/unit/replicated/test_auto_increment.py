@@ -40,7 +40,7 @@ def drop_the_stored_counter(follower: Follower) -> None:
     write_superblock(follower.store.metadata.path, message)
 
 
-def test_the_log_tells_the_ids_of_deleted_rows(follower: Follower) -> None:
+def test_the_counter_is_recovered_from_deleted_rows_in_the_log(follower: Follower) -> None:
     write(follower, (RowOp.UPSERT, (7, 50, "own id")), (RowOp.INSERT, (7, ..., "job")), (RowOp.DELETE, (7, 50)),
           (RowOp.DELETE, (7, 51)))
     follower.open()

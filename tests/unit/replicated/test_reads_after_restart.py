@@ -164,7 +164,8 @@ async def test_after_a_power_loss_a_replica_does_not_serve_without_a_leader(
 
 @pytest.mark.parametrize("is_new_process", [False, True])
 @in_loop
-async def test_a_restarted_voter_tells_a_candidate_what_it_promised(tmp_path: Path, is_new_process: bool) -> None:
+async def test_a_restarted_voter_sends_its_promised_timestamp_to_a_candidate(tmp_path: Path,
+                                                                             is_new_process: bool) -> None:
     async with group(tmp_path, 2) as (a, b):
         await asyncio.gather(a.tablet.close(), b.tablet.close())
         promised = b.shared.clock.reading() + 9 * SECOND

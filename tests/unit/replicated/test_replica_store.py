@@ -81,7 +81,7 @@ def test_a_commit_that_outlives_its_schema_change_does_not_hinder_the_next_chang
     assert follower.rows() == [(1, "one", None, None), (2, "two", 2, None)]
 
 
-def test_a_superblock_older_than_its_log_is_brought_level(follower):
+def test_a_superblock_older_than_its_log_is_brought_up_to_date(follower):
     path = Path(follower.store.metadata.path)
     before = path.read_bytes()
     follower.append(alter_request(WIDE, 1, new_table_name="u"))
@@ -169,7 +169,7 @@ def test_operations_that_were_flushed_and_lost_from_the_log_are_not_applied_twic
     assert follower.rows() == [(1, "one"), (2, "again")]
 
 
-def test_answers_become_stale_after_ten_minutes_and_clients_are_forgotten_after_an_hour(follower):
+def test_responses_go_stale_after_ten_minutes_and_clients_expire_after_an_hour(follower):
     found = []
     for number, seconds in enumerate([0, 500, 700, 3700]):
         follower.append(inserts((number, "x")), seconds * SECOND, request_id(0, client=str(number)))
@@ -178,7 +178,7 @@ def test_answers_become_stale_after_ten_minutes_and_clients_are_forgotten_after_
     assert found[0] and found[1:] == [found[0], STALE, None]
 
 
-def test_answers_that_a_client_has_are_dropped(follower):
+def test_responses_that_a_client_has_acknowledged_are_dropped(follower):
     for number in range(100):
         follower.append(inserts((number, "x")), id_of_request=request_id(number, max(number - 3, 0)))
     follower.apply()

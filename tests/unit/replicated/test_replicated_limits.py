@@ -37,7 +37,7 @@ async def fill(node, count):
 
 
 @in_loop
-async def test_the_longest_answers_arrive_and_only_the_newest_are_remembered(tmp_path):
+async def test_the_largest_responses_arrive_and_only_the_newest_are_remembered(tmp_path):
     async with group(tmp_path, 1, options=ROOMY) as (node,):
         short = await node.write(inserts((1, "one")), request_id(0))
         for number in range(1, 5):
@@ -51,7 +51,7 @@ async def test_the_longest_answers_arrive_and_only_the_newest_are_remembered(tmp
 
 
 @in_loop
-async def test_an_idle_tablet_forgets_old_answers(tmp_path, monkeypatch):
+async def test_an_idle_tablet_forgets_old_responses(tmp_path, monkeypatch):
     async with group(tmp_path, 1) as (node,):
         await node.write(inserts((1, "one")), request_id(0))
         node.tablet._maintenance.facts()
@@ -132,7 +132,7 @@ async def test_memory_is_counted_in_steps_that_fit_the_budget(tmp_path, monkeypa
 
 
 @in_loop
-async def test_a_closed_replica_lets_go_of_its_rows_without_the_garbage_collector(tmp_path):
+async def test_a_closed_replica_frees_its_rows_without_the_garbage_collector(tmp_path):
     async with group(tmp_path, 1) as (node,):
         await fill(node, 2)
         await node.open()

@@ -128,7 +128,7 @@ async def test_a_write_is_done_once_whichever_replica_is_asked_again_and_wheneve
 
 @pytest.mark.parametrize("survives", [True, False])
 @in_loop
-async def test_what_is_pending_at_the_start_waits_for_the_group(tmp_path, survives):
+async def test_operations_pending_at_startup_wait_for_the_group(tmp_path, survives):
     async with group(tmp_path) as (a, b, c):
         await asyncio.gather(b.tablet.close(), c.tablet.close())
         attempt = asyncio.ensure_future(a.write(inserts((1, "one")), request_id(1)))
@@ -192,7 +192,7 @@ async def test_schemas_that_no_replica_could_apply_do_not_reach_the_log(tmp_path
 
 
 @in_loop
-async def test_rows_are_numbered_on_by_other_leaders_and_after_restarts(tmp_path):
+async def test_auto_increment_continues_across_leaders_and_restarts(tmp_path):
     async with group(tmp_path, schema=NUMBERED) as (a, b, c):
         write = inserts((1, ..., "x"), (1, ..., "y"), schema=NUMBERED)
         await asyncio.gather(a.write(write), a.write(write))

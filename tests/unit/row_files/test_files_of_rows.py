@@ -250,12 +250,12 @@ REFUSED: dict[str, tuple[str | bytes, str, str]] = {
 
 
 @pytest.mark.parametrize("what", REFUSED)
-def test_what_is_wrong_or_doubtful_is_said(what: str, saved: Callable[..., Path]) -> None:
+def test_wrong_or_ambiguous_input_is_reported(what: str, saved: Callable[..., Path]) -> None:
     content, name, words = REFUSED[what]
     assert words in refusal(saved(content, name))
 
 
-def test_an_option_answers_what_its_error_asks(saved: Callable[..., Path]) -> None:
+def test_the_option_that_an_error_suggests_resolves_it(saved: Callable[..., Path]) -> None:
     path = saved("id;joined;weight\n1;01/02/2026;1,234\n")
     with pytest.raises(RowFileError) as raised:
         read(path)
@@ -304,7 +304,7 @@ def test_options_say_what_the_file_does_not(content: str | bytes, options: dict[
     {"encoding": "base64"}, {"zone": "Mars/Olympus"}, {"zone": "+1"}, {"century": 0}, {"null": "NULL"}, {"null": [""]},
     {"columns": "id"},
     {"errors_max": -1}, {"escape": "/"}])
-def test_options_that_mean_nothing_are_refused(options: dict[str, Any]) -> None:
+def test_invalid_options_are_refused(options: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgument):
         ReadOptions(**options)
 
@@ -341,7 +341,7 @@ def test_text_keeps_its_line_ends_blanks_and_quotes(saved: Callable[..., Path]) 
     assert refusal(saved('id,name\n1,"a\r\nb"\nx,c\n')).startswith("rows.csv line 4: column 'id'")
 
 
-def test_what_a_file_was_taken_for_is_told(saved: Callable[..., Path]) -> None:
+def test_the_detected_file_format_is_described(saved: Callable[..., Path]) -> None:
     with open_rows(saved("sep=;\r\nID;Name;joined;x\r\n1;Ada;31.12.2026;y\r\n".encode("utf-8-sig")), TABLE,
                    options=ReadOptions(columns={"x": None})) as rows:
         assert rows.form.lines() == [

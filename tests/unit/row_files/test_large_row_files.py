@@ -54,7 +54,7 @@ def test_the_last_row_decides_for_the_whole_column(saved: Callable[[str | bytes]
         assert {str(value) for value in values(rows)} == {"2026-02-01", "2026-12-31"}
 
 
-def test_a_question_that_comes_late_is_answered_then_or_asked(saved: Callable[[str | bytes], Path]) -> None:
+def test_a_late_ambiguity_is_resolved_by_later_rows_or_reported(saved: Callable[[str | bytes], Path]) -> None:
     plain = "7" + " " * 12
     for last, more, found in ((";1,5", "", 1.5), (";1,234", "\n9;1,5", 1.234), (";1,234", "\n9;1.5", 1234.0)):
         with open_rows(saved(lines(plain, "7") + f"8{last}{more}\n"), table(("v", kudu.double))) as rows:
@@ -64,7 +64,7 @@ def test_a_question_that_comes_late_is_answered_then_or_asked(saved: Callable[[s
         values(rows)
 
 
-def test_a_byte_that_comes_late_tells_the_encoding(saved: Callable[[str | bytes], Path]) -> None:
+def test_a_late_byte_determines_the_encoding(saved: Callable[[str | bytes], Path]) -> None:
     with open_rows(saved(lines("plain letters", "Müller").encode("cp1252")), table(("v", kudu.string))) as rows:
         assert rows.form.encoding == "ascii" and values(rows)[-1] == "Müller"
     with open_rows(saved(lines("plain letters", "İstanbul").encode("cp1254")), table(("v", kudu.string))) as rows, \
@@ -106,7 +106,7 @@ def through_pipe(text: str) -> Iterator[str]:
 
 
 @pytest.mark.real_time
-def test_a_pipe_is_read_once_and_what_its_beginning_does_not_tell_is_asked() -> None:
+def test_a_pipe_is_read_once_and_an_ambiguous_start_needs_an_option() -> None:
     for path in through_pipe(lines("1.5", "2.5")):
         with open_rows(path, table(("v", kudu.double)), format="csv") as rows:
             assert rows.progress.size_bytes is None and values(rows)[-1] == 2.5

@@ -44,7 +44,7 @@ def test_numbers_are_read_as_people_write_them(text: str, mark: str, number: str
     ("12\0", "", "none"), ("1x", ".", "none"), ("1,234", "", "undecided"), ("12.5", "", "undecided"),
     ("9" * 39, ".", "digits"),
     ("1" * 1201, ".", "none")])
-def test_what_is_no_number_or_could_be_two_is_none(text: str, mark: str, why: str) -> None:
+def test_invalid_or_ambiguous_numbers_are_not_parsed(text: str, mark: str, why: str) -> None:
     assert value(text, mark) == why
 
 
@@ -54,7 +54,7 @@ def test_what_is_no_number_or_could_be_two_is_none(text: str, mark: str, why: st
     ("12,5", COMMA), (",5", COMMA), ("0,123", COMMA), ("1.234.567", COMMA), ("1.234,5", COMMA), ("1 234,567", COMMA),
     ("1.234", POINT_UNSURE), ("-999.000", POINT_UNSURE), ("1,234", COMMA_UNSURE), ("1234", 0), ("1 234", 0), ("abc", 0),
     ("", 0)])
-def test_what_a_number_tells_about_the_decimal_mark(text: str, sign: int) -> None:
+def test_a_number_gives_evidence_of_its_decimal_mark(text: str, sign: int) -> None:
     assert signs(text.encode()) == sign
 
 

@@ -25,7 +25,7 @@ USUAL = {**dict.fromkeys(("German", "French", "Spanish", "Portuguese", "Italian"
 
 
 @pytest.mark.parametrize("language", NAMES)
-def test_what_is_told_is_right_in_each_encoding_that_has_the_letters(language: str) -> None:
+def test_a_detected_encoding_decodes_the_text_correctly(language: str) -> None:
     text = NAMES[language]
     for encoding in ENCODINGS:
         try:
@@ -40,6 +40,6 @@ def test_what_is_told_is_right_in_each_encoding_that_has_the_letters(language: s
             assert USUAL.get(language) != encoding, readings
 
 
-def test_what_can_be_several_encodings_is_said_to_be() -> None:
+def test_an_ambiguous_encoding_is_reported_as_such() -> None:
     assert [reading.word for reading in possible_readings({"İzmir".encode("cp1254")})][:2] == ["Ýzmir", "İzmir"]
     assert "上海" in [reading.word for reading in possible_readings({"上海".encode("gb18030")})]

@@ -73,7 +73,7 @@ class Outcomes:
         return outcome
 
 
-def test_call_is_answered_with_message_and_sidecars() -> None:
+def test_an_rpc_returns_a_message_and_sidecars() -> None:
     async def main() -> None:
         client, _, _ = pair({"Back": lambda request: Response(request.message, request.sidecars)})
         reply = await client.call(Method(SERVICE, "Back"), [b"mess", b"age"], sidecars=[b"one", [b"t", b"wo"], b""])
@@ -99,7 +99,7 @@ def test_megabytes_of_cache_slices_arrive_whole_in_both_directions() -> None:
     run(main())
 
 
-def test_thousands_of_calls_are_in_flight_and_each_gets_its_own_answer() -> None:
+def test_thousands_of_rpcs_in_flight_each_get_their_own_response() -> None:
     async def main() -> None:
         held: list[Request] = []
 
@@ -144,7 +144,7 @@ def test_calls_made_before_the_connection_is_open_go_out_with_it() -> None:
 
 
 # -- deadlines ---------------------------------------------------------------------------------------------------------
-def test_call_expires_at_its_deadline_and_the_late_answer_is_dropped() -> None:
+def test_an_rpc_expires_at_its_deadline_and_a_late_response_is_dropped() -> None:
     async def main() -> None:
         client, peer = await served_by_hand()
         loop = asyncio.get_running_loop()
@@ -205,7 +205,7 @@ def test_deadline_counts_while_the_connection_is_made() -> None:
     run(main())
 
 
-def test_deadlines_are_never_told_early_and_by_one_timer() -> None:
+def test_deadlines_never_fire_early_and_share_one_timer() -> None:
     async def main() -> None:
         loop = asyncio.get_running_loop()
         expired: dict[int, float] = {}
@@ -224,7 +224,7 @@ def test_deadlines_are_never_told_early_and_by_one_timer() -> None:
 
 
 # -- cancelling --------------------------------------------------------------------------------------------------------
-def test_cancelled_call_has_no_outcome_and_its_answer_is_dropped() -> None:
+def test_a_cancelled_rpc_has_no_outcome_and_its_response_is_dropped() -> None:
     async def main() -> None:
         client, peer = await served_by_hand()
         done = Outcomes()
@@ -277,7 +277,7 @@ def test_call_cancelled_before_it_is_offered_to_the_kernel_never_leaves() -> Non
 
 
 # -- losses ------------------------------------------------------------------------------------------------------------
-def test_lost_connection_tells_which_calls_were_certainly_not_sent() -> None:
+def test_a_lost_connection_reports_which_rpcs_were_certainly_not_sent() -> None:
     async def main() -> None:
         client, peer = await served_by_hand()
         sent, unsent = Outcomes(), Outcomes()
@@ -294,7 +294,7 @@ def test_lost_connection_tells_which_calls_were_certainly_not_sent() -> None:
     run(main())
 
 
-def test_outcome_is_never_told_from_within_start_call() -> None:
+def test_an_outcome_is_never_delivered_from_within_start_call() -> None:
     async def main() -> None:
         client, peer = await served_by_hand()
         peer.sock.close()
@@ -311,7 +311,7 @@ def test_outcome_is_never_told_from_within_start_call() -> None:
     struct.pack(">I", 1 << 31), b"\0\0\0\0", b"\0\0\0\x02\x05\0", b"\0\0\0\x02\0\0",
     b"".join(encode_response(99, b"never asked")), b"".join(encode_response(-1, b"")),
 ], ids=["too large", "empty", "cut", "no call id", "unknown call", "negative call"])
-def test_bytes_that_are_no_answer_end_the_connection_with_the_reason(data: bytes) -> None:
+def test_a_malformed_response_ends_the_connection_with_the_reason(data: bytes) -> None:
     async def main() -> None:
         client, peer = await served_by_hand()
         done = Outcomes()
@@ -373,7 +373,7 @@ def test_peer_that_closes_during_the_negotiation_fails_all_calls_as_not_sent() -
     run(main())
 
 
-def test_address_where_nobody_listens_is_told() -> None:
+def test_a_refused_connection_is_reported() -> None:
     async def main() -> None:
         for host, port, error in (("127.0.0.1", 0, InvalidArgument), ("a" * 80, 1, ConnectionLost)):
             with pytest.raises(error):
@@ -440,7 +440,7 @@ def test_no_more_calls_are_in_flight_than_allowed() -> None:
     run(main())
 
 
-def test_waiting_for_room_has_the_calls_deadline_and_may_be_cancelled() -> None:
+def test_waiting_for_capacity_obeys_the_deadline_and_can_be_cancelled() -> None:
     async def main() -> None:
         client, peer = await served_by_hand(no_idle(calls_max=1))
         first = client.start_call(ECHO, b"", lambda _: None)
@@ -495,7 +495,7 @@ def test_error_of_the_server_keeps_its_code_and_extensions(code: int, kind: type
     run(main())
 
 
-def test_fatal_error_takes_what_is_still_answered_and_then_closes() -> None:
+def test_a_fatal_error_accepts_remaining_responses_and_then_closes() -> None:
     async def main() -> None:
         client, peer = await served_by_hand()
         done = Outcomes()
@@ -515,7 +515,7 @@ def test_fatal_error_takes_what_is_still_answered_and_then_closes() -> None:
 
 
 # -- closing -----------------------------------------------------------------------------------------------------------
-def test_graceful_close_waits_for_answers_and_takes_no_more_calls() -> None:
+def test_a_graceful_close_waits_for_responses_and_takes_no_more_rpcs() -> None:
     async def main() -> None:
         client, peer = await served_by_hand()
         done = Outcomes()
@@ -548,7 +548,7 @@ def test_close_gives_up_after_the_grace() -> None:
     run(main())
 
 
-def test_exception_of_one_caller_does_not_cost_the_others_their_answers() -> None:
+def test_an_exception_in_one_caller_does_not_lose_other_responses() -> None:
     async def main() -> None:
         client, _, _ = pair()
         done = Outcomes()

@@ -112,7 +112,7 @@ def test_a_header_that_only_protobuf_reads_gives_the_same_request() -> None:
     run(main())
 
 
-def test_follow_ups_run_when_the_answers_have_left() -> None:
+def test_follow_ups_run_after_the_responses_are_sent() -> None:
     async def main() -> None:
         unsent = []
 
@@ -175,7 +175,7 @@ def test_a_buffer_that_is_on_its_way_stays_where_it_is() -> None:
     run(main())
 
 
-def test_what_cannot_be_sent_is_refused_at_once_and_harms_no_other_call() -> None:
+def test_an_unsendable_request_is_refused_immediately_and_harms_no_other_rpc() -> None:
     async def main() -> None:
         client, _, server = pair()
         for message in (None, "text", [b"a", 1], memoryview(LARGE)[::2]):
@@ -253,7 +253,7 @@ def test_a_call_whose_error_cannot_be_read_is_lost_with_its_connection() -> None
     run(main())
 
 
-def test_a_call_is_freed_with_its_answer_and_connections_when_they_have_ended() -> None:
+def test_rpcs_are_freed_on_response_and_connections_on_close() -> None:
     async def main() -> list[Any]:
         client, served, server = pair(server_options=ServerOptions(call_log=CallLog(id)))
         message, done = memoryview(LARGE), asyncio.Queue[Reply]()
@@ -296,7 +296,7 @@ def test_a_burst_is_taken_in_one_callback_wherever_the_readers_memory_ends() -> 
 
 @pytest.mark.parametrize("fills_the_room", [True, False], ids=["the room is filled", "a frame is begun"])
 @pytest.mark.parametrize("name", ["Echo", "FollowUp"])
-def test_a_peer_that_stops_sending_right_behind_a_request_gets_its_answer(name: str, fills_the_room: bool) -> None:
+def test_a_peer_that_half_closes_after_a_request_gets_its_response(name: str, fills_the_room: bool) -> None:
     def answer_in_a_follow_up(request: Any) -> Any:
         follow_up(asyncio.get_running_loop(), lambda: request.respond(request.message))
         return LATER

@@ -120,7 +120,7 @@ def broken() -> Iterator[bytes]:
                 yield whole[:at] + bytes((whole[at] | 0x80,)) + b"\x80" * (more - 1) + b"\x00" + whole[at + 1:]
 
 
-def test_damaged_headers_are_taken_only_for_what_protobuf_takes_them() -> None:
+def test_the_fast_path_parses_corrupt_headers_only_as_protobuf_does() -> None:
     for data in broken():
         try:
             agrees(data)
@@ -130,7 +130,7 @@ def test_damaged_headers_are_taken_only_for_what_protobuf_takes_them() -> None:
 
 @given(st.binary(max_size=60))
 @settings(max_examples=400, deadline=None)
-def test_any_bytes_are_taken_only_for_what_protobuf_takes_them(data: bytes) -> None:
+def test_the_fast_path_parses_arbitrary_bytes_only_as_protobuf_does(data: bytes) -> None:
     agrees(data)
 
 
@@ -172,7 +172,7 @@ def test_whole_frames_are_found_between_others(head: bytes, main: bytes, before:
     b"\x00\x00\x00\x00", b"\x00\x00\x00\x02\x05\x00", b"\x00\x00\x00\x03\x00\x02x",
     b"\x00\x00\x00\x08\x81\x80\x80\x80\x80\x00x\x00",       # a length in six bytes
     b"\x00\x00\x00\x0c\x00" + b"\x80" * 9 + b"\x01x", b"\xff\xff\xff\xff\x00\x00"], ids=range(6))
-def test_damaged_frames_are_left_to_the_long_way_which_refuses_them(data: bytes) -> None:
+def test_corrupt_frames_fall_back_to_the_slow_path_which_refuses_them(data: bytes) -> None:
     assert holding(data).next_request() is None and holding(data).next_response() is None
     with pytest.raises(BadFrame):
         list(FrameReader(1 << 20).feed(data))
@@ -184,7 +184,7 @@ def test_places_outside_of_the_buffer_are_refused() -> None:
             FrameReader(chunk_bytes=100).received(count)
 
 
-def test_calls_with_everything_go_the_long_way_and_arrive() -> None:
+def test_rpcs_with_all_optional_fields_take_the_slow_path_and_arrive() -> None:
     data = b"".join(encode_request(5, METHOD, b"m", [b"side"], timeout_ms=3, required_flags=(1,)))
     (found,) = (parse_request(each) for each in FrameReader().feed(data))
     assert (found.call_id, found.timeout_ms, list(found.required_flags), bytes(found.message)) == (5, 3, [1], b"m")
@@ -243,7 +243,7 @@ def test_requests_that_came_together_are_those_that_come_one_by_one() -> None:
     assert holding(data, 1000).next_requests(ASK, 0) is None
 
 
-def test_damaged_requests_are_taken_together_exactly_where_they_are_one_by_one() -> None:
+def test_corrupt_requests_are_accepted_in_a_batch_exactly_as_one_by_one() -> None:
     data = b"".join(frame(header(call_id=number, timeout_millis=300), b"message") for number in range(3))
     several = 0
     for at in range(len(data)):

@@ -61,7 +61,7 @@ OFFER = {"step": NEGOTIATE, "supported_features": [1], "authn_types": [{"sasl": 
 PLAIN = [{"mechanism": "PLAIN"}]
 
 
-def test_both_sides_of_ours_come_to_terms() -> None:
+def test_our_client_and_server_complete_the_negotiation() -> None:
     client, server = ClientNegotiation("me", "secret"), ServerNegotiation()
     said = client.start()
     server.check_connection_header(said[:7])
@@ -107,7 +107,7 @@ def test_refusal_of_the_first_step_is_for_want_of_tls() -> None:
         client.receive(refused)
 
 
-def test_refusal_of_the_user_is_told_with_the_servers_words() -> None:
+def test_a_refused_user_gets_the_message_of_the_server() -> None:
     client = ClientNegotiation("me")
     client.receive(from_server(**OFFER, sasl_mechanisms=PLAIN))
     refused = one(b"".join(encode_error(NEGOTIATE_CALL_ID, RpcCode.FATAL_UNAUTHORIZED, "Not authorized: subnets")))
@@ -138,7 +138,7 @@ def test_names_that_plain_cannot_carry_are_refused(user: str, password: str) -> 
     (b"GET / H", "HTTP"), (b"POST /x", "HTTP"), (b"\x16\x03\x01\0\0\0\0", "starts with"),
     (b"hrpc\x08\0\0", "RPC version 8"), (b"HRPC\x09\0\0", "starts with"),
 ])
-def test_server_refuses_what_speaks_something_else(header: bytes, says: str) -> None:
+def test_server_refuses_other_protocols(header: bytes, says: str) -> None:
     with pytest.raises(BadFrame, match=says):
         ServerNegotiation().check_connection_header(header)
 
@@ -250,7 +250,7 @@ def without_gssapi(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("without_gssapi")
-def test_missing_package_is_told_with_the_command_that_installs_it() -> None:
+def test_a_missing_package_is_reported_with_its_install_command() -> None:
     for mechanisms, terms in ((["GSSAPI"], {}), (["GSSAPI", "PLAIN"], {"require_authentication": True})):
         client = wants_kerberos(mechanisms, **terms)
         with pytest.raises(KerberosUnavailable, match=r"pip install 'kudu-storage\[kerberos\]'"):

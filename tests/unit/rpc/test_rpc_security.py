@@ -146,7 +146,7 @@ def test_jwt_is_shown_to_a_server_that_the_user_trusts(authority: Authority, con
     run(main())
 
 
-def test_what_needs_a_checked_server_is_not_offered_without_a_trusted_ca(authority: Authority) -> None:
+def test_secrets_that_need_a_verified_server_are_not_offered_without_a_ca(authority: Authority) -> None:
     """A master's word is enough for the token that came with it, and for no JWT."""
     both = {"authn_token": token_of(), "jwt": JWT}
     for credentials, more, kinds in [
@@ -220,7 +220,7 @@ def test_plain_server_is_refused_when_encryption_is_required(policy: EncryptionP
     assert "--rpc_encryption=optional" in str(error) and policy.name in str(error)
 
 
-def test_server_that_believes_names_is_refused_when_authentication_is_required(context: ssl.SSLContext) -> None:
+def test_a_plain_only_server_is_refused_when_authentication_is_required(context: ssl.SSLContext) -> None:
     error = refusal(offers_names, options(require_authentication=True), context)
     assert type(error) is AuthenticationRefused and "supports only PLAIN" in str(error)
 
@@ -249,8 +249,8 @@ def test_expired_certificate_is_refused(authority: Authority) -> None:
     assert type(error) is ServerNotTrusted and "expired" in str(error)
 
 
-def test_jwt_is_not_shown_to_a_server_that_only_a_master_vouches_for(
-        authority: Authority, context: ssl.SSLContext, tmp_path: Any) -> None:
+def test_jwt_is_not_sent_to_a_server_certified_only_by_a_master(authority: Authority, context: ssl.SSLContext,
+                                                                tmp_path: Any) -> None:
     async def wants_jwt(peer: SecurePeer) -> None:
         await peer.greet("jwt")
         await peer.shake_hands()
@@ -286,8 +286,8 @@ def test_token_is_not_shown_without_tls(authority: Authority) -> None:
     (RpcCode.FATAL_UNAUTHORIZED, AuthenticationRefused, "unknown key"),
     (RpcCode.FATAL_INVALID_JWT, AuthenticationRefused, "get a new JWT"),
 ])
-def test_refused_token_is_told_apart_by_class_and_code(
-        authority: Authority, context: ssl.SSLContext, code: int, expected: type, says: str) -> None:
+def test_a_refused_token_is_identified_by_class_and_code(authority: Authority, context: ssl.SSLContext, code: int,
+                                                         expected: type, says: str) -> None:
     async def refuses(peer: SecurePeer) -> None:
         await peer.greet("token")
         await peer.shake_hands()
@@ -370,8 +370,8 @@ def test_wrong_step_within_the_handshake_is_refused(
 
 
 @pytest.mark.parametrize("step", [NEGOTIATE, SASL_SUCCESS, SASL_INITIATE, TLS_HANDSHAKE, JWT_EXCHANGE, 999])
-def test_wrong_step_in_place_of_an_answer_to_the_token_is_refused(
-        authority: Authority, context: ssl.SSLContext, step: int) -> None:
+def test_a_wrong_step_in_response_to_the_token_is_refused(authority: Authority, context: ssl.SSLContext,
+                                                          step: int) -> None:
     async def says(peer: SecurePeer) -> None:
         await reach(peer, "authentication")
         await peer.say(step=step)
@@ -538,7 +538,7 @@ class Told:
         return getattr(self, name) is not None
 
 
-def test_token_and_the_certificates_of_one_answer_stay_together(authority: Authority, tmp_path: Any) -> None:
+def test_a_token_stays_with_the_certificates_of_the_same_response(authority: Authority, tmp_path: Any) -> None:
     other = Authority(tmp_path / "other")
     credentials = Credentials()
     assert not credentials.adopt(Told(None, (other.der,)))
@@ -623,7 +623,7 @@ def test_channel_tries_new_credentials_at_once(authority: Authority, context: ss
     asyncio.run(main())
 
 
-def test_credentials_tell_no_secrets(authority: Authority) -> None:
+def test_credentials_reveal_no_secrets(authority: Authority) -> None:
     credentials = Credentials(authn_token=token_of("alice"), jwt=JWT, ca_certificates=[authority.der],
                               trusted_certificates=[authority.pem * 2])
     assert repr(credentials) == "Credentials(token of 'alice', a JWT, 1 + 2 CA certificates)"
@@ -637,14 +637,14 @@ def test_credentials_tell_no_secrets(authority: Authority) -> None:
     {"trusted_certificates": ["-----BEGIN CERTIFICATE-----\n!\n-----END CERTIFICATE-----"]},
     {"trusted_certificates": [7]},
 ])
-def test_credentials_that_cannot_be_are_refused_at_once(wrong: dict[str, Any]) -> None:
+def test_invalid_credentials_are_refused_immediately(wrong: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgument):
         Credentials(**wrong)
 
 
 @pytest.mark.parametrize("wrong", [{"encryption_policy": 3}, {"encryption_policy": "required"},
                                    {"sasl_protocol_name": ""}, {"sasl_protocol_name": "kudu/host@REALM"}])
-def test_options_that_cannot_be_are_refused_at_once(wrong: dict[str, Any]) -> None:
+def test_invalid_options_are_refused_immediately(wrong: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgument):
         ConnectionOptions(**wrong)
 

@@ -71,7 +71,7 @@ class Held:
 
 
 # -- handlers ----------------------------------------------------------------------------------------------------------
-def test_handlers_answer_at_once_later_or_as_coroutines() -> None:
+def test_handlers_respond_immediately_later_or_as_coroutines() -> None:
     async def wait(request: Request) -> Response:
         await asyncio.sleep(3)
         return Response(b"waited", [request.message])
@@ -97,7 +97,7 @@ def test_handlers_answer_at_once_later_or_as_coroutines() -> None:
     run(main())
 
 
-def test_a_request_does_as_a_future() -> None:
+def test_a_request_can_be_completed_like_a_future() -> None:
     async def main() -> None:
         held = Held()
         client, served, _ = pair({"Hold": held})
@@ -131,7 +131,7 @@ class HeldTogether:
         self.requests.append(requests)
 
 
-def test_requests_that_come_together_are_handled_and_answered_together() -> None:
+def test_requests_that_arrive_together_are_handled_and_completed_together() -> None:
     async def main() -> None:
         held = HeldTogether()
         client, served, _ = pair({}, together={"Put": held})
@@ -155,7 +155,7 @@ def test_requests_that_come_together_are_handled_and_answered_together() -> None
     run(main())
 
 
-def test_each_of_those_that_came_together_may_have_another_kind_of_answer() -> None:
+def test_each_request_of_a_batch_may_get_a_different_kind_of_response() -> None:
     async def main() -> None:
         held = HeldTogether()
         client, served, _ = pair({}, together={"Put": held})
@@ -175,7 +175,7 @@ def test_each_of_those_that_came_together_may_have_another_kind_of_answer() -> N
     run(main())
 
 
-def test_a_request_that_is_not_as_most_are_comes_alone_and_may_not_have_sidecars() -> None:
+def test_an_unusual_request_is_not_batched_and_may_not_have_sidecars() -> None:
     async def main() -> None:
         held = HeldTogether()
         client, served, _ = pair({}, together={"Put": held})
@@ -217,7 +217,7 @@ def test_more_than_may_be_handled_are_not_taken_together() -> None:
     run(main())
 
 
-def test_futures_answer_without_a_task_with_their_result_or_error() -> None:
+def test_futures_respond_with_their_result_or_error_without_a_task() -> None:
     async def main() -> None:
         futures: list[asyncio.Future[bytes]] = []
 
@@ -254,7 +254,7 @@ def refusing(error: Exception) -> Any:
     return handler
 
 
-def test_what_a_handler_raises_is_told_by_its_kind() -> None:
+def test_a_handler_exception_is_reported_by_its_type() -> None:
     async def fails_later(request: Request) -> bytes:
         await asyncio.sleep(1)
         raise CallRefused("not now", code=RpcCode.ERROR_UNAVAILABLE)
@@ -329,7 +329,7 @@ def test_typed_handlers_and_proxies_speak_in_messages() -> None:
     run(main())
 
 
-def test_answer_above_the_limit_is_an_error_and_not_a_lost_connection() -> None:
+def test_a_response_above_the_limit_is_an_error_and_keeps_the_connection() -> None:
     async def main() -> None:
         client, _, _ = pair({"Big": lambda request: bytes(2000)},
                             server_options=ServerOptions(idle_s=0, frame_bytes_max=2000))
@@ -342,7 +342,7 @@ def test_answer_above_the_limit_is_an_error_and_not_a_lost_connection() -> None:
 
 
 # -- bounds ------------------------------------------------------------------------------------------------------------
-def test_calls_beyond_the_bound_are_answered_too_busy() -> None:
+def test_rpcs_beyond_the_limit_are_rejected_as_too_busy() -> None:
     async def main() -> None:
         held = Held()
         client, served, _ = pair({"Hold": held}, server_options=ServerOptions(idle_s=0, calls_max=3))
@@ -379,7 +379,7 @@ def test_requests_that_wait_hold_no_more_memory_than_the_bound() -> None:
     run(main())
 
 
-def test_peer_that_does_not_read_its_answers_holds_no_more_memory_than_the_bound() -> None:
+def test_a_peer_that_reads_no_responses_holds_bounded_memory() -> None:
     async def main() -> None:
         options = ServerOptions(idle_s=0, send_bytes_max=1 * MIB)
         server = Server(ServiceRegistry([service({"Big": lambda request: bytes(100 * KIB)})]), options)
@@ -406,7 +406,7 @@ def test_peer_that_does_not_read_its_answers_holds_no_more_memory_than_the_bound
     run(main())
 
 
-def test_peer_that_takes_no_answers_for_the_idle_time_is_cut_off() -> None:
+def test_a_peer_that_reads_no_responses_is_disconnected_after_the_idle_time() -> None:
     async def main() -> None:
         server = Server(ServiceRegistry([service({"Big": lambda request: bytes(8 * MIB)})]), ServerOptions(idle_s=60))
         peer, served = await raw_client(server)
@@ -441,7 +441,7 @@ def test_call_whose_deadline_passed_while_it_waited_is_not_handled() -> None:
     run(main())
 
 
-def test_last_answers_arrive_although_the_peer_went_on_sending() -> None:
+def test_final_responses_arrive_although_the_peer_kept_sending() -> None:
     async def main() -> None:
         held = Held()
         server = Server(ServiceRegistry([service({"Hold": held})]), ServerOptions(idle_s=0))
@@ -476,7 +476,7 @@ def test_peer_that_never_closes_is_not_waited_for_long() -> None:
     run(main())
 
 
-def test_end_of_a_peer_is_told_once_to_those_who_asked() -> None:
+def test_end_callbacks_of_a_peer_run_once() -> None:
     async def main() -> None:
         ended: list[Exception | None] = []
 
@@ -507,7 +507,7 @@ async def silent_peer(server: Server) -> tuple[RawPeer, Any]:
 
 
 @pytest.mark.parametrize("data", [b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01\x02\0\x01\0\x01", b"hrpc\x08\0\0"])
-def test_peer_that_speaks_something_else_is_cut_off(data: bytes) -> None:
+def test_a_peer_that_speaks_another_protocol_is_disconnected(data: bytes) -> None:
     async def main() -> None:
         server = Server(ServiceRegistry())
         peer, served = await silent_peer(server)
@@ -519,7 +519,7 @@ def test_peer_that_speaks_something_else_is_cut_off(data: bytes) -> None:
     run(main())
 
 
-def test_peer_that_says_nothing_is_cut_off_after_the_negotiation_time() -> None:
+def test_a_silent_peer_is_disconnected_after_the_negotiation_timeout() -> None:
     async def main() -> None:
         server = Server(ServiceRegistry(), ServerOptions(negotiation_s=3))
         loop = asyncio.get_running_loop()
@@ -578,7 +578,7 @@ def test_bad_frame_of_one_peer_ends_its_connection_and_no_other() -> None:
     run(main())
 
 
-def test_peer_that_leaves_does_not_stop_its_handlers_and_their_answers_are_dropped() -> None:
+def test_handlers_outlive_a_disconnected_peer_and_their_responses_are_dropped() -> None:
     async def main() -> None:
         finished = []
 
@@ -602,7 +602,7 @@ def test_peer_that_leaves_does_not_stop_its_handlers_and_their_answers_are_dropp
     run(main())
 
 
-def test_idle_peer_is_closed_and_one_with_a_call_under_way_is_not() -> None:
+def test_an_idle_peer_is_closed_and_one_with_an_rpc_in_flight_is_not() -> None:
     async def main() -> None:
         held = Held()
         client, served, server = pair({"Hold": held}, server_options=ServerOptions(idle_s=65))
@@ -618,7 +618,7 @@ def test_idle_peer_is_closed_and_one_with_a_call_under_way_is_not() -> None:
 
 
 # -- stopping ----------------------------------------------------------------------------------------------------------
-def test_stopping_server_finishes_what_it_has_and_refuses_what_comes() -> None:
+def test_a_stopping_server_finishes_running_rpcs_and_refuses_new_ones() -> None:
     async def main() -> None:
         held = Held()
         client, _, server = pair({"Hold": held})
@@ -725,7 +725,7 @@ def test_many_connections_at_once_and_no_more_than_allowed() -> None:
     asyncio.run(main())
 
 
-def test_address_in_use_is_told() -> None:
+def test_an_address_in_use_is_reported() -> None:
     async def main() -> None:
         server = Server(ServiceRegistry())
         host, port = await server.start()
@@ -736,7 +736,7 @@ def test_address_in_use_is_told() -> None:
     asyncio.run(main())
 
 
-def test_timeout_is_told_to_the_server_as_a_deadline() -> None:
+def test_the_timeout_reaches_the_server_as_a_deadline() -> None:
     async def main() -> None:
         held = Held()
         client, _, _ = pair({"Hold": held})

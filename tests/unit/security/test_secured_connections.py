@@ -40,7 +40,7 @@ ENCRYPTED = ConnectionOptions(encryption_policy=EncryptionPolicy.REQUIRED)
 
 @pytest.mark.parametrize("wrapped", [False, True])
 @pytest.mark.parametrize(("excluded", "version"), [("", "TLSv1.3"), ("TLSv1.3", "TLSv1.2")])
-def test_each_way_works_in_both_modes_and_versions_of_tls(wrapped, excluded, version):
+def test_each_authentication_method_works_in_both_tls_modes_and_versions(wrapped, excluded, version):
     server = introduced(rpc_encrypt_loopback_connections=wrapped, rpc_tls_excluded_protocols=excluded)
     claims, alices = ConnectionOptions(user="claimed"), showing(token(authn=ALICE))
     for way, user, options in (("plain", "claimed", claims),
@@ -110,7 +110,7 @@ def changed(signed, **fields):
     return signed
 
 
-def test_wrong_tokens_are_refused_with_the_code_that_tells_what_to_do():
+def test_invalid_tokens_are_refused_with_an_actionable_code():
     server, renew = introduced(rpc_encrypt_loopback_connections=True), RpcCode.FATAL_INVALID_AUTHENTICATION_TOKEN
     for signed, says, code in (
             (token(-5, authn=ALICE), "token expired", renew),

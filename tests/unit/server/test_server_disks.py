@@ -124,7 +124,7 @@ async def test_a_creation_without_descriptors_is_not_taken_for_done(tmp_path: Pa
 
 
 @in_loop
-async def test_a_deletion_makes_room_for_itself_on_a_full_disk(tmp_path: Path) -> None:
+async def test_a_deletion_frees_the_space_that_it_needs_on_a_full_disk(tmp_path: Path) -> None:
     disk = RecordingDisk()
     async with serving(tmp_path, disk=disk) as server:
         await server.fill(1)

@@ -22,7 +22,7 @@ def flags_of(*arguments: str) -> Flags:
     ("--memory_limit_hard_bytes -1", {"memory_limit_hard_bytes": -1}), ("-logtostderr", {"logtostderr": True}),
     ("--logtostderr=YES --nologtostderr", {"logtostderr": False}), ("--fs_wal_dir=a=b", {"fs_wal_dir": "a=b"}),
     ("--rpc_encryption=required --rpc_encryption=Disabled", {"rpc_encryption": "disabled"})])
-def test_spellings_of_gflags(line: str, given: dict[str, object]) -> None:
+def test_gflags_spellings_are_accepted(line: str, given: dict[str, object]) -> None:
     assert flags_of(*line.split()).given == given
 
 
@@ -41,7 +41,7 @@ def test_a_misspelled_protection_is_not_passed_over(argument: str) -> None:
 
 @pytest.mark.parametrize("argument", ["--rpc_tls_ciphersuites=TLS_AES_256_GCM_SHA384", "--enable_multi_tenancy",
                                       "--encrypt_data_at_rest", "--use_hybrid_clock=false", "--time_source=builtin"])
-def test_what_the_server_lacks_is_refused_by_name(argument: str) -> None:
+def test_flags_for_unsupported_features_are_refused_by_name(argument: str) -> None:
     with pytest.raises(Unsupported, match=argument.partition("=")[0]):
         flags_of(argument)
 
@@ -79,13 +79,13 @@ def test_a_doubtful_line_is_refused_with_its_number(line: str, tmp_path: Path) -
         flags_of(f"--flagfile={tmp_path / 'f'}")
 
 
-def test_files_that_name_each_other_end(tmp_path: Path) -> None:
+def test_flag_files_that_include_each_other_do_not_loop(tmp_path: Path) -> None:
     (tmp_path / "f").write_text(f"--flagfile={tmp_path / 'f'}\n")
     with pytest.raises(InvalidArgument, match="more than 100"):
         flags_of(f"--flagfile={tmp_path / 'f'}")
 
 
-def test_a_damaged_flag_file_is_read_or_refused(tmp_path: Path) -> None:
+def test_a_corrupt_flag_file_is_read_or_refused(tmp_path: Path) -> None:
     luck, refused = random.Random(1), 0
     for number in range(300):
         data = bytearray(TEXT.encode(luck.choice(["utf-8", "utf-16"])))

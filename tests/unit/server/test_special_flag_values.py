@@ -36,7 +36,7 @@ def test_the_nearest_supported_number_is_used_with_a_warning(name: str, given: f
 @pytest.mark.parametrize("argument", [
     "--maintenance_manager_num_threads=0", "--rpc_max_message_size=1000", "--fs_target_data_dirs_per_tablet=-1",
     "--tablet_copy_download_threads_nums_per_session=0", "--jwks_update_frequency_s=0", "--scanner_ttl_ms=2147483648"])
-def test_what_kudu_rejects_is_rejected(argument: str) -> None:
+def test_values_that_kudu_rejects_are_rejected(argument: str) -> None:
     with pytest.raises(InvalidArgument, match="takes an integer"):
         Flags(FLAGS, [argument])
 

@@ -44,7 +44,7 @@ def worth(rowsets: Sequence[RowSetFacts], picked: Sequence[int], policy: Compact
 
 @settings(UNHURRIED, max_examples=150)
 @given(ROWSETS, st.integers(1, 120))
-def test_the_pick_is_within_the_budget_and_as_good_as_any(rowsets: list[RowSetFacts], budget_mib: int) -> None:
+def test_the_selection_is_optimal_within_the_budget(rowsets: list[RowSetFacts], budget_mib: int) -> None:
     policy = CompactionPolicy(budget_bytes=budget_mib * MIB)
     ids = [r.id for r in rowsets]
     best = max((worth(rowsets, picked, policy) for n in range(1, len(ids) + 1) for picked in combinations(ids, n)),
@@ -59,7 +59,7 @@ def test_the_pick_is_within_the_budget_and_as_good_as_any(rowsets: list[RowSetFa
     assert found.read_bytes == sum(r.data_bytes for r in rowsets if r.id in found.rowset_ids)
 
 
-def test_rowsets_over_one_another_are_merged_and_lower_the_height() -> None:
+def test_overlapping_rowsets_are_merged_and_lower_the_height() -> None:
     rowsets = [rowset(1, 0, 100), rowset(2, 0, 100), rowset(3, 200, 300)]
     found = pick_rowsets(rowsets)
     assert found is not None and found.rowset_ids == (1, 2)
@@ -67,7 +67,7 @@ def test_rowsets_over_one_another_are_merged_and_lower_the_height() -> None:
     assert average_height(rowsets) - average_height(merged) > VALUE_MIN
 
 
-def test_rowsets_side_by_side_are_left_alone() -> None:
+def test_disjoint_rowsets_are_not_merged() -> None:
     assert pick_rowsets([rowset(i, 10 * i, 10 * i + 9) for i in range(30)]) is None
 
 
@@ -79,11 +79,11 @@ def test_small_rowsets_are_merged_although_they_do_not_overlap() -> None:
     assert found is not None and 30 <= len(found.rowset_ids) <= 40
 
 
-def test_merging_what_was_merged_is_worth_nothing() -> None:
+def test_merging_the_output_of_a_merge_has_no_benefit() -> None:
     assert pick_rowsets([rowset(1, 0, 100, 200), rowset(2, 101, 200, 200)]) is None
 
 
-def test_what_is_above_the_budget_is_not_picked() -> None:
+def test_rowsets_above_the_budget_are_not_selected() -> None:
     rowsets = [rowset(1, 0, 100, 300), rowset(2, 0, 100, 300)]
     assert pick_rowsets(rowsets) is None
     assert pick_rowsets(rowsets, CompactionPolicy(budget_bytes=600 * MIB)) is not None
@@ -94,7 +94,7 @@ def test_a_tablet_of_few_rowsets_has_nothing_to_merge() -> None:
     assert pick_rowsets([rowset(1, 0, 5)]) is None
 
 
-def test_many_rowsets_are_decided_on_in_bounded_work() -> None:
+def test_selection_among_many_rowsets_takes_bounded_work() -> None:
     rowsets = [rowset(i, (i * 7919) % 1000, (i * 7919) % 1000 + 1 + i % 60, 1 + i % 40) for i in range(120)]
     found = pick_rowsets(rowsets)
     assert found is not None
@@ -103,7 +103,7 @@ def test_many_rowsets_are_decided_on_in_bounded_work() -> None:
 
 @settings(UNHURRIED, max_examples=200)
 @given(ROWSETS)
-def test_places_are_shares_of_the_data(rowsets: list[RowSetFacts]) -> None:
+def test_rowset_positions_are_fractions_of_the_data(rowsets: list[RowSetFacts]) -> None:
     layout = lay_out(rowsets)
     assert [p.rowset.min_key for p in layout.placed] == sorted(r.min_key for r in rowsets)
     assert all(0 <= p.low <= p.high <= 1 + 1e-9 for p in layout.placed)
@@ -114,7 +114,7 @@ def test_places_are_shares_of_the_data(rowsets: list[RowSetFacts]) -> None:
         assert 1 - 1e-9 <= layout.average_height <= len(rowsets) + 1e-9
 
 
-def test_a_share_is_read_off_behind_the_common_part_of_the_keys() -> None:
+def test_key_fractions_are_computed_after_the_common_prefix() -> None:
     facts = RowSetFacts(1, b"user00000000", b"user99999999", 100, 100)
     assert share_of(facts, b"user00000000", b"user50000000") == pytest.approx(0.55, abs=0.06)
     assert share_of(facts, facts.min_key, facts.max_key) == 1
@@ -122,6 +122,6 @@ def test_a_share_is_read_off_behind_the_common_part_of_the_keys() -> None:
 
 
 @pytest.mark.parametrize("wrong", [{"budget_bytes": 0}, {"target_rowset_bytes": -1}, {"unit_bytes": 0}])
-def test_policies_without_room_are_refused(wrong: dict[str, int]) -> None:
+def test_invalid_compaction_policies_are_refused(wrong: dict[str, int]) -> None:
     with pytest.raises(InvalidArgument):
         CompactionPolicy(**wrong)

@@ -63,7 +63,7 @@ def test_a_window_decodes_no_block_far_from_its_rows() -> None:
     assert sum(len(run) for run in file.window().runs(0, 10)) < file.delta_count // 3
 
 
-def test_a_file_is_passed_over_only_if_its_statistics_allow_it() -> None:
+def test_a_file_is_skipped_only_if_its_statistics_allow_it() -> None:
     undo, redo = delta_file(True)[0], delta_file(False)[0]
     newest = 10 + 1999
     assert undo.matters(Snapshot(newest)) and not undo.matters(Snapshot(newest + 1))

@@ -25,7 +25,7 @@ def rowset(*sizes: int, base: int = 1000, number: int = 1) -> RowSetDeltas:
     return RowSetDeltas(number, {11: base, 12: base}, tuple(redo(i, size, {11: 1}) for i, size in enumerate(sizes)))
 
 
-def test_small_files_are_merged_and_a_large_old_one_is_left() -> None:
+def test_small_delta_files_are_merged_and_a_large_old_one_is_kept() -> None:
     found = minor_compaction(rowset(5000, 10, 10, 10))
     assert found is not None
     assert (found.kind, found.block_ids, found.read_bytes) == ("minor", (1, 2, 3), 30)
@@ -44,7 +44,7 @@ def test_minor_compaction_takes_a_run_that_ends_in_the_newest(sizes: list[int]) 
 
 
 @given(st.integers(2, 3000))
-def test_a_change_is_rewritten_a_logarithm_of_times(flushes: int) -> None:
+def test_a_change_is_rewritten_a_logarithmic_number_of_times(flushes: int) -> None:
     """Flush files of one size, compact whenever four lie there: bytes written are within flushes times a logarithm."""
     files: list[int] = []
     written = 0
@@ -59,7 +59,7 @@ def test_a_change_is_rewritten_a_logarithm_of_times(flushes: int) -> None:
     assert written <= flushes * (flushes.bit_length() + 2)
 
 
-def test_changes_that_weigh_enough_are_folded_into_their_columns() -> None:
+def test_major_delta_compaction_picks_columns_with_enough_changes() -> None:
     found = major_compaction(rowset(60, 60))
     assert found is not None
     assert (found.kind, found.column_ids, found.block_ids, found.read_bytes) == ("major", (11,), (0, 1), 1120)
@@ -67,16 +67,16 @@ def test_changes_that_weigh_enough_are_folded_into_their_columns() -> None:
     assert major_compaction(rowset(60)) is None
 
 
-def test_deletes_alone_cannot_be_folded() -> None:
+def test_deletes_alone_trigger_no_major_delta_compaction() -> None:
     assert major_compaction(RowSetDeltas(1, {11: 10}, (redo(1, 1000, deletes=5),))) is None
 
 
-def test_a_column_without_base_data_is_always_worth_folding() -> None:
+def test_a_column_without_base_data_always_merits_major_delta_compaction() -> None:
     found = major_compaction(RowSetDeltas(1, {}, (redo(1, 5, {11: 1}),)))
     assert found is not None and found.score == 1
 
 
-def test_the_worst_rowset_comes_first() -> None:
+def test_the_rowset_with_the_highest_score_comes_first() -> None:
     rowsets = [rowset(1, 1, number=1), rowset(1, 1, 1, number=2), rowset(900, number=3)]
     minor, major = worst_deltas(rowsets, "minor"), worst_deltas(rowsets, "major")
     assert minor is not None and minor.rowset_id == 2
@@ -84,12 +84,12 @@ def test_the_worst_rowset_comes_first() -> None:
     assert worst_deltas([], "major") is None
 
 
-def test_undo_files_go_when_all_in_them_is_ancient() -> None:
+def test_undo_files_are_deleted_when_all_their_deltas_are_ancient() -> None:
     undos = (redo(1, 5, last=3), redo(2, 5, last=10), redo(3, 5, last=9))
     assert [f.block_id for f in ancient_undos(RowSetDeltas(1, {}, undos=undos), 10)] == [1, 3]
 
 
-def test_a_rowset_goes_when_its_last_row_died_before_the_mark() -> None:
+def test_a_rowset_is_deleted_when_its_last_row_died_before_the_history_mark() -> None:
     dead = RowSetDeltas(1, {}, (redo(1, 5, last=9, deletes=3),), live_row_count=0)
     assert is_dead_and_ancient(dead, 10)
     assert not is_dead_and_ancient(dead, 9)

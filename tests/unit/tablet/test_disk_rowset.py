@@ -121,7 +121,7 @@ def test_a_diff_scan_has_what_changed_between_two_snapshots(root: Path, blocks: 
     assert seen_deleted
 
 
-def test_order_does_not_need_the_key_among_the_columns(root: Path, blocks: BlockManager) -> None:
+def test_an_ordered_scan_need_not_project_the_key(root: Path, blocks: BlockManager) -> None:
     superblock = superblock_of(root)
     rowsets = rowsets_of(superblock, blocks)
     layout = RowLayout(superblock.schema.project(["c"]))
@@ -135,7 +135,7 @@ def test_order_does_not_need_the_key_among_the_columns(root: Path, blocks: Block
     assert sorted(unordered, key=repr) == sorted(found, key=repr)
 
 
-def test_no_columns_at_all_still_count_rows(root: Path, blocks: BlockManager) -> None:
+def test_an_empty_projection_still_counts_rows(root: Path, blocks: BlockManager) -> None:
     superblock = superblock_of(root)
     rowset = rowsets_of(superblock, blocks)[0]
     none, all_columns = (sum(len(b) for b in rowset.scan(RowLayout(schema), EVERYTHING))

@@ -166,7 +166,7 @@ def test_the_report_says_how_far_back_snapshots_go_and_why(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("seconds", [-2, 1 << 31, 1.5, "a week", True])
-def test_an_age_that_is_none_is_refused(seconds: Any, tmp_path: Path) -> None:
+def test_an_invalid_maximum_age_of_history_is_refused(seconds: Any, tmp_path: Path) -> None:
     with pytest.raises(InvalidArgument, match="history"):
         Tablet.create(tmp_path / "t", schema(), history_seconds=seconds)
     Tablet.create(tmp_path / "t", schema(), maintenance="manual").close()

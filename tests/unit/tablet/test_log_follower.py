@@ -83,7 +83,7 @@ def follower_of(schema: Any = KEY_AND_TEXT) -> tuple[LogFollower, Applier]:
     return LogFollower(LoggedWrites(applier)), applier
 
 
-def test_it_stops_before_a_schema_change_and_goes_on_behind_it() -> None:
+def test_a_follower_stops_before_a_schema_change_and_resumes_after_it() -> None:
     log = CraftedLog()
     log.operation(1)
     log.write([(RowOp.INSERT, {0: int64(1), 1: b"one"})])
@@ -108,7 +108,7 @@ def test_a_missing_operation_and_a_transaction_are_refused() -> None:
         follower.apply(batch_of(log), 5, 6)
 
 
-def test_a_write_with_a_commit_does_what_that_says() -> None:
+def test_a_write_with_a_commit_is_applied_as_the_commit_records() -> None:
     """The rows of flushed stores are passed over, and what cannot have happened is a contradiction."""
     log = CraftedLog()
     request = log.write([(RowOp.INSERT, {0: int64(1), 1: b"one"})]).replicate.write_request.SerializeToString()
@@ -127,7 +127,7 @@ def test_a_write_with_a_commit_does_what_that_says() -> None:
         writes.apply_request(request, 1, 3, 30, results.SerializeToString())
 
 
-def test_clients_of_many_kinds_take_turns() -> None:
+def test_more_client_schemas_than_the_cache_holds_are_applied_correctly() -> None:
     """More schemas than are remembered at a time."""
     log = CraftedLog()
     schemas = []

@@ -94,7 +94,7 @@ def test_a_merge_takes_along_what_is_in_its_rowsets_memory() -> None:
     assert found.held_by is not None and (found.held_by.owner, found.log_bytes_freed) == ("memrowset 12", 0)
 
 
-def test_what_goes_unread_writes_nothing() -> None:
+def test_undo_gc_and_rowset_gc_read_and_write_nothing() -> None:
     facts = tablet(changes_in_memory(6, 5, 40 * MIB), rowsets=[rowset(6, 0, 9)], history_mark=500, deltas=[
         deltas(5, undos=[delta_file(51, 3, 600, 700), delta_file(50, 4, 10, 20)]),
         deltas(6, redos=[delta_file(60, 10, 10, 20, deletes=9, updates={})], live=0)])
@@ -105,13 +105,13 @@ def test_what_goes_unread_writes_nothing() -> None:
     assert [a.owner for a in dead.anchors_freed] == ["store 6/0"]
 
 
-def test_a_collection_of_log_says_who_keeps_the_rest() -> None:
+def test_a_log_gc_plan_names_what_retains_the_rest() -> None:
     found = plan(tablet(ROWS, log=LogFacts(100 * MIB, 20 * MIB, 2)), "log_gc")
     assert found.removes[0].text == "2 segments of the log, 20.0 MiB"
     assert found.held_by is not None and found.held_by.owner == "memrowset 12"
 
 
-def test_the_json_has_what_the_text_has() -> None:
+def test_the_json_plan_has_the_same_content_as_the_text() -> None:
     found = json.loads(json.dumps(plan(tablet(ROWS, CHANGES), "flush_memrowset").to_json(NOW)))
     assert found["action"]["kind"] == "flush_memrowset" and found["action"]["tablet_id"] == TABLET
     assert found["anchors_freed"] == [{"owner": "memrowset 12", "log_index": 100, "log_bytes": 80 * MIB,
@@ -127,7 +127,7 @@ def test_an_action_of_another_tablet_is_refused() -> None:
 
 @pytest.mark.parametrize(("count", "text"), [(0, "0 B"), (1023, "1023 B"), (1536, "1.5 KiB"), (5 << 40, "5.0 TiB"),
                                              (5 << 50, "5120.0 TiB")])
-def test_sizes_as_people_read_them(count: int, text: str) -> None:
+def test_sizes_are_formatted_for_people(count: int, text: str) -> None:
     assert size_text(count) == text
 
 

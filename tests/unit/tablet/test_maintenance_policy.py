@@ -76,8 +76,8 @@ def what(action: Action | None) -> tuple[str, str, str] | None:
     ((tablet(deltas=[OLD_UNDO], history_mark=500),), PLENTY, None, ("undo_gc", "rowset 5", "disk")),
     ((tablet(deltas=[OLD_UNDO], history_mark=20),), PLENTY, None, None),
 ])
-def test_what_comes_first(facts: tuple[TabletFacts, ...], memory: MemoryFacts, dice: float | None,
-                          expected: tuple[str, str, str] | None) -> None:
+def test_the_most_urgent_action_is_chosen(facts: tuple[TabletFacts, ...], memory: MemoryFacts, dice: float | None,
+                                          expected: tuple[str, str, str] | None) -> None:
     assert what(chosen(*facts, memory=memory, dice=dice)) == expected
 
 
@@ -86,7 +86,7 @@ def test_merges_can_be_turned_off_alone() -> None:
     assert chosen(tablet(rows_in_memory(age_s=121)), policy=Policy(merges=False)) is not None
 
 
-def test_the_reason_is_told_with_its_numbers() -> None:
+def test_an_action_states_its_reason_with_numbers() -> None:
     action = chosen(tablet(rows_in_memory(64 * MIB, 2000 * MIB)))
     assert action is not None and action.tablet_id == TABLET
     assert str(2000 * MIB) in action.text and "memrowset 1" in action.text
@@ -108,14 +108,14 @@ def test_stores_are_flushed_by_size_or_after_two_minutes(kind: str, memory_bytes
     assert (chosen(tablet(store)) is not None) == (gain > 0)
 
 
-def test_of_old_stores_the_one_that_anchors_most_log_goes_first() -> None:
+def test_among_old_stores_the_one_that_anchors_most_log_is_flushed_first() -> None:
     stores = [changes_in_memory(3, 50 * MIB, 10 * MIB, 130), changes_in_memory(4, 1, 90 * MIB, 900)]
     assert what(chosen(tablet(*stores))) == ("flush_deltas", "store 4/0", "gain")
     assert what(chosen(tablet(rows_in_memory(9 * MIB, 10 * MIB, 130), *stores))) == ("flush_deltas", "store 4/0",
                                                                                     "gain")
 
 
-def test_the_fuller_memory_is_the_more_a_delta_stores_size_counts() -> None:
+def test_the_size_of_a_delta_store_counts_more_as_memory_fills() -> None:
     facts = tablet(changes_in_memory(3, 50 * MIB, 10 * MIB), changes_in_memory(4, MIB, 20 * MIB))
     assert what(chosen(facts, memory=SHORT)) == ("flush_deltas", "store 3/0", "memory")
     assert what(chosen(facts, memory=MemoryFacts(600, 3000))) is None
@@ -123,7 +123,7 @@ def test_the_fuller_memory_is_the_more_a_delta_stores_size_counts() -> None:
     assert [o.action.target for o in options] == ["store 4/0"]
 
 
-def test_a_memrowset_that_failed_to_flush_goes_together_with_the_one_after_it() -> None:
+def test_a_memrowset_that_failed_to_flush_is_flushed_with_its_successor() -> None:
     facts = tablet(rows_in_memory(MIB, 30 * MIB, 700, store_id=4), rows_in_memory(2 * MIB, MIB, 1, store_id=5))
     (option,) = possible_actions(facts, Policy(), memory=PLENTY)
     assert option.action.target == "memrowset 4, memrowset 5"
@@ -143,7 +143,7 @@ def test_each_kind_takes_the_worst_rowset() -> None:
     assert what(chosen(tablet(deltas=[many, heavy]))) == ("major_delta", "rowset 8", "gain")
 
 
-def test_all_history_of_a_tablet_that_can_go_goes_at_once() -> None:
+def test_all_ancient_history_of_a_tablet_is_deleted_in_one_action() -> None:
     facts = tablet(deltas=[deltas(5, undos=[delta_file(51, 3, 600, 700), delta_file(50, 4, 10, 20)]),
                            deltas(6, undos=[delta_file(60, 5, 10, 499)])], history_mark=500)
     action = chosen(facts)
@@ -151,7 +151,7 @@ def test_all_history_of_a_tablet_that_can_go_goes_at_once() -> None:
     assert (action.kind, action.rowset_ids, action.block_ids) == ("undo_gc", (5, 6), (50, 60))
 
 
-def test_rowsets_dead_since_before_the_mark_go_as_a_whole() -> None:
+def test_rowsets_dead_since_before_the_history_mark_are_deleted_entirely() -> None:
     dead = deltas(5, redos=[delta_file(50, 10, 10, 20, deletes=9, updates={})], live=0)
     young = deltas(6, redos=[delta_file(60, 10, 10, 900, deletes=9, updates={})], live=0)
     facts = tablet(rowsets=[rowset(5, 0, 9), rowset(6, 10, 19)], deltas=[dead, young], history_mark=500)
@@ -166,7 +166,7 @@ def test_during_a_bulk_load_only_a_high_stack_or_small_rowsets_are_merged(age_s,
     assert any(o.action.kind == "merge" for o in possible_actions(facts, Policy(), memory=PLENTY)) == merges
 
 
-def test_a_merge_waits_until_history_that_can_go_unread_is_gone() -> None:
+def test_a_merge_waits_for_undo_gc() -> None:
     def merges(ancient: int, recent: int) -> bool:
         files = [delta_file(51, recent, 600, 700), delta_file(50, ancient, 10, 20)]
         facts = tablet(rowsets=OVERLAP, deltas=[deltas(1, undos=files), deltas(2)], history_mark=500)
@@ -195,7 +195,7 @@ def test_a_tables_priority_weighs_gains(priority: int, wins: bool) -> None:
 
 
 # -- what is not chosen ------------------------------------------------------------------------------------------------
-def test_what_runs_is_not_begun_again_and_the_rest_goes_on() -> None:
+def test_a_running_action_is_not_scheduled_again_and_others_proceed() -> None:
     facts = tablet(rows_in_memory(age_s=900), changes_in_memory(1, 5, 5, 800), changes_in_memory(3, 1, 1, 700),
                    rowsets=[*OVERLAP, rowset(3, 0, 1000)])
     seen = []
@@ -207,7 +207,7 @@ def test_what_runs_is_not_begun_again_and_the_rest_goes_on() -> None:
     assert chosen(facts, withheld={OTHER: withheld}) is not None
 
 
-def test_rowsets_on_which_something_failed_are_left_out_of_it_only() -> None:
+def test_rowsets_on_which_an_action_failed_are_excluded_from_that_action_only() -> None:
     facts = tablet(changes_in_memory(1, 5, 5, 800), rowsets=[*OVERLAP, rowset(3, 0, 1000)])
     withheld = Withheld(failed=frozenset({("merge", 1)}))
     assert what(chosen(facts, withheld={TABLET: withheld})) == ("merge", "rowsets 2, 3", "gain")
@@ -221,13 +221,13 @@ def test_log_bytes_count_from_the_segment_that_holds_the_operation(index: int, e
     assert bytes_from([(10, 100), (20, 40), (25, 30), (None, 5)], index) == expected
 
 
-def test_a_segment_without_operations_counts_with_what_lies_before_it() -> None:
+def test_a_segment_without_operations_counts_with_its_predecessor() -> None:
     assert bytes_from([(None, 1), (10, 10), (None, 100), (20, 1000)], 5) == 1110
     assert bytes_from([(None, 1), (10, 10), (None, 100), (20, 1000)], 11) == 1000
     assert bytes_from([], 1) == 0
 
 
 @pytest.mark.parametrize("wrong", [(1, 0, 0.6), (1, 10, 0.0), (1, 10, 1.5)])
-def test_budgets_without_sense_are_refused(wrong: tuple[int, int, float]) -> None:
+def test_invalid_budgets_are_refused(wrong: tuple[int, int, float]) -> None:
     with pytest.raises(InvalidArgument):
         MemoryFacts(*wrong)

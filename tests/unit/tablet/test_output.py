@@ -68,7 +68,7 @@ def test_the_number_of_rows_is_returned_and_the_file_stays_open(format: Format) 
 
 
 @pytest.mark.parametrize("format", FORMATS)
-def test_a_pipe_will_do(format: Format) -> None:
+def test_output_can_go_to_a_pipe(format: Format) -> None:
     read, write = os.pipe()
     with os.fdopen(read, "rb") as source:
         with os.fdopen(write, "wb") as out:
@@ -91,14 +91,14 @@ class Dribble(io.RawIOBase):
 
 
 @pytest.mark.parametrize("format", FORMATS)
-def test_a_file_that_takes_a_part_at_a_time_gets_everything(format: Format) -> None:
+def test_partial_writes_to_a_file_lose_nothing(format: Format) -> None:
     out = Dribble()
     write_rows(blocks(), ALL_TYPES, format, out)    # type: ignore[arg-type]
     assert out.data == written(format, blocks())
 
 
 @pytest.mark.parametrize("format", FORMATS)
-def test_an_error_of_the_rows_comes_out_as_itself(format: Format) -> None:
+def test_an_error_from_the_row_source_propagates_unchanged(format: Format) -> None:
     def failing() -> Iterator[ColumnBlock]:
         yield from blocks(1)
         raise Truncated("the file ends here")

@@ -71,7 +71,7 @@ def column(builder: Any, name: str, kind: str, **options: Any) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("cache", CACHES)
-def test_values_of_each_type_and_encoding(tmp_path: Path, kind: str, cache: str) -> None:
+def test_get_reads_values_of_each_type_and_encoding(tmp_path: Path, kind: str, cache: str) -> None:
     rng = random.Random(kind)
     builder = kudu.schema_builder()
     column(builder, "id", "int32", nullable=False)
@@ -88,7 +88,7 @@ def test_values_of_each_type_and_encoding(tmp_path: Path, kind: str, cache: str)
 
 @pytest.mark.parametrize("kind", KEY_TYPES)
 @pytest.mark.parametrize("cache", CACHES)
-def test_keys_of_each_type_and_encoding(tmp_path: Path, kind: str, cache: str) -> None:
+def test_get_finds_keys_of_each_type_and_encoding(tmp_path: Path, kind: str, cache: str) -> None:
     rng = random.Random(kind)
     for number, encoding in enumerate(ENCODINGS[KINDS[kind]]):
         builder = kudu.schema_builder()
@@ -106,7 +106,7 @@ def test_keys_of_each_type_and_encoding(tmp_path: Path, kind: str, cache: str) -
 
 
 # -- histories ---------------------------------------------------------------------------------------------------------
-def test_rows_that_changed_in_files_and_in_memory_at_each_snapshot(tablet: Tablet) -> None:
+def test_get_sees_changes_in_files_and_in_memory_at_each_snapshot(tablet: Tablet) -> None:
     """Rowsets that overlap; updates, deletes and rows that came back; UNDO and REDO files and both kinds of memory."""
     rng = random.Random(3)
     moments = []
@@ -124,7 +124,7 @@ def test_rows_that_changed_in_files_and_in_memory_at_each_snapshot(tablet: Table
         check(tablet, [(key,) for key in range(-1, 401)], at)
 
 
-def test_many_rowsets_side_by_side_and_one_over_all(tablet: Tablet) -> None:
+def test_get_finds_rows_among_many_disjoint_and_overlapping_rowsets(tablet: Tablet) -> None:
     for first in range(0, 900, 30):
         write(tablet, "insert", [row(key) for key in range(first, first + 30, 2)])
         tablet.flush()
@@ -134,7 +134,7 @@ def test_many_rowsets_side_by_side_and_one_over_all(tablet: Tablet) -> None:
     check(tablet, [(key,) for key in range(-1, 901)])
 
 
-def test_columns_that_came_went_and_were_renamed(tablet: Tablet) -> None:
+def test_get_handles_added_dropped_and_renamed_columns(tablet: Tablet) -> None:
     write(tablet, "insert", [row(key) for key in range(100)])
     tablet.flush()
     assert tablet.get(8) == (8, 16, "row 8")
@@ -162,7 +162,7 @@ def test_get_many_keeps_the_order_of_its_keys(tablet: Tablet) -> None:
 
 
 @pytest.mark.parametrize("key", [None, "1", 1.5, 2**63, (1, 2), {"twice": 1}, [], True])
-def test_a_key_that_cannot_be_is_refused(tablet: Tablet, key: Any) -> None:
+def test_an_invalid_key_is_refused(tablet: Tablet, key: Any) -> None:
     write(tablet, "insert", [row(1)])
     tablet.flush()
     for ask in (tablet.get, tablet.contains, lambda key: tablet.get_many([1, key])):
@@ -192,7 +192,7 @@ def test_a_forked_child_does_not_read_its_parents_tablet(tablet: Tablet) -> None
 
 
 # -- memory ------------------------------------------------------------------------------------------------------------
-def test_unpacked_blocks_are_the_caches_and_bounded_with_it(tmp_path: Path) -> None:
+def test_decoded_blocks_count_against_the_block_cache(tmp_path: Path) -> None:
     with Tablet.create(tmp_path / "t", numbers(), durability="os", maintenance="manual",
                        block_cache_size="1MiB") as tablet:
         write(tablet, "insert", [row(key) for key in range(40_000)])
@@ -206,7 +206,7 @@ def test_unpacked_blocks_are_the_caches_and_bounded_with_it(tmp_path: Path) -> N
 
 # -- threads -----------------------------------------------------------------------------------------------------------
 @pytest.mark.real_time
-def test_reads_beside_writes_flushes_and_compactions(tablet: Tablet) -> None:
+def test_get_is_correct_during_writes_flushes_and_compactions(tablet: Tablet) -> None:
     """Both cells of a row are of one write, and each row there is."""
     count, done = 600, threading.Event()
 
@@ -247,7 +247,7 @@ def test_reads_beside_writes_flushes_and_compactions(tablet: Tablet) -> None:
 
 
 # -- damage ------------------------------------------------------------------------------------------------------------
-def test_damaged_blocks_raise_or_do_not_matter(tmp_path: Path) -> None:
+def test_corrupt_blocks_raise_or_do_not_affect_the_result(tmp_path: Path) -> None:
     """Never another row, never a crash, also for keys whose blocks are whole."""
     with Tablet.create(tmp_path / "t", numbers(), durability="os", maintenance="manual") as tablet:
         write(tablet, "insert", [row(key) for key in range(3000)])

@@ -251,7 +251,7 @@ def test_a_diff_scan_with_predicates_is_a_filtered_diff_scan(tmp_path: Path, see
 
 @pytest.mark.parametrize("schema", [SINGLE, COMPOSITE], ids=["single", "composite"])
 @pytest.mark.parametrize("seed", range(5))
-def test_what_a_key_range_takes_from_the_predicates_it_says_itself(schema: Schema, seed: int) -> None:
+def test_a_key_range_is_equivalent_to_the_predicates_that_it_absorbs(schema: Schema, seed: int) -> None:
     from kudu_storage.schema.keys import encode_key_cell
 
     rng = random.Random(seed)
@@ -318,7 +318,7 @@ def test_other_columns_are_read_only_around_the_rows_that_are_left(many_blocks: 
     assert texts > 90 and both < numbers + 8
 
 
-def test_rows_that_an_earlier_test_refused_are_not_decoded_for_a_later_one(many_blocks: MiniTablet) -> None:
+def test_rows_rejected_by_one_predicate_are_not_decoded_for_the_next(many_blocks: MiniTablet) -> None:
     [message] = many_blocks.metadata.message.rowsets
     rowset = DiskRowSet.open(message, many_blocks.blocks, many_blocks.schema)
     tests = ColumnTests(WIDE_APART, [(2, "ge", (b"some text 01",)), (1, "in", (number(7), number(14)))])
@@ -398,7 +398,7 @@ def test_a_rowset_whose_keys_lie_elsewhere_is_not_opened(many_blocks: MiniTablet
         assert scanned(many_blocks, ["text"], predicate) == ([], scanned(many_blocks, [])[1])
 
 
-def test_codewords_are_judged_without_being_expanded(many_blocks: MiniTablet) -> None:
+def test_predicates_are_evaluated_on_dictionary_codes_without_decoding(many_blocks: MiniTablet) -> None:
     [message] = many_blocks.metadata.message.rowsets
     rowset = DiskRowSet.open(message, many_blocks.blocks, many_blocks.schema)
     for kind, cells, count in (("eq", (b"word 3",), ROWS // 5), ("le", (b"word 9",), ROWS), ("gt", (b"word 9",), 0),
@@ -426,8 +426,7 @@ def running() -> list[str]:
 
 
 @pytest.mark.parametrize("ordered", [False, True])
-def test_a_scan_that_is_left_early_leaves_no_thread(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
-                                                    ordered: bool) -> None:
+def test_an_abandoned_scan_leaves_no_thread(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ordered: bool) -> None:
     monkeypatch.setattr(read_ahead, "GROUP_BLOCKS", 1)
     tablet = filled(tmp_path / "t", SINGLE, 3)
     rowsets = stores_of(tablet)
@@ -441,7 +440,7 @@ def test_a_scan_that_is_left_early_leaves_no_thread(tmp_path: Path, monkeypatch:
 
 
 @pytest.mark.parametrize("ordered", [False, True])
-def test_damage_found_on_a_thread_reaches_who_takes_the_rows(tmp_path: Path, ordered: bool) -> None:
+def test_corruption_found_on_a_worker_thread_reaches_the_consumer(tmp_path: Path, ordered: bool) -> None:
     tablet = filled(tmp_path / "t", SINGLE, 3)
     rowsets = stores_of(tablet)
     victim = type(rowsets[-1].message)()

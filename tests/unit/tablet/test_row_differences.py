@@ -31,8 +31,8 @@ def stream(rows: Rows, size: int) -> KeyedRows:
 
 
 @given(tables, st.lists(tables, min_size=1, max_size=2), st.integers(1, 5), st.integers(1, 5))
-def test_the_first_range_is_that_of_the_rows_whatever_blocks_they_come_in(
-        base: Rows, changes: list[Rows], size: int, other_size: int) -> None:
+def test_the_first_differing_range_does_not_depend_on_block_boundaries(base: Rows, changes: list[Rows], size: int,
+                                                                       other_size: int) -> None:
     versions = [base, *({**base, **change} for change in changes)]
     streams = [stream(rows, size if i % 2 else other_size) for i, rows in enumerate(versions)]
     found = first_difference(streams)

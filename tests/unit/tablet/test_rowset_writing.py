@@ -120,7 +120,7 @@ def test_rows_and_undos_from_before_the_history_mark_are_dropped_by_a_merge(tabl
     tablet.verify()
 
 
-def test_lives_of_a_key_in_several_rowsets_are_merged_in_any_order(tablet: MiniTablet) -> None:
+def test_incarnations_of_a_key_in_several_rowsets_are_merged_in_any_order(tablet: MiniTablet) -> None:
     """Rowset 0 has the first and third life, rowset 1 the second: what one has lies between what the other has."""
     rng = random.Random(3)
     for _ in range(3):
@@ -154,7 +154,7 @@ def test_a_row_deleted_and_inserted_again_by_one_operation_keeps_both_lives(tabl
     assert len(tablet.rowset_ids) == 1
 
 
-def test_places_of_merged_rows_are_those_of_their_keys(tablet: MiniTablet) -> None:
+def test_positions_of_merged_rows_follow_their_keys(tablet: MiniTablet) -> None:
     rng = random.Random(5)
     tablet.target_bytes = 1
     for _ in range(3):
@@ -208,7 +208,7 @@ def test_undo_files_are_forgotten_as_a_whole_and_only_when_ancient(tablet: MiniT
     tablet.verify()
 
 
-def test_a_rowset_of_dead_rows_goes_when_the_last_death_is_ancient(tablet: MiniTablet) -> None:
+def test_a_rowset_of_deleted_rows_is_removed_when_its_last_delete_is_ancient(tablet: MiniTablet) -> None:
     rng = random.Random(8)
     for key in range(5):
         tablet.write("INSERT", some_cells(SCHEMA, rng, key))
@@ -227,7 +227,7 @@ def test_a_rowset_of_dead_rows_goes_when_the_last_death_is_ancient(tablet: MiniT
     assert not tablet.blocks.live_blocks()
 
 
-def test_nothing_is_written_for_rows_that_nobody_can_see(tablet: MiniTablet) -> None:
+def test_nothing_is_written_for_rows_that_no_snapshot_can_see(tablet: MiniTablet) -> None:
     rng = random.Random(9)
     tablet.write("INSERT", some_cells(SCHEMA, rng, 1))
     tablet.write("DELETE", {0: struct.pack("<i", 1)}, timestamp=tablet.now)

@@ -98,7 +98,7 @@ def test_every_call_that_hands_out_rows_moves_the_position(tablet: Tablet) -> No
     assert rows + go_on(tablet, other) == whole, "closed"
 
 
-def test_predicates_columns_and_limits_are_said_again(tablet: Tablet) -> None:
+def test_a_resumed_scan_takes_its_predicates_columns_and_limit_again(tablet: Tablet) -> None:
     def wanted() -> Scanner:
         found = tablet.scanner().add_predicate((tablet["value"] >= 1) & tablet["number"].between(-3, 3))
         return found.ordered().set_projected_column_names(["value"]).set_batch_rows(2)
@@ -118,7 +118,7 @@ def test_predicates_columns_and_limits_are_said_again(tablet: Tablet) -> None:
         assert list(wanted().resume(scan.position)) == whole[len(whole) - scan.count():]
 
 
-def test_changes_between_two_times_go_on(tablet: Tablet) -> None:
+def test_a_diff_scan_can_be_resumed(tablet: Tablet) -> None:
     since = tablet.now()
     disturb(tablet)
     until = tablet.now()
@@ -133,7 +133,7 @@ def test_changes_between_two_times_go_on(tablet: Tablet) -> None:
             other.resume(scan.position).open()
 
 
-def test_it_goes_on_after_opening_again_and_in_a_copy(tmp_path: Path) -> None:
+def test_a_scan_resumes_after_reopening_and_in_a_copy(tmp_path: Path) -> None:
     with Tablet.create(tmp_path / "t", schema(), **OPTIONS) as tablet:
         fill(tablet)
         whole = list(tablet.scanner().ordered())
@@ -154,7 +154,7 @@ def test_it_goes_on_after_opening_again_and_in_a_copy(tmp_path: Path) -> None:
                 tablet.log.gc()
 
 
-def test_it_goes_on_in_a_copy_that_came_over_the_network(tmp_path: Path) -> None:
+def test_a_scan_resumes_in_a_copy_made_over_the_network(tmp_path: Path) -> None:
     roots = new_target(tmp_path / "b")
     with filled(tmp_path / "a") as tablet:
         scan = tablet.scanner().ordered()
@@ -211,7 +211,7 @@ def test_a_position_lasts_as_long_as_history_does_also_after_weeks_without_a_wri
         assert list(tablet.scanner().resume(position)) == whole
 
 
-def test_a_scan_without_order_says_that_it_cannot_be_resumed(tablet: Tablet) -> None:
+def test_an_unordered_scan_cannot_be_resumed(tablet: Tablet) -> None:
     with pytest.raises(InvalidArgument, match=r"not ordered.*ordered"):
         _ = tablet.scanner().open().position
 
@@ -230,7 +230,7 @@ def vars_of(position: ScanPosition) -> list[object]:
     return [getattr(position, name) for name in ("tablet_id", "op_index", "snapshot", "since", "last_key")]
 
 
-def test_what_is_no_position_of_this_tablet_is_refused(tablet: Tablet, tmp_path: Path) -> None:
+def test_a_position_that_is_not_of_this_tablet_is_refused(tablet: Tablet, tmp_path: Path) -> None:
     position = tablet.scanner().ordered().position
     for wrong in (None, 5, "", "x", b"s1", position[:-1], position + "0", position[:-11] + position[-9:],
                   position.replace("s1", "s2")):

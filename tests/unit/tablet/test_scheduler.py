@@ -99,14 +99,14 @@ def test_a_merge_waits_for_a_burst_of_scans_but_not_for_endless_ones(clock: Manu
     assert 60 <= seconds < 70 and stacked.ran[0].kind == "merge"
 
 
-def test_memory_may_be_counted_elsewhere(clock: ManualClock) -> None:
+def test_memory_usage_may_come_from_an_external_tracker(clock: ManualClock) -> None:
     scheduler = manual(clock, used_bytes=lambda: 999 * MIB)
     scheduler.register(one := FakeTablet(tablet(rows_in_memory())))
     action = scheduler.run_one()
     assert action is not None and action.reason == "memory" and one.ran == [action]
 
 
-def test_nothing_runs_where_nothing_is_worth_it_or_possible(clock: ManualClock) -> None:
+def test_nothing_runs_when_no_action_is_worthwhile_or_possible(clock: ManualClock) -> None:
     scheduler = manual(clock)
     scheduler.register(idle := FakeTablet(IDLE))
     assert scheduler.run_one() is None
@@ -115,7 +115,7 @@ def test_nothing_runs_where_nothing_is_worth_it_or_possible(clock: ManualClock) 
     assert scheduler.stats()["failures"] == []
 
 
-def test_what_runs_is_claimed_while_it_runs(clock: ManualClock) -> None:
+def test_a_running_action_claims_its_resources(clock: ManualClock) -> None:
     scheduler = manual(clock)
     facts = tablet(rows_in_memory(age_s=1), changes_in_memory(1, age_s=900), changes_in_memory(3, 1, 1, age_s=800),
                    rowsets=[rowset(1, 0, 1000), rowset(2, 0, 1000), rowset(3, 2000, 3000)])
@@ -190,7 +190,7 @@ def test_success_ends_a_series_of_failures(clock: ManualClock) -> None:
     assert len(one.ran) == 3
 
 
-def test_what_fails_on_some_rowsets_goes_on_with_others(clock: ManualClock) -> None:
+def test_an_action_that_fails_on_some_rowsets_continues_with_others(clock: ManualClock) -> None:
     scheduler = manual(clock)
     facts = tablet(changes_in_memory(1, MIB, 9 * MIB, 900), changes_in_memory(2, MIB, MIB, 800))
 
@@ -208,7 +208,7 @@ def test_what_fails_on_some_rowsets_goes_on_with_others(clock: ManualClock) -> N
     assert action is not None and action.kind == "merge"        # another kind of work may well be possible
 
 
-def test_an_action_that_finds_nothing_to_do_is_not_tried_at_once_again(clock: ManualClock) -> None:
+def test_an_action_that_finds_nothing_to_do_is_not_retried_immediately(clock: ManualClock) -> None:
     scheduler = manual(clock)
     scheduler.register(one := FakeTablet(OLD, lambda _: False))
     assert scheduler.run_one() is not None
@@ -218,7 +218,7 @@ def test_an_action_that_finds_nothing_to_do_is_not_tried_at_once_again(clock: Ma
     assert scheduler.run_one() is not None and len(one.ran) == 2
 
 
-def test_a_tablet_that_cannot_tell_its_facts_does_not_stop_the_others(clock: ManualClock) -> None:
+def test_a_tablet_that_fails_to_report_its_facts_does_not_stop_the_others(clock: ManualClock) -> None:
     scheduler = manual(clock)
     mute, well = FakeTablet(tablet(tablet_id=OTHER)), FakeTablet(OLD)
     mute.facts_error = DiskError("no facts")
@@ -233,7 +233,7 @@ def test_a_tablet_that_cannot_tell_its_facts_does_not_stop_the_others(clock: Man
     assert scheduler.stats()["failures"] == []
 
 
-def test_a_plan_is_made_before_the_action_runs_and_told(clock: ManualClock) -> None:
+def test_a_plan_is_made_and_reported_before_the_action_runs(clock: ManualClock) -> None:
     scheduler = manual(clock)
     during: list[list[str]] = []
 
@@ -274,7 +274,7 @@ def test_a_tablet_is_registered_once_and_can_come_back(clock: ManualClock) -> No
     assert scheduler.run_one() is not None
 
 
-def test_replicas_of_one_tablet_are_told_apart(clock: ManualClock) -> None:
+def test_replicas_of_one_tablet_are_scheduled_separately(clock: ManualClock) -> None:
     scheduler = manual(clock)
     broken, well = failing(DiskError("no luck")), FakeTablet(OLD)
     scheduler.register(broken)
@@ -286,7 +286,7 @@ def test_replicas_of_one_tablet_are_told_apart(clock: ManualClock) -> None:
     assert scheduler.stats()["tablets"] == [TABLET]
 
 
-def test_failures_go_with_their_tablet(clock: ManualClock) -> None:
+def test_failures_are_forgotten_with_their_tablet(clock: ManualClock) -> None:
     scheduler = manual(clock)
     scheduler.register(broken := failing(DiskError("no luck")))
     scheduler.run_one()
@@ -295,7 +295,7 @@ def test_failures_go_with_their_tablet(clock: ManualClock) -> None:
     assert scheduler.run_one() is not None
 
 
-def test_a_tablet_that_nobody_closed_is_forgotten(clock: ManualClock) -> None:
+def test_an_unreferenced_tablet_is_unregistered(clock: ManualClock) -> None:
     scheduler = manual(clock)
     scheduler.register(FakeTablet(OLD))
     gc.collect()
@@ -508,14 +508,14 @@ def test_a_child_process_has_neither_threads_nor_tablets_and_can_have_its_own(th
     assert [e["outcome"] for e in threaded.stats()["ended"]] == ["done"]
 
 
-def test_a_process_has_one() -> None:
+def test_a_process_has_one_shared_scheduler() -> None:
     assert process_scheduler() is process_scheduler()
     assert process_scheduler().stats()["threads"] == 0
     assert default_budget_bytes() >= 64 * MIB
 
 
 @pytest.mark.parametrize("wrong", [{"thread_count": 0}, {"interval_s": 0}, {"memory_budget_bytes": 0}])
-def test_settings_without_sense_are_refused(wrong: dict[str, int]) -> None:
+def test_invalid_settings_are_refused(wrong: dict[str, int]) -> None:
     with pytest.raises(InvalidArgument):
         Scheduler(**wrong)  # type: ignore[arg-type]
 
@@ -549,7 +549,7 @@ def waiting_writer(scheduler: Scheduler, one: FakeTablet, timeout: float | None 
     return writer, outcome
 
 
-def test_a_writer_waits_until_a_flush_has_made_room(clock: ManualClock) -> None:
+def test_a_writer_waits_until_a_flush_frees_memory(clock: ManualClock) -> None:
     scheduler = manual(clock)
 
     def run(_: Action) -> bool:
@@ -581,7 +581,7 @@ def test_memory_of_all_tablets_makes_each_writer_wait(clock: ManualClock) -> Non
     assert outcome == [None]
 
 
-def test_a_writer_that_waited_long_enough_is_told_how_full_memory_is(clock: ManualClock) -> None:
+def test_a_writer_that_times_out_gets_the_memory_usage_in_the_error(clock: ManualClock) -> None:
     scheduler = manual(clock)
     full(scheduler, one := FakeTablet(OLD))
     with pytest.raises(MemoryBackpressure,
@@ -590,7 +590,7 @@ def test_a_writer_that_waited_long_enough_is_told_how_full_memory_is(clock: Manu
     assert e.value.retry and isinstance(e.value, TimeoutError)
 
 
-def test_a_writer_is_told_that_flushing_fails(clock: ManualClock) -> None:
+def test_a_blocked_writer_learns_that_flushes_are_failing(clock: ManualClock) -> None:
     """However long it would wait."""
     scheduler = manual(clock)
     one = failing(DiskError("no luck"))
@@ -605,7 +605,7 @@ def test_a_writer_is_told_that_flushing_fails(clock: ManualClock) -> None:
 
 
 @pytest.mark.parametrize("how", ["unregister", "stop", "budget"])
-def test_a_writer_does_not_wait_for_flushes_that_nobody_does(how: str, clock: ManualClock) -> None:
+def test_a_writer_does_not_wait_when_no_flush_will_run(how: str, clock: ManualClock) -> None:
     scheduler = manual(clock)
     full(scheduler, one := FakeTablet(OLD))
     writer, outcome = waiting_writer(scheduler, one, None)
@@ -620,7 +620,7 @@ def test_a_writer_does_not_wait_for_flushes_that_nobody_does(how: str, clock: Ma
     scheduler.wait_for_room(one, None)
 
 
-def test_where_memory_is_counted_elsewhere_that_counts(clock: ManualClock) -> None:
+def test_backpressure_follows_an_external_memory_tracker(clock: ManualClock) -> None:
     used = 0
     scheduler = manual(clock, used_bytes=lambda: used)
     scheduler.register(one := FakeTablet(IDLE))
@@ -631,8 +631,7 @@ def test_where_memory_is_counted_elsewhere_that_counts(clock: ManualClock) -> No
     assert not scheduler.has_room
 
 
-def test_what_a_tablet_weighs_wakes_the_thread_when_it_calls_for_a_flush(threaded: Scheduler, clock: ManualClock
-                                                                         ) -> None:
+def test_a_usage_report_that_calls_for_a_flush_wakes_the_thread(threaded: Scheduler, clock: ManualClock) -> None:
     """The clock of this test never ends a wait."""
     bounds = threaded.policy.maintenance
     threaded.register(one := FakeTablet(IDLE))
@@ -646,7 +645,7 @@ def test_what_a_tablet_weighs_wakes_the_thread_when_it_calls_for_a_flush(threade
 
 
 @pytest.mark.real_time
-def test_looks_that_find_nothing_are_further_apart(clock: ManualClock) -> None:
+def test_idle_polls_back_off(clock: ManualClock) -> None:
     waits: list[float] = []
     enough = threading.Event()
 
@@ -669,14 +668,14 @@ def test_looks_that_find_nothing_are_further_apart(clock: ManualClock) -> None:
     scheduler.stop()
 
 
-def test_a_budget_that_is_none_is_refused(clock: ManualClock) -> None:
+def test_an_invalid_budget_is_refused(clock: ManualClock) -> None:
     scheduler = manual(clock)
     with pytest.raises(InvalidArgument):
         scheduler.memory_budget_bytes = 0
     assert scheduler.memory_budget_bytes == 1000 * MIB
 
 
-def test_the_budget_is_of_what_a_container_may_use(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_budget_follows_the_memory_limit_of_the_container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     whole = default_budget_bytes()
     limit = tmp_path / "memory.max"
     monkeypatch.setattr(machine_memory, "_GROUPS_ROOT", tmp_path)
@@ -718,7 +717,7 @@ def resting(scheduler: Scheduler, first: TabletFacts = IDLE) -> list[Counted]:
     return tablets
 
 
-def test_of_many_idle_tablets_each_is_asked_once_a_rest(clock: ManualClock) -> None:
+def test_each_idle_tablet_is_polled_once_per_idle_interval(clock: ManualClock) -> None:
     scheduler = manual(clock)
     tablets = resting(scheduler)
     assert {one.looks for one in tablets} == {1}
@@ -727,7 +726,7 @@ def test_of_many_idle_tablets_each_is_asked_once_a_rest(clock: ManualClock) -> N
     assert sum(one.looks for one in tablets) == 1000 + scheduler_module.LOOK_COUNT
 
 
-def test_a_resting_tablet_that_tells_a_large_weight_goes_before_all_that_are_due(clock: ManualClock) -> None:
+def test_an_idle_tablet_that_reports_high_usage_is_polled_first(clock: ManualClock) -> None:
     scheduler = manual(clock)
     tablets = resting(scheduler)
     clock.time += 1000
@@ -737,7 +736,7 @@ def test_a_resting_tablet_that_tells_a_large_weight_goes_before_all_that_are_due
     scheduler.check()
 
 
-def test_a_resting_tablet_is_asked_when_its_rows_are_old_enough(clock: ManualClock) -> None:
+def test_an_idle_tablet_is_polled_when_its_rows_are_old_enough(clock: ManualClock) -> None:
     scheduler = manual(clock)
     tablets = resting(scheduler, tablet(rows_in_memory(age_s=110)))
     clock.time += 11
@@ -745,7 +744,7 @@ def test_a_resting_tablet_is_asked_when_its_rows_are_old_enough(clock: ManualClo
     assert tablets[0].ran == [scheduler.run_one()]
 
 
-def test_a_resting_tablet_is_flushed_when_memory_is_short(clock: ManualClock) -> None:
+def test_an_idle_tablet_is_flushed_under_memory_pressure(clock: ManualClock) -> None:
     scheduler = manual(clock)
     tablets = resting(scheduler, tablet(rows_in_memory(100 * MIB, age_s=1)))
     scheduler.memory_budget_bytes = 120 * MIB

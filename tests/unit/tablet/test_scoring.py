@@ -32,7 +32,7 @@ def chosen(*candidates: Candidate, pressure: bool = False, policy: MaintenancePo
     return choose(candidates, policy, memory_pressure=pressure, dice=never if dice is None else lambda: dice)
 
 
-def test_nothing_is_done_when_there_is_nothing() -> None:
+def test_nothing_is_chosen_without_a_worthwhile_candidate() -> None:
     assert chosen() is None
     assert chosen(Candidate("merge", "t1"), Candidate("log_gc", "t1", low_io=True)) is None
 
@@ -46,8 +46,8 @@ def test_nothing_is_done_when_there_is_nothing() -> None:
     ((MERGE, YOUNG), False, None, MERGE, "gain"),
     ((UNDOS,), False, None, UNDOS, "disk"),
 ])
-def test_the_order_of_reasons(candidates: tuple[Candidate, ...], pressure: bool, dice: float | None, winner: Candidate,
-                              reason: str) -> None:
+def test_reasons_for_maintenance_are_ranked_by_priority(candidates: tuple[Candidate, ...], pressure: bool,
+                                                        dice: float | None, winner: Candidate, reason: str) -> None:
     decision = chosen(*candidates, pressure=pressure, dice=dice)
     assert decision is not None
     assert (decision.candidate, decision.reason) == (winner, reason)
@@ -67,7 +67,7 @@ def test_memory_that_nothing_frees_does_not_hide_other_work() -> None:
     assert decision is not None and decision.candidate is MERGE
 
 
-def test_a_store_gains_with_age_and_size() -> None:
+def test_the_score_of_a_store_grows_with_age_and_size() -> None:
     assert flush_gain(5 * MIB, 60, POLICY) == 0
     assert flush_gain(5 * MIB, 180, POLICY) == pytest.approx(180 / 3600)
     assert flush_gain(512 * MIB, 180, POLICY) == 0.5
@@ -76,7 +76,7 @@ def test_a_store_gains_with_age_and_size() -> None:
     assert flush_gain(1088 * MIB, 1, POLICY) == 64
 
 
-def test_of_delta_stores_the_one_with_most_log_goes_until_memory_is_full() -> None:
+def test_the_delta_store_with_most_log_is_flushed_first_until_memory_is_full() -> None:
     large, old, empty = StoreFacts("a", 100, 5, 1), StoreFacts("b", 10, 90, 9), StoreFacts("c", 0, 999, 9)
     assert store_to_flush([large, old, empty], 0.0) is old
     assert store_to_flush([large, old, empty], 0.9) is large
@@ -84,12 +84,12 @@ def test_of_delta_stores_the_one_with_most_log_goes_until_memory_is_full() -> No
 
 
 @pytest.mark.parametrize("wrong", [{"flush_bytes": 0}, {"flush_full_gain_after_s": 0}, {"disk_chance": 1.5}])
-def test_policies_without_sense_are_refused(wrong: dict[str, float]) -> None:
+def test_invalid_policies_are_refused(wrong: dict[str, float]) -> None:
     with pytest.raises(InvalidArgument):
         MaintenancePolicy(**wrong)  # type: ignore[arg-type]
 
 
-def test_of_stores_that_gain_the_same_the_one_that_holds_most_log_goes() -> None:
+def test_among_equal_scores_the_store_that_anchors_most_log_wins() -> None:
     rows = Candidate("flush_memrowset", "t1", "memrowset 4", log_bytes=10, memory_bytes=900, gain=1.0)
     changes = Candidate("flush_deltas", "t1", "store 7/3", log_bytes=20, memory_bytes=1, gain=1.0)
     decision = chosen(rows, changes)

@@ -122,7 +122,7 @@ def test_threads_that_load_the_index_of_a_delta_file_at_once_find_all_deltas() -
 # -- memory ------------------------------------------------------------------------------------------------------------
 @pytest.mark.skipif(not IS_TOLD or "LD_PRELOAD" in os.environ,
                     reason="needs glibc's own malloc, which tells what is allocated")
-def test_a_finder_keeps_a_block_of_keys_in_one_form() -> None:
+def test_a_finder_caches_a_key_block_in_only_one_form() -> None:
     """A batch of writes may use a finder in each rowset, and the cache does not bound what those hold."""
     count = 100_000
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:

@@ -44,7 +44,7 @@ def redo_ids(rowset: Any) -> list[int]:
 
 
 # -- pure --------------------------------------------------------------------------------------------------------------
-def test_blocks_that_are_named_no_more_are_orphaned_once() -> None:
+def test_unreferenced_blocks_are_orphaned_once() -> None:
     message = a_superblock(a_rowset(0, 10), a_rowset(1, 20))
     changed = apply_change(message, SuperblockChange(remove=(0,), add=(a_rowset(2, 30),)))
     assert [rowset.id for rowset in changed.rowsets] == [1, 2]
@@ -223,7 +223,7 @@ def test_ids_exceed_those_of_the_superblock_and_of_the_log(place: Place) -> None
     metadata.check()
 
 
-def test_a_crashed_compaction_s_rowset_id_is_not_given_again(place: Place) -> None:
+def test_the_rowset_id_of_a_crashed_compaction_is_not_reused(place: Place) -> None:
     """Its COMMITs name a store of a rowset that no superblock names: they must not be taken for a new rowset's."""
     metadata = TabletMetadata(place.path, a_superblock(a_rowset(0, 10)), place.blocks)
     crashed = metadata.take_rowset_id()

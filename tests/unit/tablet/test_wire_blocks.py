@@ -44,7 +44,7 @@ class Given:
 
 
 # -- bytes -------------------------------------------------------------------------------------------------------------
-def test_rows_are_cells_one_behind_the_other_and_a_bitmap_of_nulls() -> None:
+def test_rowwise_layout_is_consecutive_cells_and_a_null_bitmap() -> None:
     encoder = RowwiseEncoder(SMALL)
     assert encoder.add(small_block(), 0, BIG) == 4
     count, rows, indirect = encoder.take()
@@ -56,14 +56,14 @@ def test_rows_are_cells_one_behind_the_other_and_a_bitmap_of_nulls() -> None:
         struct.pack("<iqQQBB", 4, 1024, 2, 1, 0, 0)])
 
 
-def test_padding_makes_room_behind_each_unixtime() -> None:
+def test_padding_follows_each_unixtime_cell() -> None:
     encoder = RowwiseEncoder(SMALL, pad_unixtime=True)
     encoder.add(small_block(), 2, BIG, 1)
     count, rows, indirect = encoder.take()
     assert (count, bytes(rows), indirect) == (1, struct.pack("<iqqQQBB", 3, 768, 0, 0, 0, 1, 0), None)
 
 
-def test_columns_are_values_or_offsets_bytes_and_a_bitmap_of_what_is_there() -> None:
+def test_columnar_layout_is_values_or_offsets_with_a_non_null_bitmap() -> None:
     encoder = ColumnarEncoder(SMALL)
     assert encoder.add(small_block(), 0, BIG) == 4
     count, columns = encoder.take()
@@ -100,7 +100,7 @@ def test_chosen_columns_go_out_in_the_order_asked_for() -> None:
             encoder(SMALL, places=[4])
 
 
-def test_no_columns_leave_the_row_count() -> None:
+def test_an_empty_projection_keeps_the_row_count() -> None:
     nothing = Schema(())
     scan = Given(nothing, [ColumnBlock.from_tuples(nothing, [()] * 5)] * 2)
     for answers in (RowwiseAnswers(scan), ColumnarAnswers(scan)):
@@ -108,7 +108,7 @@ def test_no_columns_leave_the_row_count() -> None:
         assert answer.row_count == 10 and answer.size_bytes == 0 and not answers.has_more()
 
 
-def test_an_answer_without_rows_is_empty_in_all_parts() -> None:
+def test_a_response_without_rows_is_empty_in_all_parts() -> None:
     rows, columns = RowwiseAnswers(Given(SMALL, [])).next(), ColumnarAnswers(Given(SMALL, [])).next()
     assert (rows.row_count, rows.size_bytes, columns.row_count, columns.size_bytes) == (0, 0, 0, 0)
     assert decode_rowwise(SMALL, 0, rows.rows, rows.indirect).to_tuples() == []
@@ -140,8 +140,7 @@ def decoded_columns(schema: Schema, answer: ColumnarAnswer) -> list[tuple[Any, .
 
 
 @given(st.lists(rows_of(ALL_TYPES), max_size=4), st.integers(0, 3000), st.booleans())
-def test_rows_come_back_whatever_the_answers_hold(parts: list[list[tuple[Any, ...]]], bytes_max: int,
-                                                  pad: bool) -> None:
+def test_rows_round_trip_for_any_response_size(parts: list[list[tuple[Any, ...]]], bytes_max: int, pad: bool) -> None:
     scan = Given(ALL_TYPES, [ColumnBlock.from_tuples(ALL_TYPES, part) for part in parts])
     expected = [row for part in parts for row in part]
     by_row = list(RowwiseAnswers(scan, pad_unixtime=pad, group_rows=3).all(bytes_max))
@@ -168,7 +167,7 @@ def test_columns_in_pieces_are_the_same_as_in_one(rows: list[tuple[Any, ...]], s
     assert whole.take() == pieces.take()
 
 
-def test_an_answer_takes_what_fits_and_no_more() -> None:
+def test_a_response_takes_only_the_rows_that_fit() -> None:
     """Exactly: one byte less, one row less."""
     block = ColumnBlock.from_tuples(ALL_TYPES, [SAMPLE_ROW] * 20)
     for encoder in (RowwiseEncoder(ALL_TYPES), ColumnarEncoder(ALL_TYPES)):
@@ -184,14 +183,14 @@ def test_an_answer_takes_what_fits_and_no_more() -> None:
                 encoder.take()
 
 
-def test_a_row_larger_than_asked_for_goes_alone() -> None:
+def test_a_row_larger_than_the_batch_size_is_sent_alone() -> None:
     schema = Schema((column("a", "STRING"),))
     block = ColumnBlock.from_tuples(schema, [("x" * 1000,), ("y",), ("z" * 1000,)])
     for answers in (RowwiseAnswers(Given(schema, [block])), ColumnarAnswers(Given(schema, [block]))):
         assert [answer.row_count for answer in answers.all(100)] == [1, 1, 1]
 
 
-def test_encoders_refuse_what_they_were_not_made_for() -> None:
+def test_encoders_refuse_unsupported_input() -> None:
     other = ColumnBlock.from_tuples(Schema((column("id", "INT64"),)), [(1,)])
     with_null = Schema((column("id", "INT32"), *SMALL.columns[1:]))
     same_width = ColumnBlock.from_tuples(with_null, [(None, None, None, True)])
@@ -207,7 +206,7 @@ def test_encoders_refuse_what_they_were_not_made_for() -> None:
         RowwiseEncoder(SMALL, group_rows=0)
 
 
-def test_what_was_taken_does_not_change() -> None:
+def test_buffers_taken_from_an_encoder_do_not_change() -> None:
     encoder = RowwiseEncoder(SMALL)
     encoder.add(small_block(), 0, BIG)
     _, rows, indirect = encoder.take()
@@ -231,12 +230,12 @@ def text_row(offset: int, size: int, nulls: int = 0) -> bytes:
     (text_row(0, 1)[:-1], 1, "16 bytes for 1 rows of 17"), (text_row(0, 1), 2, "2 rows"), (b"", 1, "1 rows"),
     (text_row(0, 0), 0, "0 rows"),
 ])
-def test_rows_that_cannot_be_are_refused(rows: bytes, count: int, why: str) -> None:
+def test_malformed_rows_are_refused(rows: bytes, count: int, why: str) -> None:
     with pytest.raises(BadFormat, match=why):
         decode_rowwise(ONE_TEXT, count, rows, b"abcd")
 
 
-def test_nulls_and_bools_that_cannot_be_are_refused() -> None:
+def test_invalid_nulls_and_bools_are_refused() -> None:
     with pytest.raises(BadFormat, match=r"'flag' in row 0.*NULL"):
         decode_rowwise(SMALL, 1, struct.pack("<iqQQBB", 1, 2, 0, 0, 1, 0b1000))
     with pytest.raises(BadFormat, match=r"'flag' in row 0.*BOOL"):
@@ -246,7 +245,7 @@ def test_nulls_and_bools_that_cannot_be_are_refused() -> None:
 
 
 @pytest.mark.parametrize("count", [-1, 2**31 - 1, 2**64])
-def test_row_counts_that_cannot_be_are_refused(count: int) -> None:
+def test_invalid_row_counts_are_refused(count: int) -> None:
     with pytest.raises(LimitExceeded):
         decode_rowwise(Schema(()), count, b"")
     with pytest.raises(LimitExceeded):
@@ -265,12 +264,12 @@ def offsets(*values: int) -> bytes:
     ((offsets(0, 3), b"abc", b"\x01\x00"), "bitmap of 2"), ((offsets(0, 3), b"abc", None), "no bitmap"),
     ((offsets(0, 3), None, b"\x01"), "no variable-length data"), ((None, b"abc", b"\x01"), "no data"),
 ])
-def test_columns_that_cannot_be_are_refused(parts: Any, why: str) -> None:
+def test_malformed_columns_are_refused(parts: Any, why: str) -> None:
     with pytest.raises(BadFormat, match=why):
         decode_columnar(ONE_TEXT, 1, [parts])
 
 
-def test_columns_of_values_that_cannot_be_are_refused() -> None:
+def test_columns_with_invalid_values_are_refused() -> None:
     schema = Schema((column("b", "BOOL", nullable=False),))
     for parts, why in [((b"\x02", None, None), "BOOL"), ((b"\x01\x01", None, None), "2 bytes of values"),
                        ((b"\x01", b"", None), "fixed width"), ((b"\x01", None, b"\x01"), "not nullable")]:

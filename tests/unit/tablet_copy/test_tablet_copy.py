@@ -189,7 +189,7 @@ class Between:
         return getattr(self._log, name)
 
 
-def test_a_flush_between_superblock_and_log_has_both_looked_at_again(tmp_path: Path) -> None:
+def test_a_flush_between_reading_superblock_and_log_makes_both_be_read_again(tmp_path: Path) -> None:
     """Else changes of rows in the new rowset would be in the copied log, and the rowset in no copied superblock."""
     writer = Writer()
     roots = new_target(tmp_path / "b")
@@ -236,7 +236,7 @@ def test_a_connection_that_is_cut_at_every_piece_costs_no_piece_twice(tmp_path: 
     check_whole(roots, tablet, checksum)
 
 
-def test_a_session_that_the_source_forgot_is_begun_anew_and_whole_files_stay(tmp_path: Path) -> None:
+def test_a_session_that_the_source_lost_is_restarted_and_keeps_complete_files(tmp_path: Path) -> None:
     roots = new_target(tmp_path / "b")
     with filled(tmp_path / "a") as tablet:
         async def run() -> None:
@@ -254,7 +254,7 @@ def test_a_session_that_the_source_forgot_is_begun_anew_and_whole_files_stay(tmp
     check_whole(roots, tablet, checksum)
 
 
-def test_a_copy_that_was_ended_goes_on_from_what_is_whole(tmp_path: Path) -> None:
+def test_an_interrupted_copy_resumes_from_its_complete_files(tmp_path: Path) -> None:
     roots = new_target(tmp_path / "b")
     writer = Writer()
     with filled(tmp_path / "a", writer) as tablet:
@@ -285,7 +285,7 @@ def test_files_of_another_source_are_not_kept(tmp_path: Path) -> None:
     check_whole(roots, tablet, checksum)
 
 
-def test_a_copy_that_is_given_up_leaves_a_tombstone_and_no_block(tmp_path: Path) -> None:
+def test_an_abandoned_copy_leaves_a_tombstone_and_no_block(tmp_path: Path) -> None:
     roots = new_target(tmp_path / "b")
     with filled(tmp_path / "a") as tablet:
         async def run() -> None:
@@ -300,7 +300,7 @@ def test_a_copy_that_is_given_up_leaves_a_tombstone_and_no_block(tmp_path: Path)
     check_whole(roots, tablet, checksum)
 
 
-def test_a_source_that_never_keeps_a_session_is_left(tmp_path: Path) -> None:
+def test_a_source_that_always_loses_its_session_is_abandoned(tmp_path: Path) -> None:
     roots = new_target(tmp_path / "b")
     with filled(tmp_path / "a") as tablet:
         async def run() -> None:
@@ -317,7 +317,7 @@ def test_a_source_that_never_keeps_a_session_is_left(tmp_path: Path) -> None:
         asyncio.run(run())
 
 
-def test_a_server_that_is_not_there_is_said_so(tmp_path: Path) -> None:
+def test_an_unreachable_source_is_reported(tmp_path: Path) -> None:
     roots = new_target(tmp_path / "b")
     with pytest.raises(ConnectionLost):
         asyncio.run(copy_tablet("a" * 32, "127.0.0.1:1", roots, options=CopyOptions(
@@ -325,7 +325,7 @@ def test_a_server_that_is_not_there_is_said_so(tmp_path: Path) -> None:
 
 
 # -- what may be replaced ----------------------------------------------------------------------------------------------
-def test_a_replica_that_is_there_is_not_replaced(tmp_path: Path) -> None:
+def test_an_existing_replica_is_not_replaced(tmp_path: Path) -> None:
     roots = new_target(tmp_path / "b")
     with filled(tmp_path / "a") as tablet:
         async def run() -> None:
@@ -356,7 +356,7 @@ def test_a_log_whose_metadata_lie_elsewhere_is_not_touched(tmp_path: Path) -> No
 
 
 # -- the source's own bounds -------------------------------------------------------------------------------------------
-def test_a_source_has_so_many_sessions_and_they_expire(tmp_path: Path) -> None:
+def test_source_sessions_are_limited_in_number_and_expire(tmp_path: Path) -> None:
     with filled(tmp_path / "a", rounds=1) as tablet:
         async def run() -> None:
             async with serving(tablet, options=SourceOptions(sessions_max=1, idle_s=600)) as source:
@@ -378,7 +378,7 @@ def test_a_source_has_so_many_sessions_and_they_expire(tmp_path: Path) -> None:
         asyncio.run(run())
 
 
-def test_the_log_is_let_go_of_segment_by_segment(tmp_path: Path) -> None:
+def test_the_log_is_released_segment_by_segment(tmp_path: Path) -> None:
     rng = random.Random(7)
     with Tablet.create(tmp_path / "a", model_schema(), **{**OPTIONS, "segment_size": "16KiB"}) as tablet:
         for b in range(200):
@@ -486,8 +486,8 @@ def test_files_are_held_no_longer_than_their_tablet_is_open(tmp_path: Path) -> N
         tablet.hold_files("another")
 
 
-def test_a_copy_that_is_cancelled_while_directories_are_opened_lets_go_of_them(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_copy_cancelled_while_opening_directories_releases_them(tmp_path: Path,
+                                                                  monkeypatch: pytest.MonkeyPatch) -> None:
     roots = new_target(tmp_path / "b")
     begun, go_on = threading.Event(), threading.Event()
     plain = CopiedFiles.open
@@ -512,7 +512,7 @@ def test_a_copy_that_is_cancelled_while_directories_are_opened_lets_go_of_them(
 
 
 # -- copies that others ask for ----------------------------------------------------------------------------------------
-def test_a_server_copies_what_it_is_told_to_and_says_why_not(tmp_path: Path) -> None:
+def test_a_server_starts_a_requested_tablet_copy_or_reports_why_not(tmp_path: Path) -> None:
     ended: list[tuple[str, object]] = []
 
     def lay_out(name: str) -> ServerRoots:

@@ -64,8 +64,8 @@ def test_a_request_is_what_protobuf_would_have_written(term: int, preceding: tup
 
 
 @given(st.binary(max_size=200), NUMBERS, IDS, IDS, NUMBERS, TIMES)
-def test_an_answer_is_what_protobuf_would_have_written(uuid: bytes, term: int, last: tuple[int, int],
-                                                       ours: tuple[int, int], committed: int, floor: int) -> None:
+def test_a_response_is_encoded_as_protobuf_would_encode_it(uuid: bytes, term: int, last: tuple[int, int],
+                                                           ours: tuple[int, int], committed: int, floor: int) -> None:
     data = make_update_answer(uuid, term, last, ours, committed, floor)
     assert update_answer(data) == answer_by_protobuf(data) == (term, last, ours, committed, floor, False)
     assert response_pb.FromString(data).responder_uuid == uuid
@@ -85,7 +85,7 @@ def damaged(data: bytes) -> Iterator[bytes]:
             yield data[:at] + bytes([data[at] ^ 1 << bit]) + data[at + 1:]
 
 
-def test_what_is_taken_of_a_damaged_request_protobuf_takes_too() -> None:
+def test_a_corrupt_request_is_accepted_only_if_protobuf_accepts_it() -> None:
     data = make_update_head(NAMES, 3, (2, 300), 299, 298, 1 << 60, 301, 1 << 61)
     taken = [(found, bad) for bad in damaged(data) if (found := update_head(bad)) is not None]
     assert len(taken) > 100
@@ -93,7 +93,7 @@ def test_what_is_taken_of_a_damaged_request_protobuf_takes_too() -> None:
         assert found == head_by_protobuf(bad)
 
 
-def test_what_is_taken_of_a_damaged_answer_protobuf_takes_too() -> None:
+def test_a_corrupt_response_is_accepted_only_if_protobuf_accepts_it() -> None:
     data = make_update_answer(b"b" * 32, 3, (3, 300), (3, 299), 298, 1 << 61, True)
     taken = [(found, bad) for bad in damaged(data) if (found := update_answer(bad)) is not None]
     assert len(taken) > 100
@@ -101,7 +101,7 @@ def test_what_is_taken_of_a_damaged_answer_protobuf_takes_too() -> None:
         assert found == answer_by_protobuf(bad)
 
 
-def test_what_is_unusual_is_left_to_protobuf() -> None:
+def test_unusual_messages_are_left_to_protobuf() -> None:
     data = make_update_head(NAMES, 3, (2, 300), 299, 298, 1 << 60, 301, 1 << 61)
     assert update_head(NAMES) is None
     assert update_head(data + request_pb(caller_term=4).SerializePartialToString()) is None     # a field twice

@@ -59,7 +59,7 @@ def test_operations_are_prepared_as_far_as_they_fit() -> None:
     assert prepare_ops(part, 8, 9, 100) == (b"", [], True)
 
 
-def test_what_cannot_be_prepared_is_refused() -> None:
+def test_operations_that_cannot_be_prepared_are_refused() -> None:
     for part, first in ((batch(OPS[2:]), 1), (batch(OPS[:2]) + batch(OPS[3:]), 1), (b"\x0a\x05abc", 1)):
         with pytest.raises(BadFormat):
             prepare_ops(part, first, 7, 1 << 30)
@@ -68,7 +68,7 @@ def test_what_cannot_be_prepared_is_refused() -> None:
             prepare_ops(batch(OPS), first, last, 100)
 
 
-def test_bytes_that_are_no_batch_are_refused() -> None:
+def test_a_malformed_batch_is_refused() -> None:
     with pytest.raises(BadFormat):
         ops_field([b"\x0a\x05abc"], 1, 1)
     with pytest.raises(TypeError):

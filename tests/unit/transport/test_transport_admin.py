@@ -56,7 +56,7 @@ def code(answer: Any) -> tuple[TabletError, AppStatus]:
     return TabletError(answer.error.code), AppStatus(answer.error.status.code)
 
 
-def test_the_last_operation_is_told() -> None:
+def test_the_last_opid_is_reported() -> None:
     async def conversation(ask: Ask, admin: FakeAdmin, _: Node) -> None:
         for opid_type, index in ((1, 12), (2, 11)):
             answer = await ask("GetLastOpId", opid_type=opid_type)
@@ -70,7 +70,7 @@ def test_the_last_operation_is_told() -> None:
     asked(conversation)
 
 
-def test_the_state_is_told_of_all_tablets_or_of_those_asked_for() -> None:
+def test_consensus_state_is_reported_for_all_or_the_requested_tablets() -> None:
     async def conversation(ask: Ask, admin: FakeAdmin, a: Node) -> None:
         other = Node(a.endpoint, "another tablet", FakeAdmin())
         without_admin = Node(a.endpoint, "peers only")
@@ -115,7 +115,7 @@ def test_a_leader_reports_its_peers_health_when_asked() -> None:
     asked(conversation)
 
 
-def test_a_change_during_a_transfer_is_one_to_try_again() -> None:
+def test_a_config_change_during_a_leadership_transfer_is_retriable() -> None:
     async def conversation(ask: Ask, admin: FakeAdmin, _: Node) -> None:
         admin.refusal = Refusal.TRANSFERRING
         with pytest.raises(RemoteError) as raised:
@@ -152,7 +152,7 @@ def test_changes_of_configuration_reach_the_replica() -> None:
     ("UnsafeChangeConfig", {"caller_id": b"t", "new_config": {"peers": [{}]}}),
     ("UnsafeChangeConfig", {"caller_id": b"t", "new_config": {"peers": [{"permanent_uuid": C.encode()}] * 2}}),
 ], ids=str)
-def test_configurations_that_cannot_be_reach_no_replica(method: str, fields: dict[str, Any]) -> None:
+def test_invalid_configurations_reach_no_replica(method: str, fields: dict[str, Any]) -> None:
     async def conversation(ask: Ask, admin: FakeAdmin, _: Node) -> None:
         assert code(await ask(method, **fields)) == (TabletError.INVALID_CONFIG, AppStatus.INVALID_ARGUMENT)
         assert admin.asked == []
@@ -176,7 +176,7 @@ def test_refusals_of_the_core_have_kudus_codes(refusal: Refusal, tablet_code: Ta
     asked(conversation)
 
 
-def test_an_error_of_the_replica_is_told_as_it_is() -> None:
+def test_an_error_of_the_replica_is_passed_on_unchanged() -> None:
     async def conversation(ask: Ask, admin: FakeAdmin, _: Node) -> None:
         admin.error = WaitTimeout("not committed in time")
         answer = await ask("ChangeConfig", **CHANGE)
@@ -203,7 +203,7 @@ def test_leaders_step_down_abruptly_or_for_a_successor() -> None:
     asked(conversation)
 
 
-def test_voters_are_told_to_stand_and_learners_are_not() -> None:
+def test_voters_can_be_asked_to_start_an_election_and_learners_cannot() -> None:
     async def conversation(ask: Ask, admin: FakeAdmin, a: Node) -> None:
         assert admin.state is not None
         admin.state = replace(admin.state, role=Role.LEARNER)
@@ -222,7 +222,7 @@ METHODS: list[tuple[str, dict[str, Any]]] = [
 
 
 @pytest.mark.parametrize(("method", "fields"), METHODS)
-def test_wrong_servers_and_unknown_tablets_are_told_apart(method: str, fields: dict[str, Any]) -> None:
+def test_wrong_servers_and_unknown_tablets_give_different_errors(method: str, fields: dict[str, Any]) -> None:
     async def conversation(ask: Ask, admin: FakeAdmin, a: Node) -> None:
         wrong = await ask(method, **fields, dest_uuid=C.encode())
         assert code(wrong) == (TabletError.WRONG_SERVER_UUID, AppStatus.INVALID_ARGUMENT)
@@ -261,7 +261,7 @@ def test_a_copy_is_begun_by_the_replica_that_is_here_or_denied_in_kudus_codes() 
     asked(conversation)
 
 
-def test_a_tablet_that_has_no_replica_here_is_the_servers_to_copy_if_it_takes_any() -> None:
+def test_a_copy_of_a_tablet_without_a_replica_is_delegated_to_the_server() -> None:
     async def conversation(ask: Ask, admin: FakeAdmin, a: Node) -> None:
         answer = await ask("StartTabletCopy", **SOURCE, tablet_id=b"e" * 32)
         assert code(answer) == (TabletError.UNKNOWN_ERROR, AppStatus.NOT_SUPPORTED)
@@ -281,5 +281,5 @@ def test_a_server_says_which_instance_it_is() -> None:
     asked(conversation)
 
 
-def test_committed_operations_are_told_apart_from_received_ones() -> None:
+def test_committed_and_received_opids_are_reported_separately() -> None:
     assert FakeAdmin().last_op_id(True) == OpId(3, 11) != FakeAdmin().last_op_id(False)

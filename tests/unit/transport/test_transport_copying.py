@@ -55,7 +55,7 @@ def receiver(tmp_path: Path) -> Receiver:
     return Receiver(tmp_path)
 
 
-def test_pieces_make_a_whole(receiver: Receiver, tmp_path: Path) -> None:
+def test_chunks_assemble_into_the_snapshot(receiver: Receiver, tmp_path: Path) -> None:
     assert receiver.give(piece(0, b"")) == 0
     assert receiver.give(piece(0, b"01234")) == 5 and receiver.got == []
     assert receiver.give(piece(0, b"")) == 5        # where a sender that lost the answer goes on
@@ -65,7 +65,7 @@ def test_pieces_make_a_whole(receiver: Receiver, tmp_path: Path) -> None:
     assert receiver.got == [DATA]
 
 
-def test_another_snapshot_begins_anew(receiver: Receiver) -> None:
+def test_a_different_snapshot_restarts_the_transfer(receiver: Receiver) -> None:
     receiver.give(piece(0, b"01234"))
     assert receiver.give(piece(0, b"", b"abcdef")) == 0
     assert receiver.give(piece(0, b"abc", b"abcdef")) == 3
@@ -82,7 +82,7 @@ def test_a_piece_that_does_not_fit_is_refused_and_costs_nothing(offset: int, dat
     assert receiver.give(piece(5, b"56789")) == 10 and receiver.got == [DATA]
 
 
-def test_pieces_that_make_another_whole_are_refused(receiver: Receiver, tmp_path: Path) -> None:
+def test_chunks_that_do_not_match_the_announced_snapshot_are_refused(receiver: Receiver, tmp_path: Path) -> None:
     receiver.give(piece(0, b"01234"))
     with pytest.raises(CallRefused, match="do not match the announced snapshot"):
         receiver.give(piece(5, b"5678x"))
@@ -99,7 +99,7 @@ def test_a_snapshot_that_cannot_be_installed_may_come_again(receiver: Receiver) 
     assert receiver.give(piece(0, DATA)) == 10 and receiver.got == [DATA]
 
 
-def test_a_full_disk_is_told_and_costs_one_piece(receiver: Receiver) -> None:
+def test_a_full_disk_is_reported_and_loses_one_chunk(receiver: Receiver) -> None:
     receiver.give(piece(0, b"01234"))
     receiver.disk.fail("write", receiver.disk.attempts("write"), 28)
     with pytest.raises(DiskError):
@@ -113,7 +113,7 @@ def test_a_replica_that_is_not_here_is_refused(receiver: Receiver) -> None:
         receiver.give(piece(0, b"x")._replace(tablet_id="f" * 32))
 
 
-def test_a_damaged_piece_is_refused() -> None:
+def test_a_corrupt_chunk_is_refused() -> None:
     message = encode_piece(piece(0, b"01234"))
     for end in range(len(message)):
         with pytest.raises(BadFrame):
@@ -123,6 +123,6 @@ def test_a_damaged_piece_is_refused() -> None:
 
 
 @pytest.mark.parametrize("size", [0, SNAPSHOT_BYTES_MAX + 1])
-def test_what_is_announced_is_compared_with_a_limit(size: int) -> None:
+def test_the_announced_size_is_checked_against_a_limit(size: int) -> None:
     with pytest.raises(FrameTooLarge):
         parse_piece(encode_piece(piece(0, b"01234", size=size)))

@@ -124,7 +124,7 @@ def test_a_peer_without_the_service_gets_ordinary_heartbeats(tmp_path: Path) -> 
     at_rest(tmp_path, story)
 
 
-def test_damaged_heartbeats_are_refused_or_answered(tmp_path: Path) -> None:
+def test_corrupt_heartbeats_are_refused_or_get_a_response(tmp_path: Path) -> None:
     async def story(leader: Replica, follower: Replica, _: Replica) -> None:
         good = message_class("kudu_storage.HeartbeatRequestPB")(
             caller_uuid=follower.endpoint.uuid.encode(), dest_uuid=leader.endpoint.uuid.encode(),

@@ -43,7 +43,7 @@ async def raw(node: Node) -> ClientConnection:
 # -- messages ----------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("error", [None, UpdateError.INVALID_TERM, UpdateError.PRECEDING_ENTRY_DIDNT_MATCH,
                                    UpdateError.CANNOT_PREPARE])
-def test_an_update_and_its_answer_arrive_as_they_were_sent(error: UpdateError | None) -> None:
+def test_an_update_and_its_response_arrive_unchanged(error: UpdateError | None) -> None:
     async def run() -> None:
         async with group("a", "b") as (a, b):
             ops = [(2, 11, NO_OP, b""), (3, 12, NO_OP, b"a user's")]
@@ -78,7 +78,7 @@ def test_a_vote_request_and_the_vote_arrive_as_they_were_sent(denial: VoteDenial
     on_loop(run)
 
 
-def test_a_leader_tells_its_successor_to_stand() -> None:
+def test_a_leader_asks_its_successor_to_start_an_election() -> None:
     async def run() -> None:
         async with group("a", "b", admin=FakeAdmin()) as (a, b):
             a.transport.send("b", RunElection("a"))
@@ -87,7 +87,7 @@ def test_a_leader_tells_its_successor_to_stand() -> None:
     on_loop(run)
 
 
-def test_many_updates_in_flight_are_answered_in_any_order() -> None:
+def test_many_updates_in_flight_may_complete_in_any_order() -> None:
     async def run() -> None:
         async with group("a", "b") as (a, b):
             for seq in range(1, 201):
@@ -139,7 +139,7 @@ def test_a_request_of_a_mebibyte_arrives_whole() -> None:
 
 
 # -- who it is for -----------------------------------------------------------------------------------------------------
-def test_replicas_of_one_server_get_what_is_theirs() -> None:
+def test_messages_are_routed_to_the_right_replica_of_a_server() -> None:
     async def run() -> None:
         async with group("a", "b") as (a, b):
             other_a, other_b = (Node(node.endpoint, "another tablet") for node in (a, b))
@@ -167,7 +167,7 @@ def test_a_server_has_one_replica_of_a_tablet() -> None:
     on_loop(run)
 
 
-def test_an_unknown_tablet_is_told_as_such() -> None:
+def test_an_unknown_tablet_is_reported_as_such() -> None:
     async def run() -> None:
         async with group("a", "b") as (a, b):
             await b.transport.stop()
@@ -182,7 +182,7 @@ def test_an_unknown_tablet_is_told_as_such() -> None:
     on_loop(run)
 
 
-def test_what_is_for_another_server_reaches_no_replica() -> None:
+def test_a_message_for_another_server_reaches_no_replica() -> None:
     async def run() -> None:
         async with group("a", "b", "c") as (a, b, c):
             a.transport.set_address("c", b.endpoint.address)    # where c was, b is now
@@ -234,7 +234,7 @@ def test_a_server_takes_nothing_that_claims_to_be_from_itself() -> None:
 
 
 # -- failures ----------------------------------------------------------------------------------------------------------
-def test_a_peer_that_is_not_there_is_told_later_and_reached_when_it_comes() -> None:
+def test_an_unreachable_peer_is_reported_later_and_reached_when_it_starts() -> None:
     async def run() -> None:
         async with group("a") as (a,):
             b = Node(Endpoint("b", "127.0.0.1:0"))
@@ -263,7 +263,7 @@ def test_a_peer_that_is_not_there_is_told_later_and_reached_when_it_comes() -> N
     on_loop(run)
 
 
-def test_a_peer_that_dies_is_told_at_once_by_all_that_was_on_its_way() -> None:
+def test_the_death_of_a_peer_fails_all_updates_in_flight_immediately() -> None:
     async def run() -> None:
         async with group("a", "b") as (a, b):
             for seq in (1, 2):
@@ -321,7 +321,7 @@ def test_a_peer_that_takes_connections_and_nothing_else_costs_bounded_memory() -
     on_loop(run)
 
 
-def test_an_update_that_nobody_answers_fails_by_its_deadline() -> None:
+def test_an_update_without_a_response_fails_at_its_deadline() -> None:
     async def run() -> None:
         async with group("a", "b", options=TransportOptions(update_timeout_s=0.05)) as (a, b):
             a.transport.send("b", replace(UPDATE, seq=4))
@@ -336,7 +336,7 @@ def test_an_update_that_nobody_answers_fails_by_its_deadline() -> None:
     on_loop(run)
 
 
-def test_after_stop_nothing_is_delivered_and_whoever_waits_is_told() -> None:
+def test_after_stop_nothing_is_delivered_and_pending_rpcs_fail() -> None:
     async def run() -> None:
         async with group("a", "b") as (a, b):
             keeps_server = Node(b.endpoint, "another tablet")
@@ -359,7 +359,7 @@ def test_after_stop_nothing_is_delivered_and_whoever_waits_is_told() -> None:
     on_loop(run)
 
 
-def test_a_replica_that_fails_on_a_message_answers_and_the_others_go_on() -> None:
+def test_a_replica_that_fails_on_a_message_responds_and_the_others_continue() -> None:
     async def run() -> None:
         async with group("a", "b") as (a, b):
             reported: list[Any] = []
@@ -397,7 +397,7 @@ def test_an_address_that_is_taken_is_an_error_and_leaves_nothing_behind() -> Non
 
 
 @pytest.mark.parametrize("options", [{"update_timeout_s": 0}, {"vote_timeout_s": -1}], ids=str)
-def test_timeouts_that_cannot_be_are_refused(options: dict[str, Any]) -> None:
+def test_invalid_timeouts_are_refused(options: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgument):
         TransportOptions(**options)
 

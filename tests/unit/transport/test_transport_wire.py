@@ -45,7 +45,7 @@ def test_a_uuid_that_nobody_named_is_its_own_name() -> None:
 
 
 @pytest.mark.parametrize("wire_name", [b"", b"a", b"A" * 32, b"\xff" * 32, b"a" * 31, b"a" * 33, b"a" * 31 + b"\n"])
-def test_what_is_no_uuid_names_nobody(wire_name: bytes) -> None:
+def test_an_invalid_uuid_maps_to_no_name(wire_name: bytes) -> None:
     assert NAMES.name(wire_name) is None
 
 
@@ -71,7 +71,7 @@ def test_updates_come_out_as_they_went_in(message: UpdateRequest) -> None:
     assert addressed == (TABLET, B.encode(), message)
 
 
-def test_an_update_is_what_kudu_calls_so() -> None:
+def test_an_update_maps_to_the_consensus_request_of_kudu() -> None:
     data = wire.UpdateEncoder(TABLET, A, B, NAMES).encode(update(safe_time=5, time_floor=6, last_index=11,
                                                                  all_replicated_index=8))
     message = pb("ConsensusRequestPB", data)
@@ -118,12 +118,12 @@ def test_requests_that_make_no_sense_are_bad_frames(data: bytes) -> None:
     update(term=2**62 + 1), update(preceding=OpId(1, 2**62 + 1)), update(safe_time=2**64 - 1),
     update(time_floor=2**64 - 1)],
     ids=range(4))
-def test_numbers_that_nothing_can_follow_are_bad_frames(message: UpdateRequest) -> None:
+def test_numbers_that_would_overflow_when_incremented_are_bad_frames(message: UpdateRequest) -> None:
     with pytest.raises(BadFrame):
         wire.decode_update(wire.UpdateEncoder(TABLET, A, B, NAMES).encode(message), NAMES)
 
 
-def test_answers_with_numbers_that_nothing_can_follow_are_bad_frames() -> None:
+def test_responses_with_numbers_that_would_overflow_are_bad_frames() -> None:
     for response in (UpdateResponse(B, 2**62 + 1), UpdateResponse(B, 2**62 + 1, error=UpdateError.MALFORMED),
                      UpdateResponse(B, 1, time_floor=2**64 - 1)):
         with pytest.raises(BadFrame):
@@ -136,19 +136,19 @@ def test_answers_with_numbers_that_nothing_can_follow_are_bad_frames() -> None:
 @given(st.builds(UpdateResponse, st.just(B), indexes, op_ids, op_ids, indexes,
                  st.sampled_from([None, *codes.CONSENSUS_ERRORS]), st.just(7), timestamps))
 @settings(max_examples=100, deadline=None)
-def test_answers_to_updates_come_out_as_they_went_in(response: UpdateResponse) -> None:
+def test_update_responses_round_trip(response: UpdateResponse) -> None:
     data = wire.encode_update_response(response, NAMES)
     assert wire.decode_update_response(data, B, 7) == response
     assert pb("ConsensusResponsePB", data).responder_uuid == B.encode()
 
 
-def test_a_tombstone_answers_as_if_there_were_no_tablet() -> None:
+def test_a_tombstone_responds_as_if_there_were_no_tablet() -> None:
     data = wire.encode_update_response(UpdateResponse(B, 3, error=UpdateError.TOMBSTONED), NAMES)
     assert pb("ConsensusResponsePB", data).error.code == codes.TabletError.TABLET_NOT_FOUND
     assert wire.decode_update_response(data, B, 7) == SendFailed(B, 7, SendFailure.NO_SUCH_TABLET)
 
 
-def test_a_request_that_was_impossible_is_answered_with_the_term_and_without_a_word_about_the_log() -> None:
+def test_a_malformed_request_gets_the_term_and_no_log_status_in_response() -> None:
     data = wire.encode_update_response(UpdateResponse(B, 5, OpId(1, 1), error=UpdateError.MALFORMED), NAMES)
     message = pb("ConsensusResponsePB", data)
     assert message.error.code == codes.TabletError.UNKNOWN_ERROR and not message.HasField("status")
@@ -156,7 +156,7 @@ def test_a_request_that_was_impossible_is_answered_with_the_term_and_without_a_w
 
 
 @pytest.mark.parametrize("error", [None, UpdateError.PRECEDING_ENTRY_DIDNT_MATCH])
-def test_an_answer_says_that_its_server_quiesces(error: UpdateError | None) -> None:
+def test_a_response_reports_that_its_server_is_quiescing(error: UpdateError | None) -> None:
     answer = UpdateResponse(B, 3, error=error, seq=7, time_floor=5, quiescing=True)
     data = wire.encode_update_response(answer, Names())
     assert message_class("kudu.consensus.ConsensusResponsePB").FromString(data).server_quiescing
@@ -179,7 +179,7 @@ def test_errors_of_kudu_servers_are_failures_of_the_call() -> None:
         assert wire.decode_update_response(message.SerializeToString(), B, 7) == SendFailed(B, 7, failure)
 
 
-def test_an_answer_that_says_nothing_is_a_bad_frame() -> None:
+def test_an_empty_response_is_a_bad_frame() -> None:
     for data in (b"", pb("ConsensusResponsePB", b"").SerializeToString(), b"\x10\x05", b"\xff"):
         with pytest.raises(BadFrame):
             wire.decode_update_response(data, B, 7)
@@ -260,14 +260,14 @@ def test_a_record_of_a_change_is_read_with_the_index_of_its_place_in_the_log() -
     [{"permanent_uuid": b""}], [{"member_type": 1}], [{"permanent_uuid": A.encode(), "member_type": 999}],
     [{"permanent_uuid": b"%032x" % i} for i in range(configs.PEERS_MAX + 1)],
 ], ids=range(4))
-def test_configurations_that_cannot_be_are_bad_frames(peers: list[dict[str, Any]]) -> None:
+def test_invalid_configurations_are_bad_frames(peers: list[dict[str, Any]]) -> None:
     message: Any = message_class("kudu.consensus.RaftConfigPB")(peers=peers)
     with pytest.raises(BadFrame):
         configs.config_from(message, NAMES)
 
 
 @pytest.mark.parametrize(("host", "port"), [("", 1), ("h", 0), ("h", 70_000), ("h h", 1), ("::x", 1)])
-def test_a_member_whose_stored_address_cannot_be_has_none(host: str, port: int) -> None:
+def test_a_member_with_an_invalid_stored_address_has_no_address(host: str, port: int) -> None:
     peer = {"permanent_uuid": A.encode(), "member_type": 1, "last_known_addr": {"host": host, "port": port}}
     message: Any = message_class("kudu.consensus.RaftConfigPB")(peers=[peer])
     config = configs.config_from(message, NAMES)
@@ -285,13 +285,13 @@ def test_configurations_carry_the_names_of_members() -> None:
     assert somewhere_else.uuid(config.peers[1].peer_id) == uuid_of_name(config.peers[1].peer_id)
 
 
-def test_a_name_that_is_not_the_members_is_not_believed() -> None:
+def test_a_name_that_does_not_match_the_uuid_of_a_member_is_ignored() -> None:
     message = configs.config_to(Config((Peer("a"),)), Names(["a"]))
     message.peers[0].permanent_uuid = B.encode()
     assert configs.config_from(message, Names()).peers[0].peer_id == B
 
 
-def test_changes_are_what_the_core_calls_so() -> None:
+def test_config_change_requests_map_to_the_changes_of_the_core() -> None:
     peer_pb: Any = message_class("kudu.consensus.RaftPeerPB")
     peer = peer_pb(permanent_uuid=C.encode(), member_type=0, last_known_addr={"host": "h", "port": 5},
                    attrs={"promote": True})
@@ -307,7 +307,7 @@ def test_changes_are_what_the_core_calls_so() -> None:
 
 
 @pytest.mark.parametrize("address", ["", "host", "host:", ":1", "host:0", "host:65536", "host:x", "host:-1", "host:٣"])
-def test_what_is_no_address_is_refused(address: str) -> None:
+def test_invalid_addresses_are_refused(address: str) -> None:
     with pytest.raises(InvalidArgument):
         configs.split_address(address)
 

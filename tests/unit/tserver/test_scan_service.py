@@ -105,7 +105,7 @@ def equal_to(row: int) -> dict[str, Any]:
     return {"column": "id", "equality": {"value": cell(row)}}
 
 
-def test_an_ordered_scan_is_resumed_behind_each_answer_at_its_snapshot(own: Tablet) -> None:
+def test_an_ordered_scan_resumes_after_any_response_at_its_snapshot(own: Tablet) -> None:
     async def main() -> None:
         async with serving(own) as (_, caller):
             whole = await caller.scan(scan_of(own, **BY_KEY))
@@ -310,7 +310,8 @@ def test_a_row_in_memory_or_in_the_cache_takes_no_scanner(own: Tablet) -> None:
 
 
 @pytest.mark.parametrize("fields", [{}, BY_KEY], ids=["unordered", "ordered"])
-def test_a_scan_that_finds_nothing_in_its_time_answers_and_goes_on(tablet: Tablet, fields: dict[str, Any]) -> None:
+def test_a_scan_that_finds_nothing_in_its_time_budget_responds_and_continues(tablet: Tablet,
+                                                                             fields: dict[str, Any]) -> None:
     wanted = [ALL[row] for row in (3, 5000, 5001, 8999)]
     texts = [text.encode() for _, text in wanted]
     request = scan_of(tablet, where={"column": "text", "in_list": {"values": texts}}, **fields)
@@ -355,7 +356,7 @@ def test_a_scanner_expires_unless_it_is_kept_alive(tablet: Tablet) -> None:
 
 
 @pytest.mark.parametrize("limit", ["scanner_max_count", "scanner_memory_limit_mb"])
-def test_at_a_limit_new_scans_are_refused_and_open_ones_make_room(tablet: Tablet, limit: str) -> None:
+def test_at_a_limit_new_scans_are_refused_and_open_ones_free_capacity(tablet: Tablet, limit: str) -> None:
     async def main() -> None:
         async with serving(tablet, **{limit: 1}) as (_, caller):
             request = scan_of(tablet, 0, **BY_KEY)
@@ -391,7 +392,7 @@ def test_without_memory_a_scan_is_refused_until_a_disconnected_client_has_lost_i
     asyncio.run(main())
 
 
-def test_requests_above_a_limit_are_told_the_limit(tablet: Tablet) -> None:
+def test_requests_above_a_limit_get_the_limit_in_the_error(tablet: Tablet) -> None:
     too_much = {
         COLUMN_COUNT_MAX: {"projected_columns": [DELETED] * (COLUMN_COUNT_MAX + 1)},
         PREDICATE_COUNT_MAX: {"column_predicates": [{"column": "text", "is_null": {}}] * (PREDICATE_COUNT_MAX + 1)},
@@ -508,7 +509,7 @@ def test_workers_are_not_done_with_a_tablet_while_cancelled_work_still_runs() ->
 
 
 @pytest.mark.parametrize("where", [None, equal_to(4321)], ids=["all", "by key"])
-def test_a_damaged_file_fails_its_tablet_only(tablet: Tablet, own: Tablet, where: dict[str, Any] | None) -> None:
+def test_a_corrupt_file_fails_only_its_tablet(tablet: Tablet, own: Tablet, where: dict[str, Any] | None) -> None:
     for path in Path(own.path).rglob("*.data"):
         if (at := path.read_bytes().find(b"row 4321")) >= 0:
             with path.open("r+b") as file:
@@ -542,7 +543,7 @@ def test_a_scan_fills_a_quarter_of_the_cache_and_repeated_scans_fill_more(tmp_pa
         asyncio.run(main(tablet))
 
 
-def test_metrics_tell_that_only_scans_which_may_fill_the_cache_do(own: Tablet) -> None:
+def test_metrics_show_that_only_scans_with_cache_blocks_fill_the_cache(own: Tablet) -> None:
     async def main() -> None:
         async with serving(own) as (_, caller):
             _, second, third, fourth = [

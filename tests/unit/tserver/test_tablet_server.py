@@ -52,7 +52,7 @@ async def test_tablets_are_opened_again_the_quickest_first(tmp_path: Path, caplo
 
 
 @in_loop
-async def test_the_server_answers_while_a_tablet_is_opened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_server_responds_while_a_tablet_is_opening(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with serving(tmp_path) as server:
         await server.fill(1)
     disk = RecordingDisk()
@@ -104,7 +104,7 @@ async def test_a_replica_that_has_voted_and_has_no_operation_yet_runs_after_a_re
 
 
 @in_loop
-async def test_a_write_that_could_not_travel_to_peers_or_be_answered_is_refused(tmp_path: Path) -> None:
+async def test_a_write_too_large_to_replicate_or_respond_to_is_refused(tmp_path: Path) -> None:
     async with serving(tmp_path, rpc_max_message_size=16 << 20) as server:
         await server.fill(1)
         for limit, rows in (14 << 20, {"indirect_data": bytes((16 << 20) - 200)}), (480_000, {"rows": b"\1\0" * 10**6}):
@@ -241,7 +241,7 @@ async def test_a_replica_that_lacks_a_part_fails_alone_gives_no_vote_and_can_be_
 
 
 @in_loop
-async def test_what_a_full_disk_refused_succeeds_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_operations_refused_by_a_full_disk_succeed_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Backoff, "next_delay_s", lambda *_: 10 * WAIT_S)      # only the caller retries
     disk = RecordingDisk()
     async with serving(tmp_path / "a") as source, serving(tmp_path / "b", disk=disk) as server:
@@ -260,7 +260,7 @@ async def test_what_a_full_disk_refused_succeeds_later(tmp_path: Path, monkeypat
 
 # -- calls -------------------------------------------------------------------------------------------------------------
 @in_loop
-async def test_a_tablet_that_cannot_be_is_refused_and_leaves_nothing(tmp_path: Path) -> None:
+async def test_an_invalid_tablet_is_refused_and_leaves_nothing(tmp_path: Path) -> None:
     key = {**COLUMNS[0], "id": 0}
     async with serving(tmp_path) as server:
         for fields, expected in [
@@ -277,7 +277,7 @@ async def test_a_tablet_that_cannot_be_is_refused_and_leaves_nothing(tmp_path: P
 
 
 @in_loop
-async def test_damaged_requests_are_answered(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_corrupt_requests_get_a_response(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     luck, parsed = random.Random(1), 0
     async with serving(tmp_path) as server:
         for number in range(1, 300):
@@ -383,7 +383,7 @@ async def test_a_start_that_fails_says_why_and_holds_nothing(tmp_path: Path) -> 
 
 
 @in_loop
-async def test_a_data_folder_can_be_added_and_takes_the_copies_when_another_is_lost(tmp_path: Path) -> None:
+async def test_a_data_directory_can_be_added_and_takes_copies_when_another_is_lost(tmp_path: Path) -> None:
     first, second = tmp_path / "a", tmp_path / "b"
     async with serving(first) as server:
         await server.fill(1)
@@ -402,7 +402,7 @@ async def test_a_data_folder_can_be_added_and_takes_the_copies_when_another_is_l
         assert sorted((await server.statuses())[1].data_dirs) == [bytes(first / "data"), bytes(second / "data")]
 
 
-def test_the_command_tells_where_it_listens_and_stops_at_ctrl_c(tmp_path: Path) -> None:
+def test_the_command_prints_its_address_and_stops_on_ctrl_c(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "kudu_storage", "tserver", "run", *ALONE, "-fs_wal_dir", str(tmp_path / "t"),
                f"--server_dump_info_path={tmp_path / 'info'}", "--server_dump_info_format=pb", "--never_fsync"]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:

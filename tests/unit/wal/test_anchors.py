@@ -34,7 +34,7 @@ def registry(clock: Clock) -> AnchorRegistry:
     return AnchorRegistry(clock=clock)
 
 
-def test_the_lowest_anchor_is_the_one_that_keeps_most(registry: AnchorRegistry) -> None:
+def test_the_lowest_anchor_is_the_one_that_retains_the_most_log(registry: AnchorRegistry) -> None:
     assert registry.lowest() is None
     high = registry.register(30, "store 7", kind="store")
     low = registry.register(10, "rowset 3", kind="rowset")
@@ -43,7 +43,7 @@ def test_the_lowest_anchor_is_the_one_that_keeps_most(registry: AnchorRegistry) 
     assert registry.lowest() is high
 
 
-def test_holders_come_by_index_then_by_age(registry: AnchorRegistry, clock: Clock) -> None:
+def test_holders_are_sorted_by_index_then_by_age(registry: AnchorRegistry, clock: Clock) -> None:
     registry.register(5, "b")
     clock.now += 1
     registry.register(5, "a", kind="copy")
@@ -53,7 +53,7 @@ def test_holders_come_by_index_then_by_age(registry: AnchorRegistry, clock: Cloc
                                   AnchorInfo(5, "a", "copy", 1_700_000_001.0)]
 
 
-def test_a_moved_anchor_holds_its_new_index_since_it_moved(registry: AnchorRegistry, clock: Clock) -> None:
+def test_moving_an_anchor_resets_its_age(registry: AnchorRegistry, clock: Clock) -> None:
     anchor = registry.register(5, "tail")
     clock.now += 10
     anchor.move_to(5)
@@ -74,20 +74,20 @@ def test_an_anchor_ages_from_the_moment_when_the_clock_was_set_back(registry: An
     assert [holder.since for holder in registry.holders()] == [corrected]
 
 
-def test_leaving_the_block_lets_go_even_by_an_error(registry: AnchorRegistry) -> None:
+def test_a_with_block_releases_the_anchor_even_on_an_exception(registry: AnchorRegistry) -> None:
     with pytest.raises(KeyError), registry.register(5, "reader") as anchor:
         assert anchor.held and len(registry) == 1
         raise KeyError
     assert not anchor.held and len(registry) == 0
 
 
-def test_release_may_be_repeated_and_says_whether_it_did_something(registry: AnchorRegistry) -> None:
+def test_release_is_idempotent_and_returns_whether_it_released(registry: AnchorRegistry) -> None:
     anchor = registry.register(5, "reader")
     assert anchor.release() is True
     assert anchor.release() is False
 
 
-def test_a_registry_asked_to_release_twice_refuses(registry: AnchorRegistry) -> None:
+def test_the_registry_refuses_a_second_release(registry: AnchorRegistry) -> None:
     anchor = registry.register(5, "reader")
     registry.release(anchor)
     with pytest.raises(InvalidArgument, match="already released"):
@@ -139,7 +139,7 @@ def test_nothing_can_be_anchored_below_what_was_collected(registry: AnchorRegist
     registry.check()
 
 
-def test_the_floor_stops_at_the_lowest_anchor_and_names_it(registry: AnchorRegistry) -> None:
+def test_the_gc_boundary_stops_at_the_lowest_anchor_and_names_it(registry: AnchorRegistry) -> None:
     registry.register(10, "rowset 3", kind="rowset")
     blocked = registry.raise_floor(11)
     assert blocked is not None and blocked.owner == "rowset 3"
@@ -164,7 +164,7 @@ def test_the_repr_is_one_line_that_names_the_owner(registry: AnchorRegistry) -> 
     assert "released" in repr(anchor)
 
 
-def test_threads_leave_exactly_what_they_hold() -> None:
+def test_concurrent_threads_leave_exactly_the_anchors_that_they_hold() -> None:
     registry, held, errors = AnchorRegistry(), [], []
 
     def work(number: int) -> None:
@@ -190,7 +190,7 @@ def test_threads_leave_exactly_what_they_hold() -> None:
     assert sorted(info.index for info in registry.holders()) == sorted(anchor.index for anchor in held)
 
 
-def test_an_anchor_and_the_floor_never_both_win() -> None:
+def test_racing_registration_and_gc_never_both_succeed() -> None:
     for _ in range(200):
         registry, start, outcome = AnchorRegistry(), threading.Barrier(2), {}
 
@@ -254,7 +254,7 @@ class CollectingClock:
         return 1.0
 
 
-def test_a_finalizer_that_interrupts_the_registry_lets_go_of_its_anchor() -> None:
+def test_a_finalizer_that_interrupts_the_registry_releases_its_anchor() -> None:
     def work() -> None:
         clock = CollectingClock()
         registry = AnchorRegistry(clock=clock)
@@ -302,7 +302,7 @@ def test_a_finalizer_that_interrupts_the_registry_cannot_change_it(
     in_time(work)
 
 
-def test_the_collector_may_run_at_every_allocation() -> None:
+def test_the_registry_survives_garbage_collection_at_every_allocation() -> None:
     def work() -> None:
         registry = AnchorRegistry()
         kept = [registry.register(i, "kept") for i in range(0, 3000, 3)]
@@ -325,7 +325,7 @@ def test_the_collector_may_run_at_every_allocation() -> None:
     in_time(work)
 
 
-def test_an_anchor_is_released_exactly_once_by_whoever_comes_first() -> None:
+def test_racing_callers_release_an_anchor_exactly_once() -> None:
     registry = AnchorRegistry()
     for _ in range(100):
         anchor, start, won = registry.register(1, "shared"), threading.Barrier(4), []
@@ -401,7 +401,7 @@ TestRegistryMachine = RegistryMachine.TestCase
 TestRegistryMachine.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
 
 
-def test_a_plan_says_in_words_what_an_anchor_keeps() -> None:
+def test_a_gc_plan_describes_what_an_anchor_retains() -> None:
     segments = [SegmentFacts(n, 10 * n, 10 * n + 9, 100, n, is_open=n == 4) for n in range(1, 5)]
     plan = plan_gc(segments, anchors=[AnchorInfo(25, "rowset 9", "rowset", 1_700_000_000.0)], durable_index=49,
                    now_micros=100)

@@ -35,7 +35,7 @@ def payloads(log: Log, start: int | None = None) -> list[bytes]:
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_what_was_appended_is_read_from_cache_from_disk_and_after_reopening(codec: str, tmp_path: Path) -> None:
+def test_appended_entries_are_read_from_cache_from_disk_and_after_reopening(codec: str, tmp_path: Path) -> None:
     entries = [b"%d" % i * (i % 50) for i in range(500)]
     with Log.open(tmp_path / "log", create=True, compression=codec, segment_size="16KiB") as log:
         token = log.append(entries[0])
@@ -54,7 +54,7 @@ def test_what_was_appended_is_read_from_cache_from_disk_and_after_reopening(code
     assert verify(tmp_path / "log").problems == ()
 
 
-def test_reading_below_at_and_above_the_ends_has_defined_answers(tmp_path: Path) -> None:
+def test_reads_at_and_beyond_the_ends_of_the_log_have_defined_results(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         assert list(log.read(from_index=1)) == []
         assert (log.last, log.durable) == (OpId(0, 0), OpId(0, 0))
@@ -119,7 +119,7 @@ def test_a_torn_tail_is_cut_at_the_last_whole_entry(tmp_path: Path) -> None:
     assert verify(tmp_path).problems == ()
 
 
-def test_wrong_index_chunks_do_no_harm(tmp_path: Path) -> None:
+def test_wrong_index_chunks_do_not_affect_reads(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, segment_size="16KiB") as log:
         for i in range(300):
             log.append(b"%d" % i * 30).wait()
@@ -130,7 +130,7 @@ def test_wrong_index_chunks_do_no_harm(tmp_path: Path) -> None:
         assert [payloads(log, i)[0] for i in range(1, 301, 7)] == expected[::7]
 
 
-def test_one_writer_a_folder(tmp_path: Path) -> None:
+def test_a_log_directory_allows_only_one_writer(tmp_path: Path) -> None:
     with pytest.raises(NotFound):
         Log.open(tmp_path / "none")
     with Log.open(tmp_path, create=True), pytest.raises(LogLocked):
@@ -141,7 +141,7 @@ def test_one_writer_a_folder(tmp_path: Path) -> None:
         log.append(b"late")
 
 
-def test_sixty_four_tasks_share_groups(tmp_path: Path) -> None:
+def test_sixty_four_tasks_share_group_commits(tmp_path: Path) -> None:
     async def main() -> dict[str, int]:
         async with await Log.aopen(tmp_path, create=True, segment_size="64KiB") as log:
             async def task(number: int) -> None:
@@ -187,7 +187,7 @@ def test_a_failed_sync_poisons_the_log(tmp_path: Path) -> None:
         assert payloads(again)[0] == b"good"
 
 
-def test_a_full_disk_fails_what_waits_and_then_goes_on(tmp_path: Path) -> None:
+def test_a_full_disk_fails_pending_appends_and_the_log_recovers(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, disk=disk) as log:
         log.append(b"before").wait()
@@ -228,7 +228,7 @@ asyncio.run(main())
         assert [e.index for e in log.read()] == list(range(1, log.last.index + 1))
 
 
-def test_entries_nobody_waited_for_are_there_after_a_normal_exit(tmp_path: Path) -> None:
+def test_entries_that_were_not_awaited_survive_a_normal_exit(tmp_path: Path) -> None:
     script = "import sys; from kudu_storage import Log; log = Log.open(sys.argv[1], create=True); log.append(b'left')"
     subprocess.run([sys.executable, "-c", script, str(tmp_path / "log")], check=True)
     with Log.open(tmp_path / "log") as log:

@@ -70,7 +70,7 @@ async def _wait(token: Append) -> Append:
     return await token
 
 
-def test_a_cancelled_await_leaves_the_entry_and_the_others(tmp_path: Path) -> None:
+def test_a_cancelled_await_affects_neither_its_entry_nor_other_waiters(tmp_path: Path) -> None:
     async def main() -> None:
         disk = RecordingDisk()
         with Log.open(tmp_path, create=True, disk=disk) as log:
@@ -109,7 +109,7 @@ async def waiting_together(log: Log, disk: RecordingDisk, *steps: Callable[[], o
     return tasks
 
 
-def test_the_tasks_of_a_group_run_in_order_as_themselves_in_their_own_contexts(tmp_path: Path) -> None:
+def test_the_tasks_of_a_group_resume_in_order_in_their_own_contexts(tmp_path: Path) -> None:
     number, order = contextvars.ContextVar("number"), []
 
     async def task(mine: int, token: Append) -> None:
@@ -180,7 +180,7 @@ def test_an_interrupted_wake_up_is_repaired_by_the_next_await(tmp_path, monkeypa
         assert log.last.index == 2
 
 
-def test_a_log_serves_one_loop_after_the_other(tmp_path: Path) -> None:
+def test_a_log_can_be_used_by_one_event_loop_after_another(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         tokens = []
         for _ in range(3):
@@ -244,7 +244,7 @@ def join(threads: list[threading.Thread]) -> None:
 
 
 @pytest.mark.usefixtures("switching")
-def test_of_loops_that_await_the_first_token_together_one_is_told_and_the_others_refused(tmp_path: Path) -> None:
+def test_of_event_loops_that_race_to_await_a_token_only_one_is_accepted(tmp_path: Path) -> None:
     for turn in range(60):
         disk, start = RecordingDisk(), threading.Barrier(3)
         told, refused = [], []
@@ -272,7 +272,7 @@ def test_of_loops_that_await_the_first_token_together_one_is_told_and_the_others
 
 
 @pytest.mark.usefixtures("switching")
-def test_loops_that_await_by_turns_lose_no_token_and_no_descriptor(tmp_path: Path) -> None:
+def test_event_loops_that_take_turns_lose_no_token_and_no_descriptor(tmp_path: Path) -> None:
     gc.collect()
     descriptors, refused = len(os.listdir("/proc/self/fd")), 0
     for durability in ("os", "fsync"):
@@ -295,7 +295,7 @@ def test_loops_that_await_by_turns_lose_no_token_and_no_descriptor(tmp_path: Pat
 
 
 @pytest.mark.usefixtures("switching")
-def test_a_first_await_beside_a_truncation_or_a_close_ends(tmp_path: Path) -> None:
+def test_a_first_await_that_races_a_truncation_or_a_close_does_not_hang(tmp_path: Path) -> None:
     for turn in range(60):
         start = threading.Barrier(2)
         log = Log.open(tmp_path / str(turn), create=True)
@@ -320,7 +320,7 @@ def test_a_first_await_beside_a_truncation_or_a_close_ends(tmp_path: Path) -> No
         log.close()
 
 
-def test_a_loop_that_ended_without_being_closed_gives_the_log_to_the_next(tmp_path: Path) -> None:
+def test_a_stopped_but_unclosed_event_loop_releases_the_log_to_the_next(tmp_path: Path) -> None:
     first, second = asyncio.new_event_loop(), asyncio.new_event_loop()
     try:
         with Log.open(tmp_path, create=True) as log:
@@ -336,7 +336,7 @@ def test_a_loop_that_ended_without_being_closed_gives_the_log_to_the_next(tmp_pa
 
 
 @pytest.mark.parametrize("then", ["runs on", "is closed"])
-def test_closing_beside_a_loop_between_two_runs_leaves_its_selector_alone(then: str, tmp_path: Path) -> None:
+def test_close_does_not_touch_the_selector_of_a_paused_event_loop(then: str, tmp_path: Path) -> None:
     gc.collect()
     descriptors, loop, disk = len(os.listdir("/proc/self/fd")), asyncio.new_event_loop(), RecordingDisk()
     log = Log.open(tmp_path, create=True, disk=disk)
@@ -385,7 +385,7 @@ def test_a_loop_closed_with_tokens_pending_does_no_harm(tmp_path: Path) -> None:
         assert [bytes(e) for e in log.read()] == [b"first", b"left behind", b"again"]
 
 
-def test_errors_reach_those_who_await_in_order(tmp_path: Path) -> None:
+def test_errors_reach_waiting_tasks_in_order(tmp_path: Path) -> None:
     async def main() -> None:
         disk = RecordingDisk()
         log = Log.open(tmp_path, create=True, disk=disk)
@@ -432,7 +432,7 @@ def test_closing_settles_awaited_tokens_and_leaves_no_descriptor(where: str, tmp
         assert log.last.index == 11
 
 
-def test_tasks_go_on_behind_a_truncation(tmp_path: Path) -> None:
+def test_tasks_continue_after_a_truncation(tmp_path: Path) -> None:
     async def main() -> None:
         async with await Log.aopen(tmp_path, create=True) as log:
             for turn in range(4):

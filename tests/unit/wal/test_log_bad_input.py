@@ -86,7 +86,8 @@ CALLS: dict[str, tuple[Callable[[Log, Any], Any], list[Any]]] = {
 
 @pytest.mark.parametrize("cache_size", [0, 1 << 20])
 @pytest.mark.parametrize("call", list(CALLS))
-def test_arguments_of_wrong_types_are_refused_and_the_log_goes_on(call: str, cache_size: int, tmp_path: Path) -> None:
+def test_arguments_of_wrong_types_are_refused_and_the_log_stays_usable(call: str, cache_size: int,
+                                                                       tmp_path: Path) -> None:
     """Before, truncate_after(1.5) poisoned the log, and read(1.5) read from 1."""
     made, values = CALLS[call]
     with Log.open(tmp_path, create=True, cache_size=cache_size) as log:
@@ -103,7 +104,7 @@ def test_arguments_of_wrong_types_are_refused_and_the_log_goes_on(call: str, cac
         assert bytes(log.get(log.last.index)) == b"goes on"
 
 
-def test_what_stands_for_a_number_or_a_batch_is_taken(tmp_path: Path) -> None:
+def test_number_like_arguments_and_any_iterable_batch_are_accepted(tmp_path: Path) -> None:
     class Index:
         def __index__(self) -> int:
             return 2
@@ -122,7 +123,7 @@ def test_what_stands_for_a_number_or_a_batch_is_taken(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("value", [
     b"abc", bytearray(b"abc"), memoryview(b"xabcx")[1:4], array.array("b", b"abc"), (ctypes.c_char * 3)(*b"abc")])
-def test_whatever_lies_in_memory_as_bytes_in_one_piece_is_a_payload(value: Any, tmp_path: Path) -> None:
+def test_any_contiguous_byte_buffer_is_a_valid_payload(value: Any, tmp_path: Path) -> None:
     cache = LogCache(1000)
     cache.put(1, value)
     cache.put_many(2, [b"more", value])
@@ -133,7 +134,7 @@ def test_whatever_lies_in_memory_as_bytes_in_one_piece_is_a_payload(value: Any, 
         assert list(log.payloads()) == [b"abc"] * 3
 
 
-def test_a_cache_of_messages_refuses_what_is_no_payload() -> None:
+def test_the_log_cache_refuses_invalid_payloads() -> None:
     cache = LogCache(1000)
     for value in NO_PAYLOADS:
         with refused():
@@ -147,7 +148,7 @@ def test_a_cache_of_messages_refuses_what_is_no_payload() -> None:
 
 
 @pytest.mark.frames
-def test_numpys_numbers_and_texts_are_no_payloads(tmp_path: Path) -> None:
+def test_numpy_numbers_and_strings_are_refused_as_payloads(tmp_path: Path) -> None:
     numpy = pytest.importorskip("numpy")
     with Log.open(tmp_path, create=True, durability="os") as log:
         for value in (numpy.int64(5), numpy.float32(1), numpy.str_("text"), numpy.array(5), numpy.bool_(True),
@@ -171,7 +172,7 @@ def test_a_batch_may_be_a_column_of_byte_strings(tmp_path: Path) -> None:
         assert list(log.payloads()) == [b"a", b"b", b"cd", b"e"]
 
 
-def test_numbers_that_mean_nothing_are_refused(tmp_path: Path) -> None:
+def test_invalid_numbers_are_refused(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         token = log.append(b"x")
         for call in (token.wait, log.flush):
@@ -196,7 +197,7 @@ def test_numbers_that_mean_nothing_are_refused(tmp_path: Path) -> None:
     ("queue_size", [None, -1, 1.5]), ("cache_size", [None, -1, "x"]), ("retention", [5, "x", {}]),
     ("tablet_id", [5, b"x", "", "é", "a\0b", "a\nb", "x" * 1000]), ("schema", [5, "x", {}]),
     ("schema_version", [None, "x", -1, 1.5, 1 << 32]), ("disk", [5, "x", object()])])
-def test_options_that_mean_nothing_make_nothing(option: str, values: list[Any], tmp_path: Path) -> None:
+def test_invalid_options_are_refused_and_create_nothing(option: str, values: list[Any], tmp_path: Path) -> None:
     folder = tmp_path / "log"
     for value in values:
         with refused(InvalidArgument):
@@ -206,15 +207,14 @@ def test_options_that_mean_nothing_make_nothing(option: str, values: list[Any], 
 
 @pytest.mark.parametrize("path", [None, 5, [], "", b"", "a\0b", "/" + "long/" * 2000])
 @pytest.mark.parametrize("create", [False, True])
-def test_paths_that_are_none_are_refused(path: Any, create: bool, tmp_path: Path,
-                                         monkeypatch: pytest.MonkeyPatch) -> None:
+def test_invalid_paths_are_refused(path: Any, create: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     with refused(InvalidArgument):
         Log.open(path, create=create)
     assert os.listdir(tmp_path) == []       # "" is not the current folder
 
 
-def test_paths_may_be_bytes_and_of_no_encoding(tmp_path: Path) -> None:
+def test_paths_may_be_bytes_in_any_encoding(tmp_path: Path) -> None:
     path = os.fsencode(tmp_path) + b"/\xff"
     with Log.open(path, create=True) as log:  # type: ignore[arg-type]
         log.append(b"x").wait()
@@ -223,7 +223,7 @@ def test_paths_may_be_bytes_and_of_no_encoding(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("first", [False, True])
-def test_what_has_a_segments_name_and_is_no_file_is_told_and_stays(first: bool, tmp_path: Path) -> None:
+def test_a_segment_name_that_is_not_a_regular_file_is_reported_and_kept(first: bool, tmp_path: Path) -> None:
     """Opening a pipe would wait for ever."""
     for kind in ("pipe", "folder", "dangling link"):
         folder = tmp_path / kind
@@ -245,7 +245,7 @@ def test_what_has_a_segments_name_and_is_no_file_is_told_and_stays(first: bool, 
         assert os.path.lexists(path)
 
 
-def test_a_pipe_in_the_place_of_the_index_holds_nobody_up(tmp_path: Path) -> None:
+def test_a_pipe_in_place_of_the_index_does_not_block(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         log.append_many([b"1", b"2", b"3"]).wait()
     (tmp_path / "index.000000000").unlink()
@@ -256,7 +256,7 @@ def test_a_pipe_in_the_place_of_the_index_holds_nobody_up(tmp_path: Path) -> Non
 
 
 # -- afterwards --------------------------------------------------------------------------------------------------------
-def test_a_closed_log_anchors_nothing(tmp_path: Path) -> None:
+def test_a_closed_log_refuses_anchors(tmp_path: Path) -> None:
     log = Log.open(tmp_path, create=True)
     log.append(b"x").wait()
     log.close()
@@ -266,7 +266,7 @@ def test_a_closed_log_anchors_nothing(tmp_path: Path) -> None:
             call()
 
 
-def test_a_child_of_a_fork_does_not_wait_for_what_another_thread_held(tmp_path: Path) -> None:
+def test_a_forked_child_does_not_wait_for_a_lock_of_another_thread(tmp_path: Path) -> None:
     """A collection hangs on the disk, with the log's locks, when the process forks."""
     script = """
 import os, sys, threading

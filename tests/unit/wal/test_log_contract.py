@@ -82,13 +82,13 @@ def test_segment_sizes_are_bytes_or_text(size: int | str, size_bytes: int, tmp_p
     {"durability": "interval:5"}, {"compression": "lzma"}, {"compression": ""}, {"queue_size": "x"},
     {"cache_size": -5},
 ], ids=str)
-def test_options_that_make_no_sense_are_refused_and_leave_nothing(options: dict[str, Any], tmp_path: Path) -> None:
+def test_invalid_options_are_refused_and_leave_no_files(options: dict[str, Any], tmp_path: Path) -> None:
     with pytest.raises(InvalidArgument):
         Log.open(tmp_path / "log", create=True, **options)
     assert not (tmp_path / "log").exists()
 
 
-def test_without_create_an_absent_log_is_not_found_and_nothing_is_made(tmp_path: Path) -> None:
+def test_opening_a_missing_log_without_create_fails_and_creates_nothing(tmp_path: Path) -> None:
     with pytest.raises(NotFound):
         Log.open(tmp_path / "nowhere")
     with pytest.raises(NotFound):
@@ -99,7 +99,7 @@ def test_without_create_an_absent_log_is_not_found_and_nothing_is_made(tmp_path:
         Log.open(tmp_path / "file", create=True)
 
 
-def test_an_empty_log_that_was_made_opens_without_create(tmp_path: Path) -> None:
+def test_an_existing_empty_log_opens_without_create(tmp_path: Path) -> None:
     Log.open(tmp_path, create=True).close()
     with Log.open(tmp_path) as log:
         assert (log.last, log.durable, log.first_index, payloads(log)) == (OpId(0, 0), OpId(0, 0), 1, [])
@@ -115,7 +115,7 @@ def test_the_log_of_another_tablet_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="permissions do not bind root")
-def test_a_folder_that_may_not_be_written_is_a_disk_error(tmp_path: Path) -> None:
+def test_a_read_only_directory_is_a_disk_error(tmp_path: Path) -> None:
     with Log.open(tmp_path / "log", create=True) as log:
         log.append(b"x").wait()
     (tmp_path / "log").chmod(0o500)
@@ -177,7 +177,7 @@ def test_payloads_above_the_limit_are_refused_and_change_nothing(tmp_path: Path)
         assert log.append(b"x").wait().first.index == 1
 
 
-def test_one_entry_larger_than_segment_and_queue_passes(tmp_path: Path) -> None:
+def test_an_entry_larger_than_the_segment_and_the_queue_is_accepted(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, segment_size="16KiB", queue_size=1000, cache_size=1000) as log:
         data = os.urandom(300_000)
         log.append(b"a").wait()
@@ -192,7 +192,7 @@ def test_one_entry_larger_than_segment_and_queue_passes(tmp_path: Path) -> None:
     ([replicate(0, 3)], "term 0"), ([replicate(5, 3), replicate(4, 4)], "term 4"), ([b"\xff\xff"], "parse"),
     ([replicate(1, 3), replicate(1, 3)], "index 3"),
 ])
-def test_typed_entries_that_do_not_follow_are_refused(messages: list[Any], what: str, tmp_path: Path) -> None:
+def test_typed_entries_out_of_sequence_are_refused(messages: list[Any], what: str, tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         log.append_many([b"1", b"2"]).wait()
         with pytest.raises((BadFormat, InvalidArgument), match=what):
@@ -212,7 +212,7 @@ def test_kinds_are_not_mixed_in_a_batch(tmp_path: Path) -> None:
         assert log.last == OpId(0, 0)
 
 
-def test_terms_only_rise(tmp_path: Path) -> None:
+def test_terms_never_decrease(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         assert log.append(b"x").first == OpId(1, 1)
         log.term = 7
@@ -235,7 +235,7 @@ def test_hybrid_times_rise_past_those_of_typed_entries_and_of_the_log(tmp_path: 
         assert [e.timestamp for e in log.read()] == [far, far + 1, far + 2]
 
 
-def test_a_full_queue_refuses_the_append_and_takes_it_later(tmp_path: Path) -> None:
+def test_a_full_queue_refuses_an_append_and_accepts_it_later(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, queue_size=100_000, compression="none", disk=disk) as log:
         accepted = 1
@@ -253,7 +253,7 @@ def test_a_full_queue_refuses_the_append_and_takes_it_later(tmp_path: Path) -> N
 
 # -- waiting -----------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("timeout", [0, -1, 0.01])
-def test_a_wait_that_is_too_short_says_so_and_can_be_repeated(timeout: float, tmp_path: Path) -> None:
+def test_a_wait_that_times_out_can_be_repeated(timeout: float, tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, disk=disk) as log:
         with hanging_disk(log, disk):
@@ -307,7 +307,7 @@ def test_closing_settles_what_is_pending(tmp_path: Path) -> None:
     assert "closed" in repr(log)
 
 
-def test_a_log_that_nobody_holds_any_more_is_closed(tmp_path: Path) -> None:
+def test_an_unreferenced_log_is_closed(tmp_path: Path) -> None:
     log = Log.open(tmp_path, create=True)
     token = log.append(b"kept")
     del log
@@ -375,7 +375,7 @@ go_on = lambda: None
     pytest.param(MID_FLIGHT, id="mid-flight", marks=pytest.mark.skipif(
         build_info()["sanitizer"] is not None, reason="the sanitizer's own locks are not safe across a fork")),
 ])
-def test_a_child_of_a_fork_can_do_no_harm_and_does_not_keep_the_lock(prepare: str, tmp_path: Path) -> None:
+def test_a_forked_child_is_harmless_and_does_not_keep_the_lock(prepare: str, tmp_path: Path) -> None:
     script = """
 import os, sys
 from kudu_storage import Log
@@ -416,7 +416,7 @@ print(os.waitstatus_to_exitcode(status))
 
 
 # -- durability --------------------------------------------------------------------------------------------------------
-def test_os_acknowledges_without_a_sync(tmp_path: Path) -> None:
+def test_os_durability_acknowledges_without_a_sync(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, durability="os", disk=disk) as log:
         for _ in range(20):
@@ -425,7 +425,7 @@ def test_os_acknowledges_without_a_sync(tmp_path: Path) -> None:
         assert log.durable == OpId(0, 0)
 
 
-def test_interval_acknowledges_first_and_syncs_by_itself(tmp_path: Path) -> None:
+def test_interval_durability_acknowledges_first_and_syncs_later(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, durability="interval:20ms", disk=disk) as log:
         before = disk.attempts("sync")
@@ -448,7 +448,7 @@ def test_many_interval_logs_catch_up_with_few_threads(tmp_path: Path) -> None:
         log.close()
 
 
-def test_long_intervals_hold_no_thread_up(tmp_path: Path) -> None:
+def test_long_sync_intervals_block_no_thread(tmp_path: Path) -> None:
     logs = [Log.open(tmp_path / str(i), create=True, durability="interval:3600s") for i in range(20)]
     for log in logs:
         log.append(b"x")
@@ -480,7 +480,7 @@ def test_a_thousand_open_logs_cost_no_thread_each(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("call", ["open", "rename", "write", "allocate"])
-def test_without_space_for_the_next_segment_the_log_reads_on_and_goes_on(call: str, tmp_path: Path) -> None:
+def test_a_log_without_space_for_the_next_segment_stays_readable_and_recovers(call: str, tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, segment_size="16KiB", compression="none", cache_size=0, disk=disk) as log:
         for index in range(1, 16):
@@ -508,7 +508,7 @@ def test_without_space_for_the_next_segment_the_log_reads_on_and_goes_on(call: s
 
 @pytest.mark.parametrize("attempt", range(1, 8))
 @pytest.mark.parametrize("call", ["sync", "sync_dir"])
-def test_a_sync_that_fails_for_want_of_space_poisons_all_the_same(call: str, attempt: int, tmp_path: Path) -> None:
+def test_a_sync_that_fails_with_enospc_still_poisons_the_log(call: str, attempt: int, tmp_path: Path) -> None:
     disk = RecordingDisk()
     log = Log.open(tmp_path, create=True, segment_size="16KiB", compression="none", disk=disk)
     acknowledged = 0
@@ -531,7 +531,7 @@ def test_a_sync_that_fails_for_want_of_space_poisons_all_the_same(call: str, att
 
 # -- reading -----------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("cache", [0, 500, 1 << 24])
-def test_each_index_is_an_entrance_while_the_segment_is_written(cache: int, tmp_path: Path) -> None:
+def test_a_read_can_start_at_any_index_of_the_open_segment(cache: int, tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, cache_size=cache, segment_size="16KiB", compression="none") as log:
         expected: list[bytes] = []
         for step in range(60):
@@ -581,7 +581,7 @@ def test_slots_of_another_segment_or_operation_are_not_followed(tmp_path: Path) 
             assert [payloads(log, i)[0] for i in range(1, 201)] == expected
 
 
-def test_reading_ends_where_the_log_ended_when_it_began(tmp_path: Path) -> None:
+def test_a_read_stops_at_the_index_that_was_last_when_it_began(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         log.append_many([b"1", b"2"]).wait()
         reader = log.read()
@@ -591,7 +591,7 @@ def test_reading_ends_where_the_log_ended_when_it_began(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("limit", [0, 1, 99, 100, 101, "1KiB"])
-def test_max_bytes_is_about_kept_and_gives_at_least_one(limit: int | str, tmp_path: Path) -> None:
+def test_max_bytes_is_approximate_and_a_read_returns_at_least_one_entry(limit: int | str, tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, cache_size=0) as log:
         log.append_many([bytes(100)] * 20).wait()
         number = 1024 if limit == "1KiB" else int(limit)
@@ -609,7 +609,7 @@ def test_negative_indexes_are_refused(index: int, tmp_path: Path) -> None:
                 call(index)
 
 
-def test_absurd_indexes_are_not_yet_written(tmp_path: Path) -> None:
+def test_huge_indexes_raise_not_yet_written(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         for index in (2, 2**63, 2**80):
             with pytest.raises(NotYetWritten):
@@ -635,7 +635,7 @@ def test_payloads_outlive_the_log_and_are_read_only(codec: str, cache: int, tmp_
     assert "1.500" in repr(entry)
 
 
-def test_tail_follows_and_ends_when_told(tmp_path: Path) -> None:
+def test_tail_follows_appends_and_ends_at_the_timeout_or_on_close(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, segment_size="16KiB", cache_size=0) as log:
         assert list(log.tail(timeout=0)) == []
         seen: list[bytes] = []
@@ -652,7 +652,7 @@ def test_tail_follows_and_ends_when_told(tmp_path: Path) -> None:
         assert seen == expected
 
 
-def test_tail_goes_on_behind_a_truncation_ahead_of_it(tmp_path: Path) -> None:
+def test_tail_continues_after_a_truncation_ahead_of_it(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         log.append_many([b"1", b"2", b"3", b"4"]).wait()
         tail = log.tail(timeout=30)
@@ -666,7 +666,7 @@ def test_tail_goes_on_behind_a_truncation_ahead_of_it(tmp_path: Path) -> None:
             next(tail)
 
 
-def test_damage_on_disk_is_told_to_the_reader(tmp_path: Path) -> None:
+def test_corruption_on_disk_is_reported_to_the_reader(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, compression="none", cache_size=0) as log:
         log.append(b"first").wait()
         log.append(b"second").wait()
@@ -687,7 +687,7 @@ def fill(log: Log, count: int = 100) -> None:
     log.flush()
 
 
-def test_collected_entries_say_so_and_anchors_keep_what_they_name(tmp_path: Path) -> None:
+def test_collected_entries_raise_and_anchored_entries_are_retained(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, segment_size="16KiB", compression="none", cache_size=0) as log:
         fill(log)
         anchor = log.anchor(50, owner="rowset 7")
@@ -719,7 +719,7 @@ def test_the_policy_keeps_segments_and_is_named(policy: RetentionPolicy, word: s
         assert word in (log.gc().blocked_by or "")
 
 
-def test_truncate_append_reopen(tmp_path: Path) -> None:
+def test_appends_after_a_truncation_survive_reopening(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, segment_size="16KiB") as log:
         log.append_many([b"%d" % i for i in range(1, 101)]).wait()
         token = log.append(b"101").wait()
@@ -766,7 +766,7 @@ def test_pinned_messages_stay_until_they_are_unpinned() -> None:
         cache.pin_from(0)
 
 
-def test_holes_are_collected_and_slices_end_before_them() -> None:
+def test_cache_holes_raise_collected_and_reads_stop_before_them() -> None:
     cache = LogCache(1 << 20)
     cache.put(5, b"five")
     cache.put(6, b"six")
@@ -787,7 +787,7 @@ def test_holes_are_collected_and_slices_end_before_them() -> None:
     assert cache.stats()["messages"] == 3
 
 
-def test_putting_replaces_what_is_at_and_above() -> None:
+def test_a_cache_put_replaces_entries_at_and_above_its_index() -> None:
     cache = LogCache(1 << 20)
     cache.put_many(1, [b"%d" % i for i in range(1, 200)])
     cache.put(50, b"fifty")
@@ -801,7 +801,7 @@ def test_putting_replaces_what_is_at_and_above() -> None:
     cache.check()
 
 
-def test_a_message_above_the_bound_is_not_kept() -> None:
+def test_a_message_above_the_size_limit_is_not_cached() -> None:
     cache = LogCache(100)
     cache.put(1, bytes(1000))
     assert len(cache) == 0
@@ -809,14 +809,14 @@ def test_a_message_above_the_bound_is_not_kept() -> None:
 
 
 # -- the process around ------------------------------------------------------------------------------------------------
-def test_nothing_of_asyncio_is_loaded_by_synchronous_use(tmp_path: Path) -> None:
+def test_synchronous_use_does_not_import_asyncio(tmp_path: Path) -> None:
     run("import sys, kudu_storage\nassert not {'asyncio', 'kudu_storage.wal.log'} & set(sys.modules)")
     run("import sys\nfrom kudu_storage import Log, LogCache\nwith Log.open(sys.argv[1], create=True) as log:\n"
         "    log.append(b'x').wait(timeout=5); list(log.read()); log.truncate_after(0); log.gc(); log.stats()\n"
         "assert not {'asyncio', 'ssl', 'socket'} & set(sys.modules)", tmp_path / "log")
 
 
-def test_the_disk_that_a_log_takes_has_a_public_name_that_loads_nothing_before_it_is_used(tmp_path: Path) -> None:
+def test_the_disk_class_is_public_and_imported_lazily(tmp_path: Path) -> None:
     run("import sys, kudu_storage.fs\nassert 'kudu_storage._native' not in sys.modules\n"
         "from kudu_storage import Log\n"
         "with Log.open(sys.argv[1], create=True, disk=kudu_storage.fs.Disk()) as log:\n"

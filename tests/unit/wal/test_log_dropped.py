@@ -90,7 +90,7 @@ def test_the_last_reference_closes_the_log_at_once(use: Callable[[Log], None], c
 
 
 @pytest.mark.parametrize("cache_size", [0, 1 << 20])
-def test_a_log_stays_while_it_is_read(cache_size: int, tmp_path: Path) -> None:
+def test_an_active_reader_keeps_the_log_open(cache_size: int, tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, segment_size="16KiB") as log:
         for _ in range(40):
             log.append(bytes(1000)).wait()

@@ -43,7 +43,7 @@ async def waiting(log: Log, follower: LogFollower) -> asyncio.Task[Any]:
 
 
 @pytest.mark.parametrize("cache_size", [0, 1 << 20])
-def test_async_for_gives_what_is_there_and_what_comes(cache_size: int, tmp_path: Path) -> None:
+def test_async_for_yields_existing_and_new_entries(cache_size: int, tmp_path: Path) -> None:
     async def main(log: Log) -> None:
         expected = [b"%d" % i * 40 for i in range(1000)]
         await log.append_many(expected[:400])
@@ -66,7 +66,7 @@ def test_async_for_gives_what_is_there_and_what_comes(cache_size: int, tmp_path:
     run(main, tmp_path, cache_size=cache_size, segment_size="16KiB")
 
 
-def test_it_ends_when_the_log_is_closed_or_the_time_has_passed(tmp_path: Path) -> None:
+def test_async_tail_ends_on_close_or_timeout(tmp_path: Path) -> None:
     async def main(log: Log) -> None:
         await log.append(b"x")
         assert [bytes(entry) async for entry in log.tail(timeout=0)] == [b"x"]
@@ -82,7 +82,7 @@ def test_it_ends_when_the_log_is_closed_or_the_time_has_passed(tmp_path: Path) -
     run(main, tmp_path)
 
 
-def test_it_raises_when_the_log_is_poisoned(tmp_path: Path) -> None:
+def test_async_tail_raises_when_the_log_is_poisoned(tmp_path: Path) -> None:
     async def main(log: Log) -> None:
         task = await waiting(log, log.tail())
         log.writer.poison(5)
@@ -94,7 +94,7 @@ def test_it_raises_when_the_log_is_poisoned(tmp_path: Path) -> None:
     run(main, tmp_path)
 
 
-def test_it_can_be_cancelled_and_taken_up_again(tmp_path: Path) -> None:
+def test_async_tail_can_be_cancelled_and_resumed(tmp_path: Path) -> None:
     async def main(log: Log) -> None:
         follower = log.tail()
         for payload in (b"1", b"2"):
@@ -110,7 +110,7 @@ def test_it_can_be_cancelled_and_taken_up_again(tmp_path: Path) -> None:
     run(main, tmp_path)
 
 
-def test_a_follower_that_always_finds_something_can_be_cancelled(tmp_path: Path) -> None:
+def test_a_follower_that_never_has_to_wait_can_be_cancelled(tmp_path: Path) -> None:
     async def main(log: Log) -> None:
         async def feed_itself() -> None:
             async for _ in log.tail():
@@ -128,7 +128,7 @@ def test_a_follower_that_always_finds_something_can_be_cancelled(tmp_path: Path)
 
 
 @pytest.mark.parametrize("cache_size", [0, 1 << 20])
-def test_it_gives_no_entry_that_was_cut_off(cache_size: int, tmp_path: Path) -> None:
+def test_async_tail_yields_no_truncated_entry(cache_size: int, tmp_path: Path) -> None:
     async def main(log: Log) -> None:
         await log.append_many([b"%d" % i for i in range(1, 11)])
         before, behind = log.tail(), log.tail()
@@ -146,7 +146,7 @@ def test_it_gives_no_entry_that_was_cut_off(cache_size: int, tmp_path: Path) -> 
     run(main, tmp_path, cache_size=cache_size)
 
 
-def test_an_entry_that_is_replaced_before_the_task_has_its_turn_is_no_timeout(tmp_path: Path) -> None:
+def test_an_entry_replaced_before_the_task_resumes_causes_no_timeout(tmp_path: Path) -> None:
     async def main(log: Log) -> None:
         log.append_replicate(replicate(1, 1)).wait()
         task = await waiting(log, log.tail(2))
@@ -158,7 +158,7 @@ def test_an_entry_that_is_replaced_before_the_task_has_its_turn_is_no_timeout(tm
     run(main, tmp_path)
 
 
-def test_what_is_replaced_while_a_part_is_read_is_read_again(tmp_path: Path) -> None:
+def test_entries_replaced_during_a_read_are_read_again(tmp_path: Path) -> None:
     class CutWithin(LogFollower):
         def _entries(self, log: Log, max_bytes: int | None = None) -> Iterator[Entry]:
             for entry in super()._entries(log, max_bytes):
@@ -182,7 +182,7 @@ def replicate(term: int, index: int) -> Any:
     return message
 
 
-def test_followers_of_other_loops_and_awaited_tokens_do_not_meet(tmp_path: Path) -> None:
+def test_followers_on_other_event_loops_do_not_conflict_with_awaited_tokens(tmp_path: Path) -> None:
     async def main(log: Log) -> None:
         def follow() -> list[bytes]:
             return asyncio.run(take(log.tail(), 3))
@@ -230,14 +230,14 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize("how", FAILS)
-def test_a_program_that_fails_ends_although_it_follows_a_log(how: str, tmp_path: Path) -> None:
+def test_a_failing_program_exits_although_it_follows_a_log(how: str, tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-c", PROGRAM.replace("{start}", FAILS[how]), str(tmp_path)], text=True,
                           capture_output=True, timeout=DEADLINE_S)
     assert done.returncode == 1 and "a fault of the service" in done.stderr
     assert done.stdout == "the consumer ended\n"
 
 
-def test_a_thread_of_the_programs_own_is_not_taken_for_an_event_loops(tmp_path: Path) -> None:
+def test_a_user_thread_is_not_mistaken_for_an_event_loop_thread(tmp_path: Path) -> None:
     found: list[bool] = []
 
     def look(_: object) -> None:
@@ -252,7 +252,7 @@ def test_a_thread_of_the_programs_own_is_not_taken_for_an_event_loops(tmp_path: 
 
 
 @pytest.mark.parametrize("pause", ["time.sleep(0.6)", "list(log.tail(log.last.index + 1, timeout=0.6))"])
-def test_a_thread_goes_on_while_another_one_appends_behind_the_programs_end(pause: str, tmp_path: Path) -> None:
+def test_a_follower_thread_continues_while_another_appends_after_main_returns(pause: str, tmp_path: Path) -> None:
     """The main thread ends at once; its threads are the program."""
     program = """
 import sys, threading, time

@@ -45,7 +45,7 @@ def test_a_large_group_is_written_in_pieces_and_synced_once(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("piece", range(1, 5))
-def test_of_a_group_that_finds_no_space_nothing_stays(piece: int, tmp_path: Path) -> None:
+def test_a_group_commit_that_hits_a_full_disk_leaves_nothing(piece: int, tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path / "log", create=True, queue_size="16MiB", disk=disk) as log:
         hold_up(log, disk)
@@ -68,7 +68,7 @@ def test_of_a_group_that_finds_no_space_nothing_stays(piece: int, tmp_path: Path
 
 
 @pytest.mark.parametrize(("call", "number"), [("write", 1), ("write", 2), ("write", 4), ("sync", 1)])
-def test_of_a_group_that_the_disk_refuses_nothing_is_acknowledged(call: str, number: int, tmp_path: Path) -> None:
+def test_a_group_commit_that_hits_a_disk_error_acknowledges_nothing(call: str, number: int, tmp_path: Path) -> None:
     disk = RecordingDisk()
     log = Log.open(tmp_path, create=True, queue_size="16MiB", disk=disk)
     hold_up(log, disk)

@@ -72,8 +72,8 @@ READERS: dict[str, Callable[[Log, int], Iterator[Any]]] = {
 @pytest.mark.parametrize("reader", list(READERS))
 @pytest.mark.parametrize("codec", [spec.Codec.NONE, spec.Codec.LZ4], ids=["none", "lz4"])
 @pytest.mark.parametrize("grouping", list(GROUPINGS))
-def test_readers_stop_at_a_hole_with_its_place(grouping: str, codec: spec.Codec, reader: str, index_files: bool,
-                                               tmp_path: Path) -> None:
+def test_readers_stop_at_a_hole_and_report_its_position(grouping: str, codec: spec.Codec, reader: str,
+                                                        index_files: bool, tmp_path: Path) -> None:
     path = write_segment(tmp_path, 1, [entry(1, i) for i in (1, 2, 3, 4, 7, 8, 9)], grouping=GROUPINGS[grouping],
                          codec=codec)
     if index_files:
@@ -90,7 +90,7 @@ def test_readers_stop_at_a_hole_with_its_place(grouping: str, codec: spec.Codec,
 
 
 @pytest.mark.parametrize("grouping", list(GROUPINGS))
-def test_a_single_operation_in_a_hole_is_missing_and_its_neighbours_are_there(grouping: str, tmp_path: Path) -> None:
+def test_an_operation_in_a_hole_is_missing_and_its_neighbours_are_readable(grouping: str, tmp_path: Path) -> None:
     path = write_segment(tmp_path, 1, [entry(1, i) for i in (1, 2, 4, 5)], grouping=GROUPINGS[grouping])
     with Log.open(tmp_path) as log:
         with pytest.raises(MissingOperations, match="operation 3 is missing") as caught:
@@ -99,14 +99,14 @@ def test_a_single_operation_in_a_hole_is_missing_and_its_neighbours_are_there(gr
         assert [int(bytes(log.get(i))) for i in (1, 2, 4, 5)] == [1, 2, 4, 5]
 
 
-def test_a_bound_in_bytes_within_a_hole_does_not_hide_it(tmp_path: Path) -> None:
+def test_a_byte_limit_within_a_hole_does_not_hide_it(tmp_path: Path) -> None:
     write_segment(tmp_path, 1, [entry(1, i) for i in (1, 2, 5)])
     with Log.open(tmp_path) as log:
         assert [int(bytes(e)) for e in log.read(1, max_bytes=2)] == [1, 2]
         assert read_until_error(log.read(1, max_bytes=3))[0] == [1, 2]
 
 
-def test_who_reads_on_at_a_hole_is_told_again(tmp_path: Path) -> None:
+def test_reading_again_at_a_hole_raises_again(tmp_path: Path) -> None:
     write_segment(tmp_path, 1, [entry(1, i) for i in (1, 2, 5)])
     with Log.open(tmp_path) as log:
         entries = log.read()
@@ -129,7 +129,7 @@ def test_a_hole_behind_replaced_operations_is_found(grouping: str, tmp_path: Pat
 
 
 @pytest.mark.parametrize("grouping", list(GROUPINGS))
-def test_operations_that_go_back_and_commits_are_no_hole(grouping: str, tmp_path: Path) -> None:
+def test_replaced_operations_and_commits_are_not_a_hole(grouping: str, tmp_path: Path) -> None:
     entries = [entry(1, i, b"%d" % (100 + i)) for i in range(5, 12)] + [commit_entry(5), commit_entry(99)]
     entries += [entry(2, i, b"%d" % (200 + i)) for i in range(8, 10)] + [commit_entry(7)]
     entries += [entry(3, i, b"%d" % (300 + i)) for i in range(9, 13)]

@@ -144,7 +144,7 @@ def case_name(folder: Path) -> str:
 
 
 @pytest.mark.parametrize("folder", real_folders(), ids=case_name)
-def test_a_rebuilt_index_is_the_one_that_the_real_server_wrote(folder: Path, tmp_path: Path) -> None:
+def test_a_rebuilt_index_equals_the_one_that_kudu_wrote(folder: Path, tmp_path: Path) -> None:
     """Slot by slot, for operations that the segments still hold: of the stored chunks only the unused end is cut off.
 
     A server's chunk can have two kinds of slots beyond ours: those of operations whose segments were collected (a chunk
@@ -188,7 +188,7 @@ def test_all_operations_of_a_batch_have_the_offset_of_the_batch(tmp_path: Path, 
     assert len({found[index] for index in (1, 2, 3)}) == 1 and found[4][2] > found[1][2]
 
 
-def test_a_chunk_has_exactly_the_size_that_kudu_gives_it_and_little_on_the_disk(tmp_path: Path) -> None:
+def test_a_chunk_is_a_sparse_file_of_the_size_that_kudu_uses(tmp_path: Path) -> None:
     write_log(tmp_path, [ops((1, 1))])
     rebuild_from(tmp_path)
     stat = (tmp_path / chunk_name(0)).stat()
@@ -248,7 +248,7 @@ def test_a_torn_tail_ends_the_index_where_the_log_ends(tmp_path: Path) -> None:
     assert all_slots(tmp_path) == {index: expected[index] for index in (1, 2)}
 
 
-def test_damage_is_an_error_and_the_old_chunks_stay(tmp_path: Path) -> None:
+def test_a_rebuild_that_meets_corruption_fails_and_keeps_the_old_chunks(tmp_path: Path) -> None:
     expected = write_log(tmp_path, [ops((1, 1), (1, 2), (1, 3)), ops((1, 4))])
     rebuild_from(tmp_path)
     path = tmp_path / "wal-000000001"
@@ -274,20 +274,20 @@ def malformed_log(folder: Path, *, closed: bool) -> int:
     return offset
 
 
-def test_a_batch_that_is_no_batch_is_an_error_in_a_closed_segment(tmp_path: Path) -> None:
+def test_a_malformed_batch_is_an_error_in_a_closed_segment(tmp_path: Path) -> None:
     offset = malformed_log(tmp_path, closed=True)
     with pytest.raises(BadFormat) as caught:
         rebuild_from(tmp_path)
     assert caught.value.offset == offset and list_chunks(tmp_path) == []
 
 
-def test_a_batch_that_is_no_batch_ends_an_open_segment_as_it_does_for_kudu(tmp_path: Path) -> None:
+def test_a_malformed_batch_ends_an_open_segment_as_in_kudu(tmp_path: Path) -> None:
     malformed_log(tmp_path, closed=False)
     assert rebuild_from(tmp_path) == 1
     assert set(all_slots(tmp_path)) == {1}
 
 
-def test_nothing_is_taken_after_a_malformed_batch(tmp_path: Path) -> None:
+def test_nothing_is_indexed_after_a_malformed_batch(tmp_path: Path) -> None:
     malformed_log(tmp_path, closed=True)
     with opened(tmp_path) as (segment,):
         chunk = segment.scanner().next_chunk()
@@ -317,8 +317,8 @@ def test_leftovers_of_a_rebuild_that_a_crash_ended_are_removed(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("call", ["pwrite", "fsync", "rename", "ftruncate"])
-def test_a_failing_disk_is_a_disk_error_and_leaves_nothing_half_made(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
-                                                                     call: str) -> None:
+def test_a_failing_disk_is_a_disk_error_and_leaves_no_partial_chunk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+                                                                    call: str) -> None:
     expected = write_log(tmp_path, [ops((1, 1), (1, 2))])
     rebuild_from(tmp_path)
     before = sorted(p.name for p in tmp_path.iterdir())
@@ -334,8 +334,8 @@ def test_a_failing_disk_is_a_disk_error_and_leaves_nothing_half_made(tmp_path: P
     assert all_slots(tmp_path) == expected
 
 
-def test_a_chunk_is_synced_before_it_takes_its_name_and_the_folder_after(tmp_path: Path,
-                                                                         monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_chunk_is_synced_before_its_rename_and_the_directory_after(tmp_path: Path,
+                                                                     monkeypatch: pytest.MonkeyPatch) -> None:
     write_log(tmp_path, [ops((1, SLOTS_PER_CHUNK - 1), (1, SLOTS_PER_CHUNK))])
     calls: list[str] = []
     fsync, rename, sync_directory = os.fsync, os.rename, log_index.sync_directory
@@ -361,8 +361,8 @@ def test_any_log_gives_the_slots_that_protobuf_and_the_slow_reader_give(tmp_path
 
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.lists(st.tuples(st.integers(-6, 6), st.integers(1, 4)), min_size=1, max_size=5), max_size=6))
-def test_jumps_back_and_forth_over_the_edge_of_a_chunk_give_the_model_s_slots(
-        tmp_path_factory: pytest.TempPathFactory, log: list[list[tuple[int, int]]]) -> None:
+def test_jumps_across_a_chunk_boundary_give_the_slots_of_the_model(tmp_path_factory: pytest.TempPathFactory,
+                                                                   log: list[list[tuple[int, int]]]) -> None:
     folder = tmp_path_factory.mktemp("log")
     segments = [[[replicate(term, SLOTS_PER_CHUNK + start + n) for n in range(length)]
                  for term, (start, length) in enumerate(batches, start=1)] for batches in log]
@@ -378,7 +378,7 @@ def refresh_from(folder: Path, first: int) -> int:
         return refresh(folder, [segment for segment in segments if segment.sequence >= first])
 
 
-def test_refreshing_writes_the_slots_of_the_newest_segments_into_the_chunks_that_are_there(tmp_path: Path) -> None:
+def test_refreshing_writes_the_slots_of_the_newest_segments_into_existing_chunks(tmp_path: Path) -> None:
     expected = write_log(tmp_path, [ops((1, 1), (1, 2)), ops((1, 3)), ops((1, 4))])
     rebuild_from(tmp_path)
     clear_above(tmp_path, 2)
@@ -435,7 +435,7 @@ def put_slot(path: Path, slot: int, fields: tuple[int, int, int]) -> None:
         file.write(struct.pack("<qQQ", *fields))
 
 
-def test_missing_short_and_empty_chunks_know_nothing(tmp_path: Path) -> None:
+def test_lookups_in_missing_short_or_empty_chunks_find_nothing(tmp_path: Path) -> None:
     put_slot(tmp_path / chunk_name(0), 5, (1, 1, 99))
     (tmp_path / chunk_name(1)).write_bytes(b"")
     with IndexReader(tmp_path) as reader:
@@ -450,7 +450,7 @@ def test_missing_short_and_empty_chunks_know_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("fields", [(1, 1, 0), (-1, 1, 99), (1, 1 << 63, 99), (1, 1, 1 << 63)])
-def test_slots_that_no_log_could_have_written_know_nothing(tmp_path: Path, fields: tuple[int, int, int]) -> None:
+def test_invalid_slots_are_treated_as_unknown(tmp_path: Path, fields: tuple[int, int, int]) -> None:
     put_slot(tmp_path / chunk_name(0), 5, fields)
     with IndexReader(tmp_path) as reader:
         assert reader.lookup(5) is None
@@ -531,7 +531,7 @@ def test_only_the_names_that_kudu_gives_are_chunks(tmp_path: Path, name: str) ->
 
 # -- cutting -----------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("index", [0, 1, 4, 5, 6])
-def test_no_slot_above_the_cut_is_left_and_all_below_are(tmp_path: Path, index: int) -> None:
+def test_truncation_clears_the_slots_above_it_and_keeps_those_below(tmp_path: Path, index: int) -> None:
     expected = write_log(tmp_path, [ops(*[(1, n) for n in range(1, 6)])])
     rebuild_from(tmp_path)
     clear_above(tmp_path, index)
@@ -540,7 +540,7 @@ def test_no_slot_above_the_cut_is_left_and_all_below_are(tmp_path: Path, index: 
 
 
 @pytest.mark.parametrize("below", [2, 1, 0, -1])
-def test_a_cut_removes_the_chunks_wholly_above_it(tmp_path: Path, below: int) -> None:
+def test_truncation_removes_the_chunks_entirely_above_it(tmp_path: Path, below: int) -> None:
     edge = SLOTS_PER_CHUNK
     expected = write_log(tmp_path, [[[replicate(1, edge + n) for n in range(-2, 3)], [replicate(1, 3 * edge)]]])
     rebuild_from(tmp_path)
@@ -551,14 +551,14 @@ def test_a_cut_removes_the_chunks_wholly_above_it(tmp_path: Path, below: int) ->
     assert set(list_chunks(tmp_path)) <= {0, 1}
 
 
-def test_a_cut_of_a_short_chunk_gives_it_its_size(tmp_path: Path) -> None:
+def test_truncation_extends_a_short_chunk_to_its_full_size(tmp_path: Path) -> None:
     put_slot(tmp_path / chunk_name(0), 5, (1, 1, 99))
     clear_above(tmp_path, 100)
     assert all_slots(tmp_path) == {5: (1, 1, 99)}
     assert (tmp_path / chunk_name(0)).stat().st_size == CHUNK_BYTES
 
 
-def test_a_reader_sees_the_cut_at_once(tmp_path: Path) -> None:
+def test_a_reader_sees_a_truncation_immediately(tmp_path: Path) -> None:
     write_log(tmp_path, [ops((1, 1), (1, 2))])
     rebuild_from(tmp_path)
     with IndexReader(tmp_path) as reader:
@@ -567,7 +567,7 @@ def test_a_reader_sees_the_cut_at_once(tmp_path: Path) -> None:
         assert reader.lookup(2) is None and reader.lookup(1) is not None
 
 
-def test_chunks_below_what_is_kept_go_only_as_a_whole(tmp_path: Path) -> None:
+def test_gc_removes_only_chunks_entirely_below_the_retained_index(tmp_path: Path) -> None:
     for chunk in (0, 1, 2):
         put_slot(tmp_path / chunk_name(chunk), 5, (1, 1, 99))
     assert remove_below(tmp_path, SLOTS_PER_CHUNK - 1) == []
@@ -586,7 +586,7 @@ def calls_of(disk: RecordingDisk) -> list[tuple[str, str]]:
     return found
 
 
-def test_cutting_goes_through_the_disk(tmp_path: Path) -> None:
+def test_truncation_uses_the_injected_disk(tmp_path: Path) -> None:
     for chunk in (0, 1, 2):
         put_slot(tmp_path / chunk_name(chunk), 5, (1, 1, 99))
     disk = RecordingDisk()
@@ -597,7 +597,7 @@ def test_cutting_goes_through_the_disk(tmp_path: Path) -> None:
     assert list_chunks(tmp_path) == [0]
 
 
-def test_removing_chunks_goes_through_the_disk(tmp_path: Path) -> None:
+def test_removing_chunks_uses_the_injected_disk(tmp_path: Path) -> None:
     for chunk in (0, 1):
         put_slot(tmp_path / chunk_name(chunk), 5, (1, 1, 99))
     disk = RecordingDisk()
@@ -610,7 +610,7 @@ def test_removing_chunks_goes_through_the_disk(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("call", ["open", "truncate", "sync", "sync_dir", "unlink"])
-def test_a_cut_that_fails_says_so(call: str, tmp_path: Path) -> None:
+def test_a_failed_truncation_raises(call: str, tmp_path: Path) -> None:
     for chunk in (0, 1):
         put_slot(tmp_path / chunk_name(chunk), 5, (1, 1, 99))
     disk = RecordingDisk()
@@ -622,7 +622,7 @@ def test_a_cut_that_fails_says_so(call: str, tmp_path: Path) -> None:
     assert all_slots(tmp_path) == {}
 
 
-def test_a_log_cuts_and_collects_its_index_through_its_disk(tmp_path: Path) -> None:
+def test_a_log_truncates_and_collects_its_index_through_its_injected_disk(tmp_path: Path) -> None:
     first = 2 * SLOTS_PER_CHUNK - 10
     disk = RecordingDisk()
     write_log(tmp_path, [[[replicate(1, first)]], [[replicate(1, first + 1)]]])
@@ -638,7 +638,7 @@ def test_a_log_cuts_and_collects_its_index_through_its_disk(tmp_path: Path) -> N
         assert 0 not in list_chunks(tmp_path)
 
 
-def test_a_folder_that_is_not_there_is_named(tmp_path: Path) -> None:
+def test_a_missing_directory_is_named_in_the_error(tmp_path: Path) -> None:
     nowhere = tmp_path / "nowhere"
     for call in (lambda: clear_above(nowhere, 1), lambda: remove_below(nowhere, 1), lambda: rebuild(nowhere, []),
                  lambda: list_chunks(nowhere)):

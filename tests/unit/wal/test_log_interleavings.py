@@ -37,7 +37,7 @@ def _operation(term: int, index: int, payload: bytes = b"") -> Any:
 # -- who writes --------------------------------------------------------------------------------------------------------
 @pytest.mark.real_time
 @pytest.mark.parametrize("durability", ["os", "fsync"])
-def test_a_waiter_does_not_write_for_others_for_ever(tmp_path: Path, durability: str) -> None:
+def test_a_waiter_does_not_write_for_other_threads_forever(tmp_path: Path, durability: str) -> None:
     returned, bound = threading.Event(), 20_000_000
     appended = 0
     with Log.open(tmp_path, create=True, durability=durability, compression="none", segment_size="1GiB") as log:
@@ -97,7 +97,7 @@ async def _await(token: Any) -> None:
     await token
 
 
-def test_closing_waits_for_a_truncation(tmp_path: Path) -> None:
+def test_close_waits_for_a_truncation(tmp_path: Path) -> None:
     disk = RecordingDisk()
     log = Log.open(tmp_path, create=True, disk=disk, compression="none")
     for i in range(10):
@@ -124,7 +124,7 @@ def test_closing_waits_for_a_truncation(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("cache_size", [0, "16MiB"])
-def test_a_reader_does_not_go_on_in_another_history(tmp_path: Path, cache_size: Any) -> None:
+def test_a_reader_does_not_continue_into_a_replaced_history(tmp_path: Path, cache_size: Any) -> None:
     with Log.open(tmp_path, create=True, compression="none", cache_size=cache_size, segment_size="16KiB") as log:
         for _ in range(60):
             log.append(b"old" + bytes(1000))
@@ -142,7 +142,7 @@ def test_a_reader_does_not_go_on_in_another_history(tmp_path: Path, cache_size: 
         assert b"new" not in seen
 
 
-def test_a_reader_before_the_cut_goes_on_behind_it(tmp_path: Path) -> None:
+def test_a_reader_before_a_truncation_continues_after_it(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, compression="none", cache_size=0, segment_size="16KiB") as log:
         for _ in range(60):
             log.append(b"old" + bytes(1000))
@@ -158,7 +158,7 @@ def test_a_reader_before_the_cut_goes_on_behind_it(tmp_path: Path) -> None:
 
 
 # -- replacement -------------------------------------------------------------------------------------------------------
-def test_a_replacement_that_found_no_space_is_never_read(tmp_path: Path) -> None:
+def test_a_replacement_that_hit_a_full_disk_is_never_read(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, disk=disk, compression="none") as log:
         for i in range(1, 11):
@@ -172,7 +172,7 @@ def test_a_replacement_that_found_no_space_is_never_read(tmp_path: Path) -> None
 
 
 # -- other faults ------------------------------------------------------------------------------------------------------
-def test_a_failed_sync_of_the_folder_in_a_collection_poisons_the_log(tmp_path: Path) -> None:
+def test_a_failed_directory_sync_during_gc_poisons_the_log(tmp_path: Path) -> None:
     disk = RecordingDisk()
     log = Log.open(tmp_path, create=True, disk=disk, compression="none", segment_size="16KiB")
     for _ in range(60):
@@ -198,14 +198,14 @@ def test_a_synced_interval_log_is_durable_after_a_full_disk(tmp_path: Path) -> N
 
 # -- misuse ------------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("index", [2**70, -(2**70), 2**63, -1, 0])
-def test_an_absurd_index_is_a_typed_error(tmp_path: Path, index: int) -> None:
+def test_a_huge_index_is_a_typed_error(tmp_path: Path, index: int) -> None:
     with Log.open(tmp_path, create=True) as log:
         log.append(b"x").wait()
         with pytest.raises((NotYetWritten, InvalidArgument)):
             log.get(index)
 
 
-def test_a_limit_of_bytes_beyond_all_numbers_is_no_limit(tmp_path: Path) -> None:
+def test_a_huge_byte_limit_means_no_limit(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         log.append_many([b"a", b"b"]).wait()
         assert [bytes(e) for e in log.read(1, max_bytes=2**70)] == [b"a", b"b"]
@@ -213,20 +213,20 @@ def test_a_limit_of_bytes_beyond_all_numbers_is_no_limit(tmp_path: Path) -> None
 
 @pytest.mark.parametrize("options", [{"queue_size": 2**70}, {"cache_size": 2**70}, {"tablet_id": "é"},
                                      {"tablet_id": "a" * 9_000_000}, {"durability": "interval:9999999999999999s"}])
-def test_absurd_options_are_refused(tmp_path: Path, options: dict[str, Any]) -> None:
+def test_out_of_range_options_are_refused(tmp_path: Path, options: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgument):
         Log.open(tmp_path / "log", create=True, **options)
 
 
 @pytest.mark.parametrize("compression", ["none", "lz4", "snappy", "zlib"])
-def test_what_compresses_best_is_read_back(tmp_path: Path, compression: str) -> None:
+def test_highly_compressible_payloads_are_read_back(tmp_path: Path, compression: str) -> None:
     with Log.open(tmp_path, create=True, compression=compression, cache_size=0) as log:
         log.append(bytes(3 << 20)).wait()
     with Log.open(tmp_path) as log:
         assert [len(e) for e in log.read()] == [3 << 20]
 
 
-def test_objects_that_no_log_made_are_errors_not_crashes() -> None:
+def test_objects_not_created_by_a_log_raise_instead_of_crashing() -> None:
     from kudu_storage._native.wal.entries import CachedBatch
     from kudu_storage._native.wal.lookup import SegmentPlaces
     from kudu_storage._native.wal.writer import Append, LogAppender
@@ -247,12 +247,12 @@ def test_objects_that_no_log_made_are_errors_not_crashes() -> None:
     assert os.fstat(0) == before
 
 
-def test_a_log_is_not_copied(tmp_path: Path) -> None:
+def test_a_log_cannot_be_copied(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log, pytest.raises(TypeError):
         copy.copy(log)
 
 
-def test_an_iterator_that_is_at_work_refuses_a_second_thread() -> None:
+def test_a_running_iterator_refuses_a_second_thread() -> None:
     inside, go_on = threading.Event(), threading.Event()
 
     def source(index: int) -> list[Any]:

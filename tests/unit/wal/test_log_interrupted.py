@@ -77,7 +77,7 @@ CALLS: dict[str, Callable[[Log], Any]] = {
 
 
 @pytest.mark.parametrize("call", CALLS)
-def test_a_log_is_whole_after_ctrl_c_at_any_line(call: str, tmp_path: Path) -> None:
+def test_a_log_is_intact_after_ctrl_c_at_any_line(call: str, tmp_path: Path) -> None:
     line, step = 1, 1
     while True:
         folder = tmp_path / str(line)
@@ -110,7 +110,7 @@ def test_a_log_is_whole_after_ctrl_c_at_any_line(call: str, tmp_path: Path) -> N
     assert line > 1 or call.startswith("append")        # which has no lines: it is native
 
 
-def test_a_folder_is_free_after_ctrl_c_at_any_line_of_opening(tmp_path: Path) -> None:
+def test_the_directory_is_unlocked_after_ctrl_c_at_any_line_of_open(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path / "log", create=True, **options(disk)) as log:
         log.append_many([b"%0500d" % i for i in range(1, 41)]).wait()

@@ -20,7 +20,7 @@ def commit_of(index: int) -> bytes:
     return encode_commits([(1, index, index, 0, 10, None)])
 
 
-def test_a_lazy_batch_goes_with_the_next_one(tmp_path: Path) -> None:
+def test_a_lazy_batch_is_written_with_the_next_batch(tmp_path: Path) -> None:
     with Log.open(tmp_path / "log", create=True) as log:
         log.append(b"operation").wait()
         groups = log.stats()["groups"]
@@ -31,7 +31,7 @@ def test_a_lazy_batch_goes_with_the_next_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.real_time
-def test_a_lazy_batch_is_written_when_told_to_hurry(tmp_path: Path) -> None:
+def test_a_lazy_batch_is_written_on_request(tmp_path: Path) -> None:
     fd = os.eventfd(0)
     try:
         with Log.open(tmp_path / "log", create=True) as log:
@@ -46,14 +46,14 @@ def test_a_lazy_batch_is_written_when_told_to_hurry(tmp_path: Path) -> None:
         os.close(fd)
 
 
-def test_a_log_that_closes_writes_what_is_lazy(tmp_path: Path) -> None:
+def test_close_writes_lazy_batches(tmp_path: Path) -> None:
     with Log.open(tmp_path / "log", create=True) as log:
         log.append(b"operation").wait()
         lazy = log.writer.append_entries(commit_of(1), lazy=True)
     assert lazy.done
 
 
-def test_who_appends_writes_what_is_a_short_copy_and_leaves_the_rest_to_the_pool(tmp_path: Path) -> None:
+def test_small_writes_run_inline_and_large_ones_go_to_the_pool(tmp_path: Path) -> None:
     with Log.open(tmp_path / "log", create=True, durability="os", compression="none") as log:
         assert log.writer.leave_alone()
         first = log.append(b"first")
@@ -71,7 +71,7 @@ def test_who_appends_writes_what_is_a_short_copy_and_leaves_the_rest_to_the_pool
 
 
 @pytest.mark.real_time
-def test_a_log_that_must_sync_is_not_left_alone(tmp_path: Path) -> None:
+def test_a_log_that_must_sync_never_writes_inline(tmp_path: Path) -> None:
     with Log.open(tmp_path / "log", create=True) as log:
         log.append(b"first").wait()
         assert not log.writer.leave_alone()
@@ -82,7 +82,7 @@ def test_a_log_that_must_sync_is_not_left_alone(tmp_path: Path) -> None:
         assert not log.writer.write_here() and not lazy.done
 
 
-def test_what_cannot_be_compressed_is_stored_and_compression_comes_back(tmp_path: Path) -> None:
+def test_incompressible_data_is_stored_raw_and_compression_resumes(tmp_path: Path) -> None:
     noise = [random.Random(size).randbytes(size) for size in range(5000, 5600)]     # each remainder by 255
     with Log.open(tmp_path, create=True, durability="os") as log:
         for payload in noise:

@@ -82,7 +82,7 @@ def test_payloads_are_those_of_the_entries(compression: str, tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("cache_size", [0, 1 << 20])
-def test_an_entry_stays_as_it_is_while_it_or_its_payload_is_kept(cache_size: int, tmp_path: Path) -> None:
+def test_an_entry_is_unchanged_while_it_or_its_payload_is_referenced(cache_size: int, tmp_path: Path) -> None:
     """The iterator fills entries again that nothing refers to."""
     payloads = [b"%d," % i * (i % 90) for i in range(1, 600)]
     with Log.open(tmp_path, create=True, durability="os", cache_size=cache_size, segment_size="16KiB") as log:
@@ -100,7 +100,7 @@ def test_an_entry_stays_as_it_is_while_it_or_its_payload_is_kept(cache_size: int
     assert all(view == payloads[index - 1] for index, view in views.items())
 
 
-def test_commits_between_operations_do_not_confuse_places(tmp_path: Path) -> None:
+def test_commits_between_operations_do_not_confuse_lookups(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, durability="os", segment_size="16KiB", compression="none") as log:
         for index in range(1, 600):
             log.append_replicate(replicate(1, index, payload=payload(index)))
@@ -112,7 +112,7 @@ def test_commits_between_operations_do_not_confuse_places(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("harm", ["missing", "empty", "zeros", "noise", "shifted"])
-def test_an_index_that_is_wrong_costs_time_and_nothing_else(harm: str, tmp_path: Path) -> None:
+def test_a_wrong_index_only_slows_lookups(harm: str, tmp_path: Path) -> None:
     fill(tmp_path, 800, 2)
     path = tmp_path / "index.000000000"
     size = path.stat().st_size
@@ -128,7 +128,7 @@ def test_an_index_that_is_wrong_costs_time_and_nothing_else(harm: str, tmp_path:
             assert bytes(log.get(index)) == payload(index)
 
 
-def test_operations_that_go_are_not_found_any_more(tmp_path: Path) -> None:
+def test_removed_operations_are_no_longer_found(tmp_path: Path) -> None:
     fill(tmp_path, 1000, 1)
     with Log.open(tmp_path, segment_size="16KiB") as log:
         assert [bytes(log.get(i)) for i in range(1, 1001)] == [payload(i) for i in range(1, 1001)]
@@ -148,7 +148,7 @@ def test_operations_that_go_are_not_found_any_more(tmp_path: Path) -> None:
         assert bytes(log.get(first)) == (payload(first) if first <= 700 else b"again %d" % first)
 
 
-def test_what_raft_replaces_is_not_found_in_a_segment_that_was_asked_before(tmp_path: Path) -> None:
+def test_a_replaced_operation_is_not_found_in_a_segment_searched_earlier(tmp_path: Path) -> None:
     fill(tmp_path, 600, 1)
     with Log.open(tmp_path, segment_size="16KiB", cache_size=0) as log:
         assert bytes(log.get(300)) == payload(300)
@@ -160,7 +160,7 @@ def test_what_raft_replaces_is_not_found_in_a_segment_that_was_asked_before(tmp_
             log.get(300)
 
 
-def test_damage_is_told_and_never_returned(tmp_path: Path) -> None:
+def test_corruption_is_reported_and_never_returned_as_data(tmp_path: Path) -> None:
     fill(tmp_path, 60, 1)
     path = tmp_path / "wal-000000001"
     good = path.read_bytes()
@@ -203,7 +203,7 @@ def test_open_files_and_memory_are_bounded_in_the_process(tmp_path: Path) -> Non
     assert len(os.listdir("/proc/self/fd")) <= before
 
 
-def test_places_refuse_what_does_not_fit(tmp_path: Path) -> None:
+def test_segment_places_refuse_inconsistent_arguments(tmp_path: Path) -> None:
     fill(tmp_path, 10, 1)
 
     def places(first: int, last: int, slots: bytes) -> SegmentPlaces:
@@ -271,7 +271,7 @@ def test_entries_are_parsed_as_protobuf_parses_them(messages: list[Any], tmp_pat
     assert by_iterator(body, tmp_path_factory.getbasetemp()) == by_protobuf(body)
 
 
-def test_the_short_way_to_parse_is_as_strict_as_the_long_one(tmp_path: Path) -> None:
+def test_the_fast_parser_is_as_strict_as_the_full_parser(tmp_path: Path) -> None:
     """Each byte of an entry changed to each of some values: the strict parser decides, whichever was first."""
     batch: Any = message_class("kudu.log.LogEntryBatchPB")()
     batch.entry.add(type=1).replicate.CopyFrom(replicate(3, 7, timestamp=99, payload=b"payload"))

@@ -36,7 +36,7 @@ def test_batches_over_a_change_of_the_index_width_read_back(tmp_path: Path) -> N
         assert [(e.index, bytes(e)) for e in log.read()] == list(enumerate(expected, 1))
 
 
-def test_what_nobody_reads_is_not_kept(tmp_path: Path) -> None:
+def test_the_cache_shrinks_while_the_log_has_no_reader(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, durability="os", cache_size="1MiB") as log:
         for _ in range(64):
             log.append(bytes(32 * KIB)).wait()
@@ -50,7 +50,7 @@ def test_what_nobody_reads_is_not_kept(tmp_path: Path) -> None:
         assert log.stats()["cache_bytes"] <= 256 * KIB
 
 
-def test_blocks_kept_for_later_are_bounded(tmp_path: Path) -> None:
+def test_the_pool_of_reusable_blocks_is_bounded(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, durability="os", cache_size="64MiB", queue_size="64MiB") as log:
         log.append(b"first").wait()
         list(log.read(1))
@@ -76,7 +76,7 @@ def pool_held_up(directory: Path) -> Iterator[None]:
         yield
 
 
-def test_an_append_that_finds_much_queued_leaves_it_with_the_kernel(tmp_path: Path) -> None:
+def test_an_append_to_a_long_queue_writes_it_out_without_the_pool(tmp_path: Path) -> None:
     with Log.open(tmp_path / "log", create=True, durability="os", compression="none", queue_size="1MiB") as log, \
             pool_held_up(tmp_path):
         # More than the queue holds, and nobody waits: each third or so writes what is there.
@@ -87,7 +87,7 @@ def test_an_append_that_finds_much_queued_leaves_it_with_the_kernel(tmp_path: Pa
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_the_public_cache_does_what_a_dictionary_does(seed: int) -> None:
+def test_the_log_cache_behaves_like_a_dictionary(seed: int) -> None:
     source = random.Random(seed)
     cache, model, following = LogCache(1 << 30), {}, 1
     for _ in range(300):
@@ -150,7 +150,7 @@ log.close()
 """
 
 
-def test_memory_that_is_short_while_writing_is_told_as_such_and_the_log_goes_on(tmp_path: Path) -> None:
+def test_out_of_memory_during_a_write_is_reported_and_the_log_recovers(tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-c", SHORT_OF_MEMORY, str(tmp_path)], capture_output=True, text=True,
                           timeout=120)
     assert done.stdout.splitlines() == ["OutOfMemory", "[b'before', b'held', b'goes on']"], done.stderr

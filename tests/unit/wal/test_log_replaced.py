@@ -73,7 +73,7 @@ def test_the_golden_logs_hold_replaced_operations() -> None:
 
 @pytest.mark.parametrize("index_files", ["none", "rebuilt", "of what was replaced", "garbage"])
 @pytest.mark.parametrize("seed", range(25))
-def test_random_histories_read_as_the_simplest_reader_reads_them(seed: int, index_files: str, tmp_path: Path) -> None:
+def test_random_histories_read_as_in_the_reference_reader(seed: int, index_files: str, tmp_path: Path) -> None:
     history = random_log(seed)
     for number, data in enumerate(history.segments, 1):
         (tmp_path / f"wal-{number:09d}").write_bytes(data)
@@ -91,7 +91,7 @@ def test_random_histories_read_as_the_simplest_reader_reads_them(seed: int, inde
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_cut_histories_read_as_if_they_had_ended_there(seed: int, tmp_path: Path) -> None:
+def test_truncated_histories_read_as_if_they_had_ended_there(seed: int, tmp_path: Path) -> None:
     history = random_log(seed)
     for number, data in enumerate(history.segments, 1):
         (tmp_path / f"wal-{number:09d}").write_bytes(data)
@@ -111,7 +111,7 @@ def test_cut_histories_read_as_if_they_had_ended_there(seed: int, tmp_path: Path
 
 
 @pytest.mark.parametrize("cache", [0, 1 << 20])
-def test_replacing_is_asked_for_and_hides_all_above(cache: int, tmp_path: Path) -> None:
+def test_replacement_must_be_requested_and_hides_all_later_operations(cache: int, tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, cache_size=cache, segment_size="16KiB") as log:
         log.append_many([b"%d" % i for i in range(1, 21)]).wait()
         with pytest.raises(BadFormat, match="next index is 21"):
@@ -135,7 +135,7 @@ def test_replacing_is_asked_for_and_hides_all_above(cache: int, tmp_path: Path) 
         assert [bytes(e) for e in log.read(14)] == [b"14", b"new", b"old term"]
 
 
-def test_until_it_is_written_a_replacement_is_not_read(tmp_path: Path) -> None:
+def test_a_replacement_is_not_visible_until_it_is_written(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         log.append_many([b"1", b"2", b"3"]).wait()
         # What is queued is written some time later: whatever is read now is one history or the other, never a mixture.
@@ -160,7 +160,7 @@ def test_first_index_is_the_lowest_that_is_live_after_collection(tmp_path: Path)
                 log.read(first - 1)
 
 
-def test_commits_are_waited_for_themselves(tmp_path: Path) -> None:
+def test_a_commit_can_be_awaited_on_its_own(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True) as log:
         log.append_replicate(replicate(1, 1)).wait()
         written = log.stats()["batches_written"]
@@ -172,7 +172,7 @@ def test_commits_are_waited_for_themselves(tmp_path: Path) -> None:
     assert [e.type for e in entries_of(tmp_path)] == [1, 2, 2]
 
 
-def test_truncating_what_is_collected_or_negative_is_refused(tmp_path: Path) -> None:
+def test_truncating_at_a_collected_or_negative_index_is_refused(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, segment_size="16KiB", compression="none") as log:
         for _ in range(60):
             log.append(bytes(1000)).wait()

@@ -80,7 +80,7 @@ def test_until_the_replacement_is_written_all_see_the_old_operations(cache: int,
 
 
 @pytest.mark.parametrize("cache", [0, 1 << 20])
-def test_a_replacement_that_found_no_space_leaves_the_old_operations_to_all(cache: int, tmp_path: Path) -> None:
+def test_a_replacement_that_hits_a_full_disk_keeps_the_old_operations(cache: int, tmp_path: Path) -> None:
     disk = RecordingDisk()
     with old_log(tmp_path, disk, cache_size=cache) as log:
         entries, followed = log.read(1), log.tail(1, timeout=0)
@@ -100,7 +100,7 @@ def test_a_replacement_that_found_no_space_leaves_the_old_operations_to_all(cach
 
 # -- once it is written ------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("cache", [0, 1 << 20])
-def test_an_iterator_does_not_go_on_in_the_history_that_replaced_what_it_gave(cache: int, tmp_path: Path) -> None:
+def test_an_iterator_stops_when_operations_that_it_returned_are_replaced(cache: int, tmp_path: Path) -> None:
     with old_log(tmp_path, cache_size=cache) as log:
         ahead, behind = log.read(1), log.read(1)
         given = [bytes(next(ahead)).rstrip(b"\0") for _ in range(10)]
@@ -116,7 +116,7 @@ def test_an_iterator_does_not_go_on_in_the_history_that_replaced_what_it_gave(ca
         assert rest in ([*OLD[1:4], *(b"new%d" % i for i in range(5, 21))], OLD[1:1 + len(rest)])
 
 
-def test_whoever_follows_is_told_of_a_replacement_and_only_then(tmp_path: Path) -> None:
+def test_tail_raises_only_if_entries_that_it_returned_are_replaced(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with old_log(tmp_path, disk) as log:
         followed = log.tail(1, timeout=DEADLINE_S)
@@ -131,7 +131,7 @@ def test_whoever_follows_is_told_of_a_replacement_and_only_then(tmp_path: Path) 
         assert [bytes(e) for e in again] == [b"new%d" % i for i in range(5, 31)]
 
 
-def test_what_was_replaced_is_not_found_by_its_place(tmp_path: Path) -> None:
+def test_a_replaced_operation_is_not_found_by_its_offset(tmp_path: Path) -> None:
     with old_log(tmp_path, cache_size=0) as log:
         for index in (2, 12):
             log.get(index)              # the places of their segments are known
@@ -211,7 +211,7 @@ def test_readers_see_one_history_or_the_next_while_operations_are_replaced(tmp_p
 
 
 # -- the account of it -------------------------------------------------------------------------------------------------
-def test_cuts_are_told_to_those_who_began_before_them() -> None:
+def test_truncations_are_reported_to_readers_that_began_before_them() -> None:
     truncations = Truncations()
     assert (truncations.count, truncations.since(0), truncations.replaced_from) == (0, (0, NEVER), NEVER)
     for stayed in (10, 30, 20):
@@ -222,7 +222,7 @@ def test_cuts_are_told_to_those_who_began_before_them() -> None:
     assert [truncations.since(n)[1] for n in range(5)] == [5, 5, 5, 5, NEVER]
 
 
-def test_of_very_many_cuts_none_is_missed() -> None:
+def test_no_truncation_is_missed_among_very_many() -> None:
     truncations = Truncations()
     for stayed in range(1, 1001):
         truncations.add(stayed)

@@ -44,7 +44,7 @@ def files_of(folder: str) -> dict[str, tuple[int, int]]:
     return {entry.name: (entry.stat().st_size, entry.stat().st_mtime_ns) for entry in os.scandir(folder)}
 
 
-def test_it_sees_the_log_as_it_was_until_it_is_refreshed(log: Log) -> None:
+def test_a_read_only_log_is_a_snapshot_until_it_is_refreshed(log: Log) -> None:
     with Log.open(log.path, read_only=True) as view:
         began = view.payloads()
         assert int(next(began)) == 1
@@ -61,7 +61,7 @@ def test_it_sees_the_log_as_it_was_until_it_is_refreshed(log: Log) -> None:
         view.read()
 
 
-def test_what_was_collected_or_cut_meanwhile_is_told(log: Log) -> None:
+def test_a_read_only_log_reports_entries_collected_or_truncated_meanwhile(log: Log) -> None:
     view = Log.open(log.path, read_only=True)
     began = view.read()
     assert numbers([next(began)]) == [1]
@@ -80,7 +80,7 @@ def test_what_was_collected_or_cut_meanwhile_is_told(log: Log) -> None:
     assert numbers(view.read(28)) == [28, 29, 300]
 
 
-def test_entries_taken_back_in_place_are_not_mistaken_for_those_that_follow(log: Log) -> None:
+def test_entries_rolled_back_in_place_are_not_mistaken_for_their_successors(log: Log) -> None:
     """As a writer does whose disk was full in the middle of a group."""
     view = Log.open(log.path, read_only=True)
     path = Path(log.path) / "wal-000000002"
@@ -91,7 +91,7 @@ def test_entries_taken_back_in_place_are_not_mistaken_for_those_that_follow(log:
         view.get(30)
 
 
-def test_nothing_is_written_nor_locked(log: Log, tmp_path: Path) -> None:
+def test_a_read_only_log_writes_and_locks_nothing(log: Log, tmp_path: Path) -> None:
     before = files_of(log.path)
     views = [Log.open(log.path, read_only=True) for _ in range(2)]
     assert numbers(views[1].read()) == list(range(1, 31))
@@ -104,7 +104,7 @@ def test_nothing_is_written_nor_locked(log: Log, tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can become another user")
-def test_a_folder_without_write_permission_will_do(log: Log) -> None:
+def test_a_read_only_log_needs_no_write_permission(log: Log) -> None:
     with tempfile.TemporaryDirectory() as place:        # other users come to it, but not to tmp_path
         shutil.copytree(log.path, place + "/log")
         os.chmod(place, 0o555)
@@ -120,7 +120,7 @@ def test_a_folder_without_write_permission_will_do(log: Log) -> None:
         assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
 
 
-def test_all_that_changes_a_log_is_refused(log: Log) -> None:
+def test_a_read_only_log_refuses_all_changes(log: Log) -> None:
     view = Log.open(log.path, read_only=True)
     calls: list[Any] = [
         lambda: view.append(b"x"), lambda: view.append_many([b"x"]), lambda: view.append_replicate(b"x"),
@@ -136,7 +136,7 @@ def test_all_that_changes_a_log_is_refused(log: Log) -> None:
         view.append(b"x")
 
 
-def test_opening_makes_no_log(tmp_path: Path) -> None:
+def test_a_read_only_open_creates_no_log(tmp_path: Path) -> None:
     with pytest.raises(NotFound, match="does not exist"):
         Log.open(tmp_path / "none", read_only=True)
     with pytest.raises(NotFound, match="is empty"):
@@ -149,7 +149,7 @@ def test_opening_makes_no_log(tmp_path: Path) -> None:
     assert list(view.read()) == [] and view.last.index == 0 and view.first_index == 1
 
 
-def test_what_a_crash_left_is_read_as_opening_would_leave_it(log: Log, tmp_path: Path) -> None:
+def test_a_crashed_log_is_read_as_recovery_would_leave_it(log: Log, tmp_path: Path) -> None:
     log.close()
     path = tmp_path / "log" / "wal-000000002"
     data = path.read_bytes()
@@ -190,7 +190,7 @@ def test_views_of_a_busy_log_hold_the_same_entries_each_time(log: Log) -> None:
         writer.join()
 
 
-def test_it_opens_without_holding_up_an_event_loop(log: Log) -> None:
+def test_a_read_only_open_does_not_block_the_event_loop(log: Log) -> None:
     async def main() -> None:
         async with await Log.aopen(log.path, read_only=True) as view:
             assert numbers(view.read(30)) == [30]

@@ -42,7 +42,8 @@ def append(log: Log, batch: RowBatch, index: int, term: int = 1) -> Any:
 
 @pytest.mark.parametrize("compression", ["none", "lz4", "zlib"])
 @pytest.mark.parametrize("count", [0, 1, 50, LONG])
-def test_a_write_has_the_same_bytes_in_the_log_either_way(count: int, compression: str, tmp_path: Path) -> None:
+def test_a_write_encoded_in_place_has_the_same_bytes_as_a_copied_one(count: int, compression: str,
+                                                                     tmp_path: Path) -> None:
     batch = rows(count)
     with open_log(tmp_path / "log", compression=compression, cache_size=0) as log:
         token = append(log, batch, 1)
@@ -57,7 +58,7 @@ def test_a_write_has_the_same_bytes_in_the_log_either_way(count: int, compressio
 
 
 @pytest.mark.parametrize("index", [0, 1, 3, 2**62])
-def test_a_write_with_another_index_than_the_next_is_not_queued(index: int, tmp_path: Path) -> None:
+def test_a_write_with_an_unexpected_index_is_not_queued(index: int, tmp_path: Path) -> None:
     with open_log(tmp_path / "log") as log:
         assert append(log, rows(1), 1) is not None
         assert append(log, rows(1), index) is None
@@ -103,7 +104,7 @@ def test_later_entries_have_later_timestamps_than_a_write(tmp_path: Path) -> Non
         assert log.get(2).timestamp == coming + 1
 
 
-def test_a_write_beyond_the_queue_changes_nothing(tmp_path: Path) -> None:
+def test_a_write_that_exceeds_the_queue_changes_nothing(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with open_log(tmp_path / "log", queue_size="64KiB", durability="fsync", disk=disk) as log:
         disk.hold("sync")
@@ -130,7 +131,7 @@ def test_a_write_above_the_limit_of_a_batch_is_refused(tmp_path: Path) -> None:
         rows(1).append_to(log.writer, TABLET, bytes(257 << 20), 1, 1, 1)
 
 
-def test_nothing_stands_behind_a_write_that_found_no_space(tmp_path: Path) -> None:
+def test_writes_that_depend_on_one_that_hit_a_full_disk_are_refused(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with open_log(tmp_path / "log", disk=disk) as log:
         append(log, rows(1), 1).wait()
@@ -148,7 +149,7 @@ def test_nothing_stands_behind_a_write_that_found_no_space(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("compression", ["none", "zlib"])
-def test_a_term_that_is_raised_meanwhile_stays(compression: str, tmp_path: Path) -> None:
+def test_a_term_raised_during_a_write_is_kept(compression: str, tmp_path: Path) -> None:
     """While an entry is copied or compressed, another thread may go on."""
     batch, payload = rows(100_000), os.urandom(2 << 20)
     with open_log(tmp_path / "log", compression=compression, queue_size="256MiB") as log, ThreadPoolExecutor(1) as pool:
@@ -164,7 +165,7 @@ def test_a_term_that_is_raised_meanwhile_stays(compression: str, tmp_path: Path)
             assert log.append(b"").wait().last.term == term
 
 
-def test_a_batch_stays_as_it_is_while_it_is_copied(tmp_path: Path) -> None:
+def test_a_batch_cannot_change_while_it_is_copied(tmp_path: Path) -> None:
     batch = rows(200_000)
     with open_log(tmp_path / "log", queue_size="256MiB") as log, ThreadPoolExecutor(1) as pool:
         for index in range(1, 6):

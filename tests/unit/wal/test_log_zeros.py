@@ -31,7 +31,7 @@ def payloads_in(path):
     ("fsync", [8 * KIB], True), ("fsync", [1, 31 * KIB, 4096 - 50], True), ("fsync", [KIB] * 20 + [200 * KIB], True),
     ("fsync", [40 * KIB], False), ("fsync", [40 * KIB, 10], False), ("os", [8 * KIB], False),
     ("interval:1s", [8 * KIB], False)])
-def test_zeros_are_for_small_synced_groups_and_hit_no_entry(durability, sizes, has_zeros, tmp_path):
+def test_zero_fill_is_only_for_small_synced_groups_and_overwrites_no_entry(durability, sizes, has_zeros, tmp_path):
     disk, dice = RecordingDisk(), random.Random(1)
     payloads = [dice.randbytes(size) for size in (sizes * 100)[:100]]
     with Log.open(tmp_path, create=True, disk=disk, durability=durability, segment_size="300KiB") as log:
@@ -52,19 +52,19 @@ def about_to_write_zeros(path, error):
     return log
 
 
-def test_no_space_for_zeros_refuses_no_entry(tmp_path):
+def test_a_full_disk_during_zero_fill_fails_no_append(tmp_path):
     with about_to_write_zeros(tmp_path, errno.ENOSPC) as log:
         log.append(b"late").wait()
     assert payloads_in(tmp_path) == [b"early"] * (SMALL_GROUPS_MIN - 1) + [b"late"]
 
 
-def test_a_disk_that_fails_at_the_zeros_poisons_the_log(tmp_path):
+def test_a_disk_error_during_zero_fill_poisons_the_log(tmp_path):
     with pytest.raises(LogPoisoned, match="a write failed"), about_to_write_zeros(tmp_path, errno.EIO) as log:
         log.append(b"late").wait()
     assert payloads_in(tmp_path) == [b"early"] * (SMALL_GROUPS_MIN - 1)
 
 
-def test_zeros_that_a_full_disk_cut_off_are_written_again(tmp_path):
+def test_zero_fill_truncated_by_a_full_disk_is_written_again(tmp_path):
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, disk=disk) as log:
         for _ in range(SMALL_GROUPS_MIN):
@@ -78,7 +78,7 @@ def test_zeros_that_a_full_disk_cut_off_are_written_again(tmp_path):
     assert payloads_in(tmp_path) == [b"early"] * SMALL_GROUPS_MIN + [b"late"]
 
 
-def test_zeros_that_an_idle_log_cut_off_are_written_again(tmp_path):
+def test_zero_fill_truncated_by_an_idle_log_is_written_again(tmp_path):
     disk, dice = RecordingDisk(), random.Random(1)
     before, after = SegmentHeader(b"a" * 32, 1, schema_fields(OPAQUE_SCHEMA, 0)).parts()
     writer = LogWriter(str(tmp_path), header_before=before, header_after=after, idle_s=0.2, disk=disk)

@@ -48,7 +48,7 @@ def test_rows_of_one_term_and_kind_are_one_run() -> None:
                     (2, 5, 5, 5, size(E), RECORD)]
 
 
-def test_a_part_is_the_bytes_of_its_operations() -> None:
+def test_a_slice_of_a_batch_has_the_bytes_of_its_operations() -> None:
     body = batch(A, B, C, D, E)
     begin, end, runs = look(body, 2, 4, ALL)
     assert body[begin:end] == batch(B, C, D) and [r[:3] for r in runs] == [(1, 2, 3), (2, 4, 4)]
@@ -56,19 +56,19 @@ def test_a_part_is_the_bytes_of_its_operations() -> None:
 
 
 @pytest.mark.parametrize("room", [0, 1, size(B), size(B, C) - 1])
-def test_at_least_one_operation_is_given_however_little_room_there_is(room: int) -> None:
+def test_at_least_one_operation_is_returned_however_small_the_limit(room: int) -> None:
     body = batch(A, B, C, D)
     begin, end, runs = look(body, 2, 4, room)
     assert body[begin:end] == batch(B) and runs == [(1, 2, 2, 0, size(B), None)]
 
 
-def test_operations_have_their_payloads_and_nothing_else_has() -> None:
+def test_only_data_operations_have_payloads() -> None:
     found = operations(batch(A, B, C, D, E), 1, 4)
     assert [(o.term, o.index, o.timestamp, o.kind, o.payload) for o in found] == [
         (1, 1, 10, 1, None), (1, 2, 20, 0, b"two"), (1, 3, 30, 0, b""), (2, 4, 40, 0, b"four")]
 
 
-def test_a_batch_that_is_cut_off_is_refused() -> None:
+def test_a_truncated_batch_is_refused() -> None:
     body = batch(B, C)
     for end in range(1, len(body)):
         if end != size(B):
@@ -94,7 +94,7 @@ def test_commits_name_each_operation_as_protobuf_would(rows: list[tuple[int, int
 
 
 @pytest.mark.parametrize("run", [(1, 0, 1), (1, 3, 2), (-1, 1, 1)])
-def test_commits_of_nothing_are_refused(run: tuple[int, int, int]) -> None:
+def test_an_empty_list_of_commits_is_refused(run: tuple[int, int, int]) -> None:
     with pytest.raises(InvalidArgument):
         encode_commits([(*run, 0, 0, None)])
 

@@ -39,7 +39,7 @@ def kinds(made: GcPlan) -> dict[int, list[str]]:
     return {kept.sequence: [reason.kind for reason in kept.reasons] for kept in made.keep}
 
 
-def test_without_holders_all_but_the_open_segment_may_go_oldest_first() -> None:
+def test_without_anchors_gc_removes_all_but_the_open_segment_oldest_first() -> None:
     made = plan(log(5))
     assert made.remove == (1, 2, 3, 4) and made.bytes == 400
     assert kinds(made) == {5: ["open", "durable", "minimum"]}
@@ -59,7 +59,7 @@ def test_an_anchor_at_the_last_operation_of_a_segment_keeps_it(index: int, remov
     assert plan(log(5), anchors=[anchor(index)]).remove == removed
 
 
-def test_anchors_are_not_bounded_by_the_largest_number_of_segments() -> None:
+def test_anchors_override_the_maximum_segment_count() -> None:
     assert plan(log(9), anchors=[anchor(10)], policy=RetentionPolicy(segments_max=2)).remove == ()
 
 
@@ -76,13 +76,13 @@ def test_a_lagging_peer_keeps_what_it_needs_and_the_operation_before() -> None:
     assert plan(log(5), readers=[("peer-b", 30)]).remove == (1,)        # it is told what operation 30 follows: 29
 
 
-def test_a_peer_is_let_go_beyond_the_largest_number_of_segments() -> None:
+def test_log_is_not_retained_for_a_peer_beyond_the_maximum_segment_count() -> None:
     made = plan(log(6), readers=[("dead", 1)], policy=RetentionPolicy(segments_max=3))
     assert made.remove == (1, 2, 3)
     assert made.blocked_by == "peer: dead, needs operations from 1 on"
 
 
-def test_a_peer_is_let_go_beyond_the_largest_lag_in_bytes() -> None:
+def test_log_is_not_retained_for_a_peer_beyond_the_maximum_lag_in_bytes() -> None:
     assert plan(log(6), readers=[("dead", 1)], lag_bytes_max=250).remove == (1, 2, 3, 4)
     assert plan(log(6), readers=[("dead", 1)], lag_bytes_max=300).remove == (1, 2, 3)
 
@@ -100,7 +100,7 @@ def test_a_segment_stays_for_the_time_the_policy_names_after_it_was_closed() -> 
     assert made.blocked_by.startswith("age: the policy, closed at 2023-11-14T22:13:19.000Z, less than 2 s ago")
 
 
-def test_a_segment_that_a_crash_left_is_as_old_as_the_next_one() -> None:
+def test_a_segment_without_a_close_time_takes_the_age_of_the_next() -> None:
     segments = log(5)
     segments[1] = dataclasses.replace(segments[1], closed_at_micros=None)
     assert plan(segments, policy=RetentionPolicy(seconds_min=2.0)).remove == (1, 2, 3)
@@ -110,7 +110,7 @@ def test_a_segment_that_a_crash_left_is_as_old_as_the_next_one() -> None:
     assert plan(unknown).remove == (1, 2, 3, 4)
 
 
-def test_what_ends_the_log_stays_when_nothing_was_written_after_it() -> None:
+def test_the_last_operation_is_retained_when_nothing_follows_it() -> None:
     segments = log(3)
     segments[2] = SegmentFacts(3, None, None, 50, None, is_open=True)
     made = plan(segments)
@@ -123,7 +123,7 @@ def test_operations_that_are_not_durable_or_committed_stay() -> None:
     assert plan(log(5), durable=35).remove == (1, 2)
 
 
-def test_a_segment_with_only_commits_goes_with_those_before_it_and_stays_behind_one_that_stays() -> None:
+def test_a_segment_of_only_commits_is_collected_with_its_predecessors() -> None:
     segments = log(5)
     segments[1] = dataclasses.replace(segments[1], first_index=None, last_index=None)
     assert plan(segments).remove == (1, 2, 3, 4)
@@ -142,7 +142,7 @@ def test_an_empty_log_has_nothing_to_remove() -> None:
     assert made == GcPlan((), 0, (), None) and made.blocked_by is None
 
 
-def test_a_plan_is_the_same_with_or_without_those_anchors_that_hold_nothing_more() -> None:
+def test_redundant_anchors_do_not_change_the_plan() -> None:
     crowd = [anchor(35 + n % 20, f"store {n}") for n in range(5000)]
     made = plan(log(5), anchors=crowd)
     assert made.remove == plan(log(5), anchors=[anchor(35)]).remove
@@ -152,7 +152,7 @@ def test_a_plan_is_the_same_with_or_without_those_anchors_that_hold_nothing_more
 
 @pytest.mark.parametrize("fields", [{"segments_min": 0}, {"segments_min": -1}, {"segments_min": 3, "segments_max": 2},
                                     {"seconds_min": -0.5}, {"seconds_min": float("nan")}])
-def test_a_policy_that_makes_no_sense_is_refused(fields: dict[str, float]) -> None:
+def test_an_invalid_policy_is_refused(fields: dict[str, float]) -> None:
     with pytest.raises(InvalidArgument):
         RetentionPolicy(**fields)  # type: ignore[arg-type]
 
@@ -164,7 +164,7 @@ def test_segments_out_of_order_are_refused() -> None:
         plan([SegmentFacts(1, 1, 2, 3, None, is_open=True), SegmentFacts(2, 3, 4, 5)])
 
 
-def test_reasons_and_results_are_text_and_json() -> None:
+def test_reasons_and_results_render_as_text_and_json() -> None:
     made = plan(log(3), anchors=[anchor(12)])
     value = json.loads(json.dumps(made.to_json()))
     assert value["keep"][0]["reasons"] == [{
@@ -176,7 +176,7 @@ def test_reasons_and_results_are_text_and_json() -> None:
     assert repr(GcResult(0, 0, None)) == "<GcResult 0 segments removed, 0 bytes, 0 kept>"
 
 
-def test_times_that_no_calendar_has_are_numbers() -> None:
+def test_times_outside_the_calendar_are_printed_as_numbers() -> None:
     assert time_text(0.0) == "1970-01-01T00:00:00.000Z"
     assert time_text(1e300).endswith(" s")
 
@@ -247,7 +247,8 @@ class Model:
 
 @settings(max_examples=600, deadline=None)
 @given(ARGUMENTS)
-def test_a_plan_removes_the_longest_prefix_that_nobody_needs_and_names_all_who_need_the_rest(arguments: dict) -> None:  # type: ignore[type-arg]
+def test_a_plan_removes_the_longest_unneeded_prefix_and_names_all_holders(
+        arguments: dict) -> None:  # type: ignore[type-arg]
     model, made = Model(**arguments), plan_gc(**arguments)
     segments, count = arguments["segments"], model.longest_prefix()
     assert list(made.remove) == [s.sequence for s in segments[:count]]
@@ -261,7 +262,8 @@ def test_a_plan_removes_the_longest_prefix_that_nobody_needs_and_names_all_who_n
 
 @settings(max_examples=300, deadline=None)
 @given(ARGUMENTS)
-def test_what_remains_is_without_a_hole_and_has_every_anchored_operation(arguments: dict) -> None:  # type: ignore[type-arg]
+def test_the_retained_log_is_contiguous_and_has_every_anchored_operation(
+        arguments: dict) -> None:  # type: ignore[type-arg]
     made, segments = plan_gc(**arguments), arguments["segments"]
     sequences = [*made.remove, *(kept.sequence for kept in made.keep)]
     assert sequences == [s.sequence for s in segments]

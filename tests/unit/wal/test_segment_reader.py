@@ -146,7 +146,7 @@ def test_cut_last_entry_is_a_torn_tail_when_unclosed_and_corruption_when_closed(
     assert (scanner.outcome, scanner.offset, scanner.error_kind) == ("corrupt", len(good), "truncated")
 
 
-def test_damage_before_a_good_entry_is_corruption_with_both_offsets() -> None:
+def test_a_bad_entry_before_a_good_one_is_corruption_with_both_offsets() -> None:
     first, second, third = entries(b"one"), entries(b"two" * 9), entries(b"three")
     second = second[:-1] + b"?"
     batches, scanner = run(first + second + third)
@@ -156,7 +156,7 @@ def test_damage_before_a_good_entry_is_corruption_with_both_offsets() -> None:
     assert f"computed {crc32c(b'two' * 8 + b'tw?')}" in (scanner.detail or "")
 
 
-def test_good_entry_far_after_the_damage_is_found_across_read_windows() -> None:
+def test_a_good_entry_far_after_corruption_is_found_across_read_windows() -> None:
     bad = bytearray(entries(b"two"))
     bad[13] ^= 1
     for gap in ((1 << 20) - 16 - 8, (1 << 20) - 3, 1 << 20, (2 << 20) + 5):
@@ -199,7 +199,7 @@ def test_length_zero_is_refused() -> None:
 
 
 @pytest.mark.parametrize("length", [ENTRY_BATCH_BYTES_MAX + 1, 0xFFFFFFFF, 20_000])
-def test_length_that_cannot_be_is_a_limit_error_even_at_the_tail_of_an_unclosed_segment(length: int) -> None:
+def test_an_impossible_length_is_a_limit_error_even_in_an_unclosed_tail(length: int) -> None:
     start = struct.pack("<III", 3, length, crc32c(b"abc"))
     data = start + struct.pack("<I", crc32c(start)) + b"abc"
     _, scanner = run(data, codec=3)
@@ -207,7 +207,7 @@ def test_length_that_cannot_be_is_a_limit_error_even_at_the_tail_of_an_unclosed_
 
 
 @pytest.mark.parametrize("codec", [3, 4])
-def test_no_entry_is_larger_than_the_limit_although_so_many_bytes_could_be_compressed_to_that(codec: int) -> None:
+def test_an_entry_that_would_decompress_beyond_the_limit_is_refused(codec: int) -> None:
     stored = bytes(ENTRY_BATCH_BYTES_MAX // 200)
     start = struct.pack("<III", len(stored), ENTRY_BATCH_BYTES_MAX + 1, crc32c(stored))
     _, scanner = run(start + struct.pack("<I", crc32c(start)) + stored, codec=codec, closed=True)
@@ -272,7 +272,8 @@ def test_read_batch_at_returns_one_batch_or_the_typed_error() -> None:
     (b"kudulogf" + struct.pack("<I", 4) + b"\xff" * 4, BadFormat),
     (b"kudulogf" + struct.pack("<I", 0), BadFormat),
 ], ids=lambda value: value.__name__ if isinstance(value, type) else f"{value[:8]!r}+{len(value)}")
-def test_files_that_are_no_segments_are_told_apart(tmp_path: Path, data: bytes, error: type[KuduStorageError]) -> None:
+def test_each_kind_of_non_segment_file_has_its_own_error(tmp_path: Path, data: bytes,
+                                                         error: type[KuduStorageError]) -> None:
     with pytest.raises(error):
         open_segment(write(tmp_path / "wal-000000001", data))
 
@@ -296,7 +297,7 @@ def test_unknown_codec_number_means_no_compression_with_a_note(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("codec", [0, 999])
-def test_codec_that_is_known_and_no_log_codec_is_refused(tmp_path: Path, codec: int) -> None:
+def test_a_known_codec_that_logs_do_not_use_is_refused(tmp_path: Path, codec: int) -> None:
     with pytest.raises(Unsupported):
         open_segment(write(tmp_path / "wal-000000007", header_bytes(compression_codec=codec)))
 
@@ -318,7 +319,7 @@ def test_footer_magic_alone_decides_whether_a_segment_is_closed(tmp_path: Path) 
 
 @pytest.mark.parametrize(("length", "error"), [(0, LimitExceeded), ((8 << 20) + 1, LimitExceeded),
                                                (100_000, BadFormat), (3, BadFormat)])
-def test_footer_length_that_cannot_be_is_an_error(tmp_path: Path, length: int, error: type[KuduStorageError]) -> None:
+def test_an_impossible_footer_length_is_an_error(tmp_path: Path, length: int, error: type[KuduStorageError]) -> None:
     data = shortened("lz4-closed", 3000, closed=True)[:-4] + struct.pack("<I", length)
     with pytest.raises(error):
         open_segment(write(tmp_path / "wal-000000001", data))
@@ -331,7 +332,7 @@ def test_entry_count_of_the_footer_is_compared(tmp_path: Path) -> None:
         assert error is not None and error.kind == "contradiction" and error.offset == segment.end_offset
 
 
-def test_damaged_footer_is_told_from_lost_entries(tmp_path: Path) -> None:
+def test_a_corrupt_footer_is_distinguished_from_lost_entries(tmp_path: Path) -> None:
     data = bytearray(shortened("lz4-closed", 3000, closed=True))
     data[-10] ^= 4
     batches, scanner = scan(bytes(data))
@@ -341,7 +342,7 @@ def test_damaged_footer_is_told_from_lost_entries(tmp_path: Path) -> None:
         assert not segment.is_corrupt_footer(scanner.offset, len(batches) + 1)
 
 
-def test_scan_raises_the_typed_error_after_what_is_intact(tmp_path: Path) -> None:
+def test_scan_raises_a_typed_error_after_the_intact_entries(tmp_path: Path) -> None:
     data = bytearray(golden("lz4-closed").read_bytes())
     data[20_000] ^= 1
     path = write(tmp_path / "wal-000000001", bytes(data))
@@ -362,7 +363,7 @@ def test_names_follow_the_rule_of_the_real_reader(tmp_path: Path) -> None:
     assert is_segment_name("wal-000000001") and not is_segment_name(".wal-000000001")
 
 
-def test_missing_folder_is_not_found(tmp_path: Path) -> None:
+def test_a_missing_directory_raises_not_found(tmp_path: Path) -> None:
     with pytest.raises(NotFound):
         list_segments(tmp_path / "nowhere")
 
@@ -378,7 +379,7 @@ def test_consecutive_segments_are_no_problem(tmp_path: Path) -> None:
     assert check_sequence(opened) == []
 
 
-def test_renamed_and_doubled_segments_are_told_apart(tmp_path: Path) -> None:
+def test_renamed_and_duplicate_segments_are_reported_differently(tmp_path: Path) -> None:
     opened = open_copies(tmp_path, ("lz4-closed", "wal-000000001"), ("lz4-closed", "wal-000000009"))
     problems = check_sequence(opened)
     assert [p.kind for p in problems] == ["renamed_segment", "renamed_segment"]

@@ -92,7 +92,7 @@ def store(rowset: int, dms: int) -> Target:
     return -1, rowset, dms
 
 
-def test_each_store_has_its_first_operation_and_what_it_took(tmp_path: Path) -> None:
+def test_each_store_records_its_first_index_and_its_operation_and_row_counts(tmp_path: Path) -> None:
     log = Log()
     one, two, three = log.rows(), log.rows(3), log.rows()
     log.done(one, [memrowset(4)])
@@ -153,7 +153,7 @@ def test_thousands_of_stores_and_of_waiting_operations_fit(tmp_path: Path) -> No
     assert min(u.first_index for u in anchors.stores) == 2
 
 
-def test_a_malformed_result_is_told_with_its_place(tmp_path: Path) -> None:
+def test_a_malformed_result_is_reported_with_its_position(tmp_path: Path) -> None:
     log = Log()
     commit = log.done(log.rows(), [memrowset(1)])
     entry = commit.SerializeToString()
@@ -172,7 +172,7 @@ def test_a_malformed_result_is_told_with_its_place(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_damaged_batches_with_right_checksums_are_refused_or_harmless(seed: int, tmp_path: Path) -> None:
+def test_corrupt_batches_with_valid_checksums_are_refused_or_harmless(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     log = Log()
     for number in range(5):

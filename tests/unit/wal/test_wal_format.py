@@ -113,12 +113,12 @@ def test_a_footer_that_counts_wrong_is_an_error_after_all_entries() -> None:
     (b"kudulogf\xff\xff\xff\xff", LimitExceeded), (b"kudulogf\x10\x00\x00\x00short", Truncated),
     (b"kudulogf\x01\x00\x00\x00\xff", BadFormat),
 ])
-def test_what_is_no_segment_is_refused_by_kind(data: bytes, error: type[Exception]) -> None:
+def test_non_segment_files_are_refused_with_specific_errors(data: bytes, error: type[Exception]) -> None:
     with pytest.raises(error):
         spec.read_entries(data)
 
 
-def test_a_feature_of_the_future_is_refused() -> None:
+def test_an_unknown_future_feature_is_refused() -> None:
     with pytest.raises(NewerVersion):
         spec.read_entries(spec.build_segment(header(incompatible_features=[1]), batches()))
 
@@ -157,7 +157,8 @@ def damages() -> list[tuple[str, str, dict[str, Any]]]:
 
 
 @pytest.mark.parametrize(("name", "file", "verdict"), recorded([pytest.param(*d, id=d[0]) for d in damages()], 3))
-def test_damaged_segments_end_where_the_real_tool_ends(name: str, file: str, verdict: dict[str, Any]) -> None:
+def test_reading_a_corrupt_segment_stops_where_the_kudu_tool_stops(name: str, file: str,
+                                                                   verdict: dict[str, Any]) -> None:
     data = (_fixtures() / "damaged" / name / file).read_bytes()
     try:
         read, outcome = spec.read_entries(data)

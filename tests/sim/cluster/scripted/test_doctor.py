@@ -45,7 +45,7 @@ def write(client, name, keys):
 
 
 @pytest.mark.parametrize("cluster", [SimulatedCluster(5)], ids=["five tablet servers"])
-def test_three_of_five_servers_are_lost_for_good(cluster, client):
+def test_the_advice_repairs_the_loss_of_three_of_five_servers(cluster, client):
     masters = cluster.master_addresses
     create_table(client, ODD_NAME, KEY, replicas=5)
     create_table(client, "single", KEY, replicas=1)

@@ -6,7 +6,7 @@ Other runbooks are tested in tests/local, on both kinds of servers:
     Adding tablet servers       test_operations_guide.test_a_tablet_server_is_retired_and_a_new_one_gets_its_share
     Rolling restart             test_operations_guide.test_a_rolling_restart_fails_no_write
     Rebalancing                 test_rebalancing.test_an_empty_server_gets_its_share_while_a_writer_goes_on
-    A lost majority             test_doctor.test_three_of_five_servers_are_lost_for_good
+    A lost majority             test_doctor.test_the_advice_repairs_the_loss_of_three_of_five_servers
     Rebuilding a master         test_operations_guide.test_the_leader_master_is_retired_and_a_new_one_takes_its_address
 """
 from __future__ import annotations

@@ -24,12 +24,12 @@ class Overtaken(Disk):
         super().make_dir(path)
 
 
-def test_a_folder_that_another_replica_made_meanwhile_will_do(tmp_path: Path) -> None:
+def test_a_directory_created_concurrently_by_another_replica_is_accepted(tmp_path: Path) -> None:
     make_directory(str(tmp_path / "data" / "a" / "wals"), Overtaken())
     assert (tmp_path / "data" / "a" / "wals").is_dir()
 
 
-def test_a_file_of_that_name_will_not(tmp_path: Path) -> None:
+def test_a_file_in_place_of_the_directory_is_refused(tmp_path: Path) -> None:
     disk = Overtaken()
     disk.as_file = True
     with pytest.raises(DiskError, match="File exists"):

@@ -41,7 +41,7 @@ def test_times_are_read_as_people_write_them(text: str, order: str, shown: str) 
 
 @pytest.mark.parametrize(("zone", "seconds"), [
     ("Z", 0), (" UTC", 0), (" GMT", 0), ("+01:00", 3600), ("-0530", -19800), ("+05", 18000), (" +01:00", 3600)])
-def test_zones_are_told(zone: str, seconds: int) -> None:
+def test_time_zone_offsets_are_parsed(zone: str, seconds: int) -> None:
     assert when(f"2026-12-31T23:59:59{zone}") == ("2026-12-31T23:59:59", seconds)
     assert when(f"20261231T235959{zone}") == ("2026-12-31T23:59:59", seconds)
 
@@ -53,11 +53,11 @@ def test_zones_are_told(zone: str, seconds: int) -> None:
     ("0000-01-01", "calendar"),
     ("2026-12-31T24:00:00", "calendar"), ("2026-12-31 13:00 PM", "calendar"), ("2026-12-31T23:59:59.1234567", "fine"),
     ("31 Dec 26", "short year"), ("2026-12-31T23:59:59+25:00", "none"), ("5 Foo 2026", "none")])
-def test_what_is_no_time_or_could_be_two_is_none(text: str, why: str) -> None:
+def test_invalid_or_ambiguous_times_are_not_parsed(text: str, why: str) -> None:
     assert when(text) == why
 
 
-def test_years_of_two_digits_are_of_the_century_that_is_told() -> None:
+def test_two_digit_years_use_the_given_century() -> None:
     assert when("31.12.49", "dmy", 1950) == ("2049-12-31T00:00:00", None)
     assert when("50-12-31", "ymd", 1950) == ("1950-12-31T00:00:00", None)
     assert when("12/31/1949", "mdy", 1950) == ("1949-12-31T00:00:00", None)
@@ -67,12 +67,12 @@ def test_years_of_two_digits_are_of_the_century_that_is_told() -> None:
     ("31/12/2026", 16), ("12-31-2026", 32), ("01/02/2026", 64), ("01.02.2026", 128), ("5/5/2026", 0),
     ("31/12/26", 256 + 64), ("31.12.26", 256 + 16), ("01.02.26", 256 + 128),
     ("2026-01-02", 0), ("20260102", 0), ("1 Feb 2026", 0), ("x", 0)])
-def test_what_a_date_tells_about_the_order(text: str, sign: int) -> None:
+def test_a_date_gives_evidence_of_its_field_order(text: str, sign: int) -> None:
     assert signs(text.encode()) == sign
 
 
 @given(st.datetimes(), st.sampled_from(["T", " "]))
-def test_each_moment_comes_back(at: datetime.datetime, between: str) -> None:
+def test_every_timestamp_round_trips(at: datetime.datetime, between: str) -> None:
     days, rest = divmod(at - EPOCH, DAY)
     micros = rest // datetime.timedelta(microseconds=1)
     for text in (at.isoformat(between), at.isoformat(between, "microseconds")):

@@ -130,14 +130,14 @@ CREATIONS: list[Fields] = [
 
 
 @in_loop
-async def test_new_tables(real: str, tmp_path: Path) -> None:
+async def test_table_creation_matches_a_real_master(real: str, tmp_path: Path) -> None:
     async with compared(real, tmp_path) as both:
         for number, fields in enumerate(CREATIONS):
             await both.create(f"<new {number}>", **fields)
 
 
 @in_loop
-async def test_random_partitions_made_added_and_dropped(real: str, tmp_path: Path) -> None:
+async def test_random_partition_changes_match_a_real_master(real: str, tmp_path: Path) -> None:
     luck = random.Random(1)
     async with compared(real, tmp_path) as both:
         for number in range(60):
@@ -158,7 +158,7 @@ async def test_random_partitions_made_added_and_dropped(real: str, tmp_path: Pat
 
 
 @in_loop
-async def test_random_changes_of_columns(real: str, tmp_path: Path) -> None:
+async def test_random_column_changes_match_a_real_master(real: str, tmp_path: Path) -> None:
     luck = random.Random(2)
 
     def random_step() -> Fields:
@@ -179,7 +179,7 @@ async def test_random_changes_of_columns(real: str, tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_the_life_of_a_table(real: str, tmp_path: Path) -> None:
+async def test_the_table_life_cycle_matches_a_real_master(real: str, tmp_path: Path) -> None:
     table = {"table_name": "<life>"}
     async with compared(real, tmp_path) as both:
         await both.create("<life>", allow_empty_partition=True,

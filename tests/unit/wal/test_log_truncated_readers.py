@@ -35,7 +35,7 @@ def number(entry: Any) -> int:
 
 
 @pytest.mark.parametrize("reader", READERS)
-def test_a_reader_of_removed_entries_is_told(log: Log, reader: str) -> None:
+def test_a_reader_of_truncated_entries_raises_not_yet_written(log: Log, reader: str) -> None:
     entries = READERS[reader](log)
     assert [number(next(entries)) for _ in range(5)] == [1, 2, 3, 4, 5]
     log.truncate_after(2)
@@ -44,7 +44,7 @@ def test_a_reader_of_removed_entries_is_told(log: Log, reader: str) -> None:
 
 
 @pytest.mark.parametrize("reader", ["read", "payloads"])
-def test_a_reader_before_the_cut_gives_what_stayed_and_then_says_that_the_rest_went(log: Log, reader: str) -> None:
+def test_a_reader_before_a_truncation_returns_the_remaining_entries_then_raises(log: Log, reader: str) -> None:
     entries = READERS[reader](log)
     assert number(next(entries)) == 1
     log.truncate_after(3)
@@ -54,7 +54,7 @@ def test_a_reader_before_the_cut_gives_what_stayed_and_then_says_that_the_rest_w
 
 
 @pytest.mark.parametrize("reader", READERS)
-def test_a_reader_before_the_cut_goes_on_in_what_was_written_since(log: Log, reader: str) -> None:
+def test_a_reader_before_a_truncation_continues_with_new_entries(log: Log, reader: str) -> None:
     entries = READERS[reader](log)
     assert number(next(entries)) == 1
     log.truncate_after(2)
@@ -62,14 +62,14 @@ def test_a_reader_before_the_cut_goes_on_in_what_was_written_since(log: Log, rea
     assert [number(next(entries)) for _ in range(3)] == [2, 30, 40]
 
 
-def test_a_reader_that_gave_all_has_ended(log: Log) -> None:
+def test_an_exhausted_reader_is_not_affected_by_a_truncation(log: Log) -> None:
     entries = log.read()
     assert [number(next(entries)) for _ in range(10)] == list(range(1, 11))
     log.truncate_after(2)
     assert list(entries) == []
 
 
-def test_one_removed_entry_is_not_there(log: Log) -> None:
+def test_get_of_a_truncated_entry_raises_not_yet_written(log: Log) -> None:
     assert number(log.get(7)) == 7
     log.truncate_after(6)
     with pytest.raises(NotYetWritten):
@@ -77,7 +77,7 @@ def test_one_removed_entry_is_not_there(log: Log) -> None:
     assert number(log.get(6)) == 6
 
 
-def test_operations_that_were_replaced_are_not_given_from_what_was_read_ahead(tmp_path: Path) -> None:
+def test_replaced_operations_are_not_returned_from_the_read_ahead_buffer(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, durability="os", disk=RecordingDisk()) as log:
         log.append_many([b"%d" % i for i in range(1, 11)]).wait()
         [seventh] = log.read_batches(7, 7, 1000)
@@ -92,8 +92,8 @@ def test_operations_that_were_replaced_are_not_given_from_what_was_read_ahead(tm
             next(before)
 
 
-def test_an_entry_that_is_written_again_while_a_reader_looks_for_it_was_not_collected(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_entry_rewritten_during_a_lookup_is_not_reported_as_collected(tmp_path: Path,
+                                                                         monkeypatch: pytest.MonkeyPatch) -> None:
     with Log.open(tmp_path, create=True, durability="os", cache_size=0) as log:
         log.append_many([b"1", b"2"]).wait()
         log.truncate_after(1)

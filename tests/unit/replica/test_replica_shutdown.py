@@ -42,7 +42,7 @@ class TwoSteps(StateMachine):
         self.begun, self.done = map(int, data.split())
 
 
-def test_no_snapshot_has_half_an_operation(tmp_path: Path) -> None:
+def test_no_snapshot_contains_a_partly_applied_operation(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, "a", sm=TwoSteps()) as group:
             replica = await group.leader()
@@ -85,7 +85,7 @@ def test_what_apply_awaits_may_be_cancelled(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_an_applier_is_quiet_when_it_was_closed_before_its_first_step() -> None:
+def test_an_applier_closed_before_its_first_step_raises_nothing() -> None:
     class OneOperation:
         def applicable(self, first: int, last: int) -> Any:
             return Applicable([], [(1, first, first, 0, 1, None)])  # type: ignore[list-item]
@@ -106,7 +106,7 @@ def test_an_applier_is_quiet_when_it_was_closed_before_its_first_step() -> None:
     asyncio.run(main())
 
 
-def test_an_older_snapshot_does_not_take_the_place_of_the_leaders(tmp_path: Path) -> None:
+def test_an_older_snapshot_does_not_replace_the_one_from_the_leader(tmp_path: Path) -> None:
     """The leader's was installed beside the log of before: what that had and nobody committed was applied."""
     async def main() -> None:
         async def capture() -> StateSnapshot:
@@ -128,7 +128,7 @@ def test_an_older_snapshot_does_not_take_the_place_of_the_leaders(tmp_path: Path
 
 
 @pytest.mark.parametrize("turns", [0, 1, 2, 5, 20, 100])
-def test_closed_while_it_starts(turns: int, tmp_path: Path) -> None:
+def test_closing_during_the_start_releases_the_directory_and_the_port(turns: int, tmp_path: Path) -> None:
     async def main() -> None:
         group = Group(tmp_path, "a", wire=True)
         replica = group.make("a")
@@ -147,7 +147,7 @@ def test_closed_while_it_starts(turns: int, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("turns", [1, 2, 3, 5, 8])
-def test_a_call_of_close_that_is_cancelled(turns: int, tmp_path: Path) -> None:
+def test_a_cancelled_close_can_be_repeated(turns: int, tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, "a", wire=True) as group:
             replica = await group.leader()
@@ -190,7 +190,7 @@ def test_a_start_that_fails_leaves_nothing_open(tmp_path: Path, monkeypatch: pyt
     asyncio.run(main())
 
 
-def test_who_would_wait_for_a_member_that_has_ended(tmp_path: Path) -> None:
+def test_waiting_on_a_closed_member_raises_replica_closed(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, "a") as group:
             member: Any = (await group.leader())._member

@@ -33,7 +33,7 @@ def insert(tablet: Tablet, *records: Any) -> None:
             session.apply(tablet.new_insert(record))
 
 
-def test_it_is_made_where_it_is_missing_and_opened_where_it_is(tmp_path: Path) -> None:
+def test_open_with_create_makes_a_missing_table_and_opens_an_existing_one(tmp_path: Path) -> None:
     for number in range(3):
         with Tablet.open(tmp_path / "new" / "t", create=schema(), **OPTIONS) as tablet:
             assert len(rows(tablet)) == number and tablet.table_name == "table"
@@ -53,7 +53,8 @@ def test_it_is_made_where_it_is_missing_and_opened_where_it_is(tmp_path: Path) -
     (schema(immutable=True), ", not STRING NULLABLE IMMUTABLE"),
     (schema("note"), "it has no column 'note'; it has a column 'name'"),
 ])
-def test_another_schema_is_refused_by_what_differs(tmp_path: Path, wanted: kudu.Schema, difference: str) -> None:
+def test_a_different_schema_is_refused_with_the_difference(tmp_path: Path, wanted: kudu.Schema,
+                                                           difference: str) -> None:
     Tablet.create(tmp_path / "t", schema(), **OPTIONS).close()
     with pytest.raises(InvalidArgument) as refused:
         Tablet.open(tmp_path / "t", create=wanted, **OPTIONS)
@@ -61,12 +62,12 @@ def test_another_schema_is_refused_by_what_differs(tmp_path: Path, wanted: kudu.
     Tablet.open(tmp_path / "t", **OPTIONS).close()
 
 
-def test_how_columns_are_stored_may_differ(tmp_path: Path) -> None:
+def test_storage_attributes_of_columns_may_differ(tmp_path: Path) -> None:
     Tablet.create(tmp_path / "t", schema(), **OPTIONS).close()
     Tablet.open(tmp_path / "t", create=schema(compression="lz4", encoding="plain", comment="x"), **OPTIONS).close()
 
 
-def test_a_creation_that_was_cut_short_is_done_again(tmp_path: Path) -> None:
+def test_an_interrupted_creation_is_redone(tmp_path: Path) -> None:
     Tablet.create(tmp_path / "t", schema(), **OPTIONS).close()
     [superblock] = (tmp_path / "t" / TABLET_META).iterdir()
     superblock.unlink()
@@ -85,7 +86,7 @@ def test_a_table_whose_metadata_lie_elsewhere_is_not_hidden_by_a_new_one(tmp_pat
 
 
 @pytest.mark.parametrize("wrong", [True, "id int64", {"id": "int64"}, kudu.schema_builder()])
-def test_only_a_schema_makes_a_table(tmp_path: Path, wrong: Any) -> None:
+def test_only_a_schema_can_define_a_new_table(tmp_path: Path, wrong: Any) -> None:
     with pytest.raises(WrongType, match="schema"):
         Tablet.open(tmp_path / "t", create=wrong)
     with pytest.raises(NotFound, match="create"):
@@ -93,7 +94,7 @@ def test_only_a_schema_makes_a_table(tmp_path: Path, wrong: Any) -> None:
     assert not os.path.exists(tmp_path / "t")
 
 
-def test_a_folder_of_something_else_is_left_alone(tmp_path: Path) -> None:
+def test_a_directory_with_unrelated_files_is_not_touched(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("mine")
     with pytest.raises(InvalidArgument):
         Tablet.open(tmp_path, create=schema(), **OPTIONS)

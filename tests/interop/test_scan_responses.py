@@ -151,7 +151,7 @@ def test_odd_and_wrong_scans_get_the_codes_of_a_real_server(pair: Pair) -> None:
     assert len({verdict for verdict in pair.agreed(conversation).values() if isinstance(verdict, str)}) == 9
 
 
-def test_calls_of_open_scanners_are_answered_as_by_a_real_server(pair: Pair) -> None:
+def test_rpcs_on_open_scanners_get_the_responses_of_a_real_server(pair: Pair) -> None:
     asked = new_scan(pair.tablet.tablet_id, pair.tablet.schema, 0).new_scan_request
     calls = [{"call_seq_id": seq, "batch_size_bytes": size, "close_scanner": close}
              for seq in (None, 1, 2) for size in (None, 0, 1) for close in (False, True)]

@@ -36,7 +36,7 @@ def open_log(folder: Path, durability: str = "fsync") -> Log:
     return log
 
 
-def test_nothing_is_acknowledged_once_the_folder_was_deleted(folder: Path) -> None:
+def test_nothing_is_acknowledged_after_the_directory_is_deleted(folder: Path) -> None:
     log = open_log(folder)
     shutil.rmtree(folder)
     with pytest.raises(LogPoisoned, match=GONE):
@@ -49,7 +49,7 @@ def test_nothing_is_acknowledged_once_the_folder_was_deleted(folder: Path) -> No
 
 
 @pytest.mark.parametrize("durability", ["fsync", "interval:1ms", "os"])
-def test_the_log_that_took_its_place_is_left_alone(durability: str, folder: Path) -> None:
+def test_a_new_log_at_the_same_path_is_not_touched(durability: str, folder: Path) -> None:
     log = open_log(folder, durability)
     other = made_again(folder)
     with pytest.raises(LogPoisoned, match=GONE):        # without syncs at the next segment
@@ -63,7 +63,7 @@ def test_the_log_that_took_its_place_is_left_alone(durability: str, folder: Path
         assert contents(again) == [b"the other's", b"more"]
 
 
-def test_a_folder_that_was_moved_is_noticed_at_the_next_segment(folder: Path) -> None:
+def test_a_moved_directory_is_detected_at_the_next_segment(folder: Path) -> None:
     log = open_log(folder)
     folder.rename(folder.with_name("moved"))
     with open_log(folder) as other:
@@ -95,7 +95,7 @@ def test_segments_of_another_log_are_not_read(folder: Path) -> None:
         contents(log)
 
 
-def test_the_first_segment_is_not_begun_in_another_logs_folder(folder: Path) -> None:
+def test_the_first_segment_is_not_created_in_the_directory_of_another_log(folder: Path) -> None:
     log = Log.open(folder, create=True)
     with made_again(folder) as other:
         with pytest.raises(LogPoisoned, match=GONE):
@@ -103,7 +103,7 @@ def test_the_first_segment_is_not_begun_in_another_logs_folder(folder: Path) -> 
         assert contents(other) == [b"the other's"]
 
 
-def test_closing_is_quiet_when_all_had_been_acknowledged(folder: Path) -> None:
+def test_close_raises_nothing_if_every_entry_was_acknowledged(folder: Path) -> None:
     log = open_log(folder)
     shutil.rmtree(folder)
     log.close()
@@ -111,7 +111,7 @@ def test_closing_is_quiet_when_all_had_been_acknowledged(folder: Path) -> None:
 
 
 @pytest.mark.parametrize("durability", ["fsync", "os"])
-def test_a_segment_made_ahead_is_not_made_in_another_logs_folder(durability: str, folder: Path) -> None:
+def test_no_segment_is_preallocated_in_the_directory_of_another_log(durability: str, folder: Path) -> None:
     lost = open_log(folder, durability)
     shutil.rmtree(folder)
     payloads = [bytes([n]) * 100_000 for n in range(6)]

@@ -61,13 +61,13 @@ WHOLE: dict[str, Callable[[Scanner], int]] = {
 
 @pytest.mark.parametrize("first", WHOLE)
 @pytest.mark.parametrize("second", [*WHOLE, "batches"])
-def test_what_reads_all_rows_reads_them_again(tablet: Tablet, first: str, second: str) -> None:
+def test_methods_that_read_all_rows_can_be_called_again(tablet: Tablet, first: str, second: str) -> None:
     scan = scanner(tablet)
     assert WHOLE[first](scan) == ROWS
     assert {**WHOLE, "batches": batches}[second](scan) == ROWS
 
 
-def test_it_reads_the_same_snapshot_again(tablet: Tablet) -> None:
+def test_a_second_read_uses_the_same_snapshot(tablet: Tablet) -> None:
     scan = scanner(tablet)
     before = list(scan)
     insert(tablet, [1000])
@@ -79,7 +79,7 @@ def test_it_reads_the_same_snapshot_again(tablet: Tablet) -> None:
 
 
 @pytest.mark.parametrize("read", WHOLE)
-def test_after_some_batches_the_rest_is_read_and_then_it_says_so(tablet: Tablet, read: str) -> None:
+def test_after_some_batches_the_rest_is_read_and_a_further_read_raises(tablet: Tablet, read: str) -> None:
     scan = scanner(tablet)
     assert len(scan.next_batch()) == 30
     assert WHOLE[read](scan) == ROWS - 30
@@ -101,7 +101,7 @@ def test_after_all_batches_the_next_reading_is_refused_until_open(tablet: Tablet
     assert WHOLE[read](scan.open()) == ROWS
 
 
-def test_a_first_batch_that_had_all_rows_leaves_none(tablet: Tablet) -> None:
+def test_no_rows_remain_after_a_first_batch_that_had_them_all(tablet: Tablet) -> None:
     scan = tablet.scanner().ordered()
     assert len(scan.read_next_batch_tuples() + scan.read_all_tuples()) == ROWS
 
@@ -130,7 +130,7 @@ def test_a_loop_over_batches_knows_its_last_one(tablet: Tablet) -> None:
     assert [scan.has_more_rows() for _ in scan.xbatches()] == [True, True, True, False]
 
 
-def test_while_there_are_more_rows_ends_whatever_reads_them(tablet: Tablet) -> None:
+def test_a_has_more_rows_loop_ends_with_any_read_method(tablet: Tablet) -> None:
     for read in ("rows", "tuples", "columns", "xbatches"):
         scan, found = scanner(tablet), 0
         while scan.has_more_rows():
@@ -147,14 +147,14 @@ def test_two_queries_see_the_same_arrow_stream(tablet: Tablet) -> None:
     assert streams[0].read_all().num_rows == ROWS - 30
 
 
-def test_a_stream_goes_on_when_the_scanner_is_closed(tablet: Tablet) -> None:
+def test_an_arrow_stream_continues_after_the_scanner_is_closed(tablet: Tablet) -> None:
     pyarrow = pytest.importorskip("pyarrow")
     with scanner(tablet) as scan:
         stream = pyarrow.RecordBatchReader.from_stream(scan)
     assert stream.read_all().num_rows == ROWS
 
 
-def test_a_closed_scanner_says_so(tablet: Tablet) -> None:
+def test_a_closed_scanner_raises(tablet: Tablet) -> None:
     with scanner(tablet) as scan:
         begun, rows = iter(scan), iter(scan)
         next(begun)
@@ -166,7 +166,7 @@ def test_a_closed_scanner_says_so(tablet: Tablet) -> None:
 
 
 # -- readings ----------------------------------------------------------------------------------------------------------
-def test_a_reading_that_failed_fails_again_and_keeps_what_it_had(tablet: Tablet) -> None:
+def test_a_failed_read_fails_again_and_keeps_its_rows(tablet: Tablet) -> None:
     blocks = list(scanner(tablet).blocks())
 
     def damaged() -> Iterator[Any]:
@@ -183,7 +183,7 @@ def test_a_reading_that_failed_fails_again_and_keeps_what_it_had(tablet: Tablet)
             reading.take()
 
 
-def test_a_reading_that_a_signal_interrupted_does_not_pass_for_whole(tablet: Tablet) -> None:
+def test_an_incomplete_read_after_a_signal_is_not_taken_for_complete(tablet: Tablet) -> None:
     blocks = list(scanner(tablet).blocks())
 
     def interrupted() -> Iterator[Any]:
@@ -217,11 +217,11 @@ def test_wrong_types_are_refused_by_name(tablet: Tablet, describe: Callable[[Sca
     lambda scan: scan.set_projected_column_names([5]), lambda scan: scan.set_projected_column_names([["id"]]),
     lambda scan: scan.set_projected_column_indexes([2]), lambda scan: scan.open().set_limit(5),
 ])
-def test_values_without_a_meaning_are_refused(tablet: Tablet, describe: Callable[[Scanner], object]) -> None:
+def test_invalid_values_are_refused(tablet: Tablet, describe: Callable[[Scanner], object]) -> None:
     with pytest.raises(InvalidArgument):
         describe(tablet.scanner())
 
 
-def test_a_scanner_waits_for_numbers_of_seconds_only(tablet: Tablet, tmp_path: Path) -> None:
+def test_a_scanner_accepts_only_numbers_of_seconds_as_its_timeout(tablet: Tablet, tmp_path: Path) -> None:
     with pytest.raises(WrongType, match="timeout"):
         tablet.scanner(timeout="5")     # type: ignore[arg-type]

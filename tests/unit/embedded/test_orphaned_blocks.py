@@ -92,8 +92,9 @@ def test_a_tablet_that_crashes_in_each_flush_does_not_grow(root: Path, tmp_path:
 
 @pytest.mark.parametrize("when", ["before the flush", "in the middle of it"])
 @pytest.mark.parametrize("place", ["elsewhere", "in its place"])
-def test_outdated_metadata_cost_no_block(when: str, place: str, root: Path, tmp_path: Path,
-                                         monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+def test_outdated_metadata_causes_no_block_to_be_deleted(when: str, place: str, root: Path, tmp_path: Path,
+                                                         monkeypatch: pytest.MonkeyPatch,
+                                                         caplog: pytest.LogCaptureFixture) -> None:
     old, newest = tmp_path / "old", tmp_path / "newest"
     with Tablet.open(root, **OPTIONS) as tablet:
         if when == "before the flush":
@@ -120,7 +121,7 @@ def test_outdated_metadata_cost_no_block(when: str, place: str, root: Path, tmp_
         assert tablet.count() == 20
 
 
-def test_a_tablet_that_goes_on_with_outdated_metadata_leaves_the_newest_whole(root: Path, tmp_path: Path) -> None:
+def test_writing_with_outdated_metadata_leaves_the_newest_state_intact(root: Path, tmp_path: Path) -> None:
     old = tmp_path / "old"
     with Tablet.open(root, **OPTIONS) as tablet:
         write(tablet, 5)
@@ -137,8 +138,8 @@ def test_a_tablet_that_goes_on_with_outdated_metadata_leaves_the_newest_whole(ro
         assert tablet.count() == 25
 
 
-def test_a_crash_seen_with_metadata_elsewhere_waits_for_its_own(root: Path, tmp_path: Path,
-                                                                monkeypatch: pytest.MonkeyPatch) -> None:
+def test_orphaned_blocks_are_deleted_only_with_the_metadata_that_wrote_them(root: Path, tmp_path: Path,
+                                                                            monkeypatch: pytest.MonkeyPatch) -> None:
     after, old, before = tmp_path / "crash", tmp_path / "old", live(root)
     with Tablet.open(root, **OPTIONS) as tablet:
         write(tablet, 10)
@@ -152,7 +153,8 @@ def test_a_crash_seen_with_metadata_elsewhere_waits_for_its_own(root: Path, tmp_
     assert live(after) == before
 
 
-def test_what_no_step_here_noted_is_only_told(root: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_orphaned_blocks_of_other_programs_are_reported_and_not_deleted(root: Path,
+                                                                        caplog: pytest.LogCaptureFixture) -> None:
     with open_block_manager([root]) as manager, manager.transaction() as transaction:
         transaction.create_block().append(b"of a real server's crash")
         (left,) = transaction.commit()
@@ -169,7 +171,7 @@ def opened(root: Path, metadata_root: str = "m") -> UnfinishedBlocks:
     return UnfinishedBlocks(directory, Disk(), root.parent / metadata_root)
 
 
-def test_notes_last_until_their_blocks_are_named(tmp_path: Path) -> None:
+def test_pending_block_records_persist_until_they_are_forgotten(tmp_path: Path) -> None:
     (root,) = data_roots(tmp_path)
     first = opened(root)
     first.note({"c": [(1, 0), (2, 4096)]})
@@ -183,7 +185,7 @@ def test_notes_last_until_their_blocks_are_named(tmp_path: Path) -> None:
     assert (root / "data" / FILE_NAME).read_bytes() == b"" and opened(root).left() == {}
 
 
-def test_notes_end_at_the_first_line_that_is_not_whole(tmp_path: Path) -> None:
+def test_pending_block_records_end_at_the_first_incomplete_line(tmp_path: Path) -> None:
     (root,) = data_roots(tmp_path)
     opened(root).note({"c": [(1, 0)]})
     path = root / "data" / FILE_NAME
@@ -196,7 +198,8 @@ def test_notes_end_at_the_first_line_that_is_not_whole(tmp_path: Path) -> None:
         assert opened(root).left().keys() == {1, 2}
 
 
-def test_notes_of_another_place_stay_and_the_file_stays_small(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_compacting_pending_block_records_keeps_those_of_other_metadata_roots(tmp_path: Path,
+                                                                              monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(notes, "_REWRITE_BYTES", 1000)
     (root,) = data_roots(tmp_path)
     opened(root, "elsewhere").note({"c": [(1, 0)]})

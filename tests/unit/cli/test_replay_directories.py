@@ -42,14 +42,14 @@ def run(*arguments: object) -> tuple[int, dict[str, Any]]:
 
 
 @pytest.mark.parametrize("below", ["", "wals"])
-def test_flushed_rows_are_found_in_the_folder_that_is_given(below: str, tmp_path: Path) -> None:
+def test_flushed_rows_are_found_in_the_given_directory(below: str, tmp_path: Path) -> None:
     root, out = flushed(tmp_path / "t"), tmp_path / "rows.csv"
     code, report = run(root / below, "--out", out)
     assert (code, report["rows"], report["problems"]) == (0, 4, [])
     assert out.read_text().split() == ["id", "0", "1", "2", "3"]
 
 
-def test_data_directories_inside_the_folder_are_found(tmp_path: Path) -> None:
+def test_data_directories_inside_the_given_directory_are_found(tmp_path: Path) -> None:
     """Those of other servers are passed over."""
     root = tmp_path / "t"
     flushed(tmp_path / "other")
@@ -59,7 +59,7 @@ def test_data_directories_inside_the_folder_are_found(tmp_path: Path) -> None:
     assert run(root)[1]["rows"] == 4
 
 
-def test_rows_that_cannot_be_had_are_not_missing_silently(tmp_path: Path) -> None:
+def test_unavailable_flushed_rows_are_reported(tmp_path: Path) -> None:
     root = flushed(tmp_path / "t")
     shutil.move(root / "data", tmp_path / "away")
     out = tmp_path / "rows.csv"
@@ -74,7 +74,7 @@ def test_rows_that_cannot_be_had_are_not_missing_silently(tmp_path: Path) -> Non
     assert run(root, "--log-only")[1]["problems"] == report["problems"][1:]
 
 
-def test_a_folder_above_tablets_or_replicas_names_theirs(tmp_path: Path) -> None:
+def test_a_parent_of_tablets_or_replicas_lists_their_directories(tmp_path: Path) -> None:
     for name in ("first", "second"):
         (tmp_path / "group" / name / "wals").mkdir(parents=True)
     with pytest.raises(NotFound, match=r"only Raft replicas.*group/first, .*group/second.*RaftReplica"):
@@ -84,7 +84,7 @@ def test_a_folder_above_tablets_or_replicas_names_theirs(tmp_path: Path) -> None
         CliRunner().invoke(replay, [str(tmp_path / "servers")], catch_exceptions=False)
 
 
-def test_a_log_without_a_table_says_what_it_is(tmp_path: Path) -> None:
+def test_a_log_without_a_table_is_identified_as_such(tmp_path: Path) -> None:
     with Log.open(tmp_path / "log", create=True) as log:
         log.append(b"a program's own").wait()
     report = replay_folder(tmp_path / "log").report

@@ -74,7 +74,7 @@ def calls_since(disk: RecordingDisk, mark: int) -> list[tuple[str, str]]:
 # -- used --------------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("how", PREPARED)
 @pytest.mark.parametrize("durability", ["fsync", "os", "interval:3600s"])
-def test_a_roll_only_names_the_segment_that_was_made_ahead(durability: str, how: str, tmp_path: Path) -> None:
+def test_a_roll_only_renames_the_preallocated_segment(durability: str, how: str, tmp_path: Path) -> None:
     disk = RecordingDisk()
     with opened(tmp_path, disk, durability=durability) as log:
         make_ahead(log, how)
@@ -96,7 +96,7 @@ def test_a_roll_only_names_the_segment_that_was_made_ahead(durability: str, how:
     assert verify(tmp_path).problems == ()
 
 
-def test_a_segment_counts_as_made_only_when_all_of_it_is_durable(tmp_path: Path) -> None:
+def test_a_preallocated_segment_is_ready_only_when_it_is_fully_durable(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with opened(tmp_path, disk) as log:
         mark = len(disk)
@@ -105,7 +105,7 @@ def test_a_segment_counts_as_made_only_when_all_of_it_is_durable(tmp_path: Path)
         assert kinds == ["unlink", "open", "write", "allocate", "sync"]
 
 
-def test_segments_of_a_log_that_is_not_busy_are_not_made_ahead(tmp_path: Path) -> None:
+def test_an_idle_log_preallocates_no_segment(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with opened(tmp_path, disk) as log:
         fill(log, 0.9)                      # whether it will ever roll is not known
@@ -120,7 +120,7 @@ def test_segments_of_a_log_that_is_not_busy_are_not_made_ahead(tmp_path: Path) -
     assert AHEAD not in {name for _, name in calls_since(disk, 0)}
 
 
-def test_a_segment_still_in_the_making_is_not_waited_for(tmp_path: Path) -> None:
+def test_a_roll_does_not_wait_for_an_unfinished_preallocation(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with opened(tmp_path, disk) as log:
         fill(log, 0.5)
@@ -142,7 +142,7 @@ def test_a_segment_still_in_the_making_is_not_waited_for(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("others", [3, 4])
-def test_no_log_waits_for_a_thread_that_makes_a_segment(others: int, tmp_path: Path) -> None:
+def test_no_log_waits_for_a_thread_that_preallocates_a_segment(others: int, tmp_path: Path) -> None:
     """Of four threads one at most makes segments, and only while another one is free."""
     disk = RecordingDisk()
     busy = [opened(tmp_path / f"busy{i}", disk) for i in range(3)]
@@ -174,7 +174,7 @@ def kinds_of_making(durability: str, tmp_path: Path) -> list[str]:
 
 @pytest.mark.parametrize("number", [errno.EIO, errno.ENOSPC], ids=lambda n: errno.errorcode[n])
 @pytest.mark.parametrize("durability", ["fsync", "os"])
-def test_any_call_of_making_may_fail(durability: str, number: int, tmp_path: Path) -> None:
+def test_any_file_operation_of_a_preallocation_may_fail(durability: str, number: int, tmp_path: Path) -> None:
     kinds = kinds_of_making(durability, tmp_path)
     assert set(kinds) >= {"unlink", "open", "write", "allocate"}
     for number_of_call, kind in enumerate(kinds):
@@ -197,7 +197,7 @@ def test_any_call_of_making_may_fail(durability: str, number: int, tmp_path: Pat
 
 
 @pytest.mark.parametrize("number", [errno.EIO, errno.ENOSPC], ids=lambda n: errno.errorcode[n])
-def test_a_roll_that_cannot_name_it_makes_its_own_segment(number: int, tmp_path: Path) -> None:
+def test_a_roll_that_cannot_rename_the_preallocated_segment_creates_its_own(number: int, tmp_path: Path) -> None:
     disk = RecordingDisk()
     with opened(tmp_path, disk) as log:
         assert log._writer.prepare()
@@ -208,7 +208,7 @@ def test_a_roll_that_cannot_name_it_makes_its_own_segment(number: int, tmp_path:
         assert [bytes(e) for e in log.read()] == [b"first"]
 
 
-def test_a_folder_that_cannot_be_synced_after_the_naming_poisons_the_log(tmp_path: Path) -> None:
+def test_a_failed_directory_sync_after_the_rename_poisons_the_log(tmp_path: Path) -> None:
     disk = RecordingDisk()
     log = opened(tmp_path, disk)
     assert log._writer.prepare()
@@ -221,7 +221,7 @@ def test_a_folder_that_cannot_be_synced_after_the_naming_poisons_the_log(tmp_pat
         assert log.last.index == 0
 
 
-def test_a_full_disk_gets_the_space_of_the_segment_made_ahead(tmp_path: Path) -> None:
+def test_a_full_disk_reclaims_the_space_of_the_preallocated_segment(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with opened(tmp_path, disk) as log:
         make_ahead(log, "caller")
@@ -234,7 +234,7 @@ def test_a_full_disk_gets_the_space_of_the_segment_made_ahead(tmp_path: Path) ->
 
 # -- who ends it -------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("end", ["close", "del", "truncate", "poison"])
-def test_a_log_that_ends_leaves_no_segment_made_ahead(end: str, tmp_path: Path) -> None:
+def test_a_closed_log_leaves_no_preallocated_segment(end: str, tmp_path: Path) -> None:
     disk = RecordingDisk()
     log = opened(tmp_path, disk)
     log.append_many([b"1", b"2", b"3"]).wait()
@@ -257,7 +257,7 @@ def test_a_log_that_ends_leaves_no_segment_made_ahead(end: str, tmp_path: Path) 
 
 
 @pytest.mark.parametrize("call", ["open", "write", "allocate", "sync"])
-def test_closing_waits_for_a_segment_in_the_making(call: str, tmp_path: Path) -> None:
+def test_close_waits_for_a_preallocation_in_progress(call: str, tmp_path: Path) -> None:
     disk = RecordingDisk()
     log = opened(tmp_path, disk)
     log.append(b"kept").wait()
@@ -292,7 +292,7 @@ def _refuses(log: Log, accepted: list[bytes]) -> bool:
     return False
 
 
-def test_what_a_crash_left_of_one_is_removed_at_opening(tmp_path: Path) -> None:
+def test_open_removes_a_preallocated_segment_left_by_a_crash(tmp_path: Path) -> None:
     with opened(tmp_path) as log:
         log.append(b"kept").wait()
     (tmp_path / AHEAD).write_bytes(bytes(100_000))
@@ -301,7 +301,7 @@ def test_what_a_crash_left_of_one_is_removed_at_opening(tmp_path: Path) -> None:
         assert [bytes(e) for e in log.read()] == [b"kept"]
 
 
-def test_the_child_of_a_fork_leaves_it_alone(tmp_path: Path) -> None:
+def test_a_forked_child_does_not_touch_the_preallocated_segment(tmp_path: Path) -> None:
     with opened(tmp_path) as log:
         log.append(b"before").wait()
         assert log._writer.prepare()
@@ -364,8 +364,8 @@ def test_an_idle_log_holds_at_most_64_kib(resting: Callable[[RecordingDisk], Log
     assert verify(tmp_path).problems == ()
 
 
-def test_a_log_that_rests_may_fail_to_give_its_space_back(resting: Callable[[RecordingDisk], LogWriter],
-                                                          tmp_path: Path) -> None:
+def test_an_idle_log_survives_a_failure_to_release_its_space(resting: Callable[[RecordingDisk], LogWriter],
+                                                             tmp_path: Path) -> None:
     disk = RecordingDisk()
     disk.fail("truncate", 1, errno.EIO, onwards=True)
     writer = resting(disk)
