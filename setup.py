@@ -30,7 +30,7 @@ PACKAGES = ("kudu_storage", "consensus", "kudu_servers")
 DEBUG = os.environ.get("KUDU_STORAGE_DEBUG") == "1"
 SANITIZE = os.environ.get("KUDU_STORAGE_SANITIZE", "")
 GENERATED = Path(os.environ.get("KUDU_STORAGE_CYTHON_DIR", "build/cython"))
-PROCESSOR_COUNT = len(os.sched_getaffinity(0))
+CPU_COUNT = len(os.sched_getaffinity(0))
 # Cython's own support code is compiled once, into this module, instead of into each.
 SHARED = "kudu_storage._native._cython"
 SHARED_SOURCE = Path(*SHARED.split("."))
@@ -134,11 +134,11 @@ class BuildDescriptors(Command):
 
 
 class BuildExt(build_ext):
-    """Compile as many modules at a time as there are processors, and Python's headers once for all of them."""
+    """Compile as many modules at a time as there are CPUs, and Python's headers once for all of them."""
 
     def finalize_options(self) -> None:
         super().finalize_options()
-        self.parallel = self.parallel or PROCESSOR_COUNT
+        self.parallel = self.parallel or CPU_COUNT
 
     def build_extensions(self) -> None:
         header = Path(self.build_temp) / "python_api.h"
@@ -147,8 +147,9 @@ class BuildExt(build_ext):
         precompiled = header.with_suffix(".h.gch")
         precompiled.unlink(missing_ok=True)
         # A compiler that cannot precompile the header reads it as text.
-        subprocess.run([*self.compiler.compiler_so, *(f"-I{folder}" for folder in self.include_dirs), *compiler_flags(),
-                        "-x", "c-header", header, "-o", precompiled], check=False)
+        subprocess.run(
+            [*self.compiler.compiler_so, *(f"-I{directory}" for directory in self.include_dirs), *compiler_flags(),
+             "-x", "c-header", header, "-o", precompiled], check=False)
         for module in self.extensions:
             module.extra_compile_args += ["-include", str(header)]
         super().build_extensions()
@@ -208,8 +209,8 @@ def translate(sources: list[Path]) -> None:
         target = GENERATED / source.with_suffix(".c")
         target.parent.mkdir(parents=True, exist_ok=True)
         # The next build trusts a file by its time, so one that a kill or a full disk cut short must not have the name.
-        with tempfile.TemporaryDirectory(dir=target.parent) as folder:
-            unfinished = Path(folder, target.name)
+        with tempfile.TemporaryDirectory(dir=target.parent) as directory:
+            unfinished = Path(directory, target.name)
             if source == SHARED_SOURCE:
                 subprocess.check_call([sys.executable, "-m", "cython", *options, f"--generate-shared={unfinished}"])
             else:
@@ -221,8 +222,8 @@ def translate(sources: list[Path]) -> None:
 
 def translate_side_by_side(sources: list[Path]) -> None:
     # A pool would have to pickle translate(), which it cannot find in a file that pip runs by exec().
-    workers = [multiprocessing.get_context("fork").Process(target=translate, args=(sources[first::PROCESSOR_COUNT],))
-               for first in range(min(PROCESSOR_COUNT, len(sources)))]
+    workers = [multiprocessing.get_context("fork").Process(target=translate, args=(sources[first::CPU_COUNT],))
+               for first in range(min(CPU_COUNT, len(sources)))]
     for worker in workers:
         worker.start()
     for worker in workers:
@@ -240,9 +241,9 @@ def native_modules() -> list[Extension]:
     """With the C of each module. What an earlier build left is taken while it fits.
 
     cythonize() would make all of it anew in each installation by pip, whose copy of Cython is as new as that, and it
-    spends four seconds of one processor on the search for cimported files.
+    spends four seconds of one CPU on the search for cimported files.
     """
-    # The largest come first, so that no processor is left alone with one of them at the end.
+    # The largest come first, so that no CPU is left alone with one of them at the end.
     found = sorted((path for package in PACKAGES for path in (ROOT / package).rglob("*.pyx")),
                    key=lambda source: (-source.stat().st_size, source))
     sources = [SHARED_SOURCE, *(path.relative_to(ROOT) for path in found)]

@@ -24,7 +24,7 @@ from kudu_storage import client as kudu
 
 # isort: split
 from support.servers.master_calls import MasterCaller, SimulatedServer
-from support.waiting import until_answer
+from support.waiting import until_result
 
 TABLETS_A_TABLE = 100
 LOOKUPS = 2000
@@ -69,7 +69,7 @@ async def scale(master: oracle.Server, options: argparse.Namespace) -> dict[str,
         figures[name] = (process_cpu_seconds(master.pid) - before) * factor
 
     async def serving() -> None:
-        await until_answer(lambda: caller.call("ListTables"), lambda response: not response.HasField("error"))
+        await until_result(lambda: caller.call("ListTables"), lambda response: not response.HasField("error"))
 
     async with contextlib.AsyncExitStack() as stack:
         await serving()

@@ -33,10 +33,10 @@ from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import CallOptions, Proxy, connect
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
-from kudu_storage.tablet.scans.wire_blocks import ColumnarAnswers, RowwiseAnswers
+from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses
 
 RESPONSE_BYTES = 1 << 20
-LAYOUTS = {"rows": (0, RowwiseAnswers), "columns": (2, ColumnarAnswers)}
+LAYOUTS = {"rows": (0, RowwiseResponses), "columns": (2, ColumnarResponses)}
 
 
 class Kept:

@@ -6,7 +6,7 @@ from kudu_storage.common.hybrid_clock import HybridClock
 class LoopClock:
     timestamp: Callable[[], int]
     reading: Callable[[], int]
-    believes: Callable[[int], bool]
+    is_plausible: Callable[[int], bool]
     observe: Callable[[int], None]
 
     def __init__(self, loop: AbstractEventLoop, hybrid: HybridClock | None = None) -> None: ...

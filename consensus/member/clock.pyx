@@ -16,7 +16,7 @@ cdef class LoopClock:
     """
 
     cdef object _time
-    cdef public object timestamp, reading, believes, observe
+    cdef public object timestamp, reading, is_plausible, observe
 
     def __init__(self, loop, hybrid=None):
         if hybrid is None:
@@ -25,7 +25,7 @@ cdef class LoopClock:
         # Bind the hybrid clock's methods directly: each step calls them, and a wrapper would double their cost.
         self.timestamp = hybrid.timestamp
         self.reading = hybrid.reading
-        self.believes = hybrid.believes
+        self.is_plausible = hybrid.is_plausible
         self.observe = hybrid.observe
 
     def now_us(self):

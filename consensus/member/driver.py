@@ -194,7 +194,7 @@ class Driver(DriverBase):
         """
         if majority_time:
             self._clock.observe(majority_time)
-        if self._clock.believes(timestamp):
+        if self._clock.is_plausible(timestamp):
             self._ahead.discard(sender)
             return True
         if sender not in self._ahead:

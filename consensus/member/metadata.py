@@ -55,8 +55,8 @@ class MetadataFile:
         message = pb.ConsensusMetadataPB(current_term=0)
         config_to(first, names, message.committed_config)
         put_origin(message, new_origin(), names)
-        folder = os.path.dirname(path)
-        make_directory(folder, disk)
+        directory = os.path.dirname(path)
+        make_directory(directory, disk)
         write_consensus_metadata(path, message, disk=disk)
         return cls(path, message, names, disk)
 
@@ -71,7 +71,7 @@ class MetadataFile:
     def _assign_incarnation(self) -> None:
         """Give an incarnation id to a file from an earlier release whose group has not been bootstrapped, so that the
         other members can count it as new."""
-        if not self.origin.birth and not self.term:
+        if not self.origin.incarnation and not self.term:
             put_origin(self._message, replace(new_origin(), admitted=True), self._names)
             write_consensus_metadata(self.path, self._message, disk=self._disk)
 
@@ -170,12 +170,12 @@ class MetadataFile:
             durable.set_exception(error)
 
 
-def make_directory(folder: str, disk: Disk) -> None:
+def make_directory(directory: str, disk: Disk) -> None:
     """Durably create a directory and its missing parents, which other replicas may be creating concurrently."""
     missing = []
-    while not os.path.isdir(folder):
-        missing.append(folder)
-        folder = os.path.dirname(folder)
+    while not os.path.isdir(directory):
+        missing.append(directory)
+        directory = os.path.dirname(directory)
     for made in reversed(missing):
         try:
             disk.make_dir(made)

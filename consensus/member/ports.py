@@ -41,7 +41,7 @@ class Clock(Protocol):
     def timestamp(self) -> int:
         """Return a hybrid timestamp greater than any returned before, and than any passed to `observe`."""
 
-    def believes(self, timestamp: int) -> bool:
+    def is_plausible(self, timestamp: int) -> bool:
         """Return whether a working clock could have produced a peer's timestamp. This clock is not changed."""
 
     def observe(self, timestamp: int) -> None:

@@ -101,18 +101,18 @@ cdef class _Waiting:
     cdef int64_t next           # the first operation without a result
     cdef int64_t last
     cdef list calls
-    cdef Py_ssize_t told        # the number of calls that have their results
+    cdef Py_ssize_t notified    # the number of calls that have their results
 
     cdef int give(self, int64_t first, int64_t last, list results) except -1:
         cdef Call call
         cdef Py_ssize_t at, count
-        while self.told < len(self.calls) and self.next <= last:
-            call = <Call?> self.calls[self.told]
+        while self.notified < len(self.calls) and self.next <= last:
+            call = <Call?> self.calls[self.notified]
             at = self.next - first
             count = min(call._left(), last - self.next + 1)
             self.next += count
             if count == call._left():
-                self.told += 1
+                self.notified += 1
             if call.many:
                 call._take(results[at:at + count])
             else:
@@ -155,7 +155,7 @@ cdef class Rounds:
         cdef _Waiting head = self._waiting.popleft()
         cdef int64_t index = head.next
         cdef Call call
-        for call in head.calls[head.told:]:
+        for call in head.calls[head.notified:]:
             by = OpId(term, min(max(index, first), last))
             call.fail(Aborted(f"the proposal was aborted: another leader's operation {by} was committed in its "
                               "place", replaced_by=by))
@@ -164,7 +164,7 @@ cdef class Rounds:
 
     def _fail_head(self, error):
         cdef _Waiting head = self._waiting.popleft()
-        fail_calls(head.calls[head.told:], error)
+        fail_calls(head.calls[head.notified:], error)
 
     def fail_all(self, why):
         while self._waiting:

@@ -142,7 +142,7 @@ class Raft:
         s.draw = draw
         s.clock = clock
         _HANDLERS[type(event)](s, event)
-        if s.told != (s.role, s.term, s.leader_id):
+        if s.notified != (s.role, s.term, s.leader_id):
             s.announce()
         s.schedule()
         effects = s.effects

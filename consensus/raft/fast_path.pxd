@@ -42,7 +42,7 @@ cdef struct Peer:
     bint keeps_up
     bint is_voter
     bint quiescing
-    int64_t match_index, next_index, advanced, peer_committed, told_commit
+    int64_t match_index, next_index, advanced, peer_committed, sent_commit
     int64_t filling_seq, sent_seq, acked_seq, heard_seq
     int64_t contact_us, running_us, sent_us, withholds_until_us
     uint64_t time_floor, sent_floor
@@ -66,7 +66,7 @@ cdef class FastPath:
     # These fields change. NEVER represents a time that is None in the core.
     cdef int64_t now_us, seq, batch, last_index, durable_index, commit_index
     cdef uint64_t clock, floor, safe
-    cdef int64_t scheduled_us, tell_commit_us, election_at_us, withhold_until_us, leader_commit, all_replicated_index
+    cdef int64_t scheduled_us, send_commit_us, election_at_us, withhold_until_us, leader_commit, all_replicated_index
     cdef Queue unsynced     # batch, last index
     cdef Queue times        # index, timestamp: a leader's uncommitted ones, a follower's declared ones
     cdef Queue waiting      # index, seq

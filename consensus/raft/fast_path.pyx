@@ -144,7 +144,7 @@ cdef class FastPath:
         self.clock = self.floor = last_timestamp
         _append(self, count, size_bytes)
         _push(&self.times, self.last_index, <int64_t> first_timestamp)
-        self.tell_commit_us = NEVER
+        self.send_commit_us = NEVER
         for i in range(self.peer_count):
             _send_next(self, &self.peers[i])
         return _end_step(self)
@@ -201,11 +201,11 @@ cdef class FastPath:
             return False
         self.now_us = now_us
         self.scheduled_us = NEVER
-        if now_us >= self.tell_commit_us:
-            self.tell_commit_us = NEVER
+        if now_us >= self.send_commit_us:
+            self.send_commit_us = NEVER
             for i in range(self.peer_count):
                 p = &self.peers[i]
-                if p.keeps_up and p.told_commit < self.commit_index and not (p.in_flight.count or p.filling_seq):
+                if p.keeps_up and p.sent_commit < self.commit_index and not (p.in_flight.count or p.filling_seq):
                     _request(self, p, SEND)
         return _end_step(self)
 
@@ -281,7 +281,7 @@ cdef inline Effect* _emit(FastPath s, EffectKind kind, int64_t number) noexcept:
 
 cdef bint _end_step(FastPath s) noexcept:
     """State.schedule()."""
-    cdef int64_t at_us = min(s.next_heartbeat_us, s.tell_commit_us) if s.leads else s.election_at_us
+    cdef int64_t at_us = min(s.next_heartbeat_us, s.send_commit_us) if s.leads else s.election_at_us
     if at_us < s.scheduled_us:
         s.scheduled_us = at_us
         _emit(s, SCHEDULE, at_us)
@@ -315,11 +315,11 @@ cdef void _send_next(FastPath s, Peer* p) noexcept:
         if p.in_flight.count < s.requests_in_flight_max and p.in_flight_bytes < s.bytes_in_flight_max:
             _request(s, p, REPLICATE)
             p.filling_seq = s.seq
-    elif p.told_commit < s.commit_index and not p.in_flight.count:
+    elif p.sent_commit < s.commit_index and not p.in_flight.count:
         if not s.commit_delay_us:
             _request(s, p, SEND)
-        elif s.tell_commit_us == NEVER:
-            s.tell_commit_us = s.now_us + _commit_delay_us(s, s.now_us - p.sent_us)
+        elif s.send_commit_us == NEVER:
+            s.send_commit_us = s.now_us + _commit_delay_us(s, s.now_us - p.sent_us)
 
 
 cdef int64_t _commit_delay_us(FastPath s, int64_t round_trip_us) noexcept:
@@ -330,7 +330,7 @@ cdef int64_t _commit_delay_us(FastPath s, int64_t round_trip_us) noexcept:
 
 cdef void _request(FastPath s, Peer* p, EffectKind kind) noexcept:
     s.seq += 1
-    p.sent_us, p.told_commit, p.sent_seq, p.sent_floor = s.now_us, s.commit_index, s.seq, s.floor
+    p.sent_us, p.sent_commit, p.sent_seq, p.sent_floor = s.now_us, s.commit_index, s.seq, s.floor
     cdef Effect* effect = _emit(s, kind, s.seq)
     effect.to, effect.first, effect.last = <int> (p - s.peers), p.next_index, s.last_index
     effect.commit_index, effect.all_replicated_index = s.commit_index, _all_replicated_index(s)
@@ -453,12 +453,12 @@ cdef bint _load_leader(FastPath path, s) except -1:
         return False
     path.peers, path.peer_count, path.names = peer, <int> len(names), names
     path.first_index, path.first_seq = lead.first_index, lead.first_seq
-    path.next_heartbeat_us, path.tell_commit_us = lead.next_heartbeat_us, _time(lead.tell_commit_us)
+    path.next_heartbeat_us, path.send_commit_us = lead.next_heartbeat_us, _time(lead.send_commit_us)
     for name in names:
         p = lead.progress[name]
         peer.keeps_up, peer.is_voter, peer.quiescing = keeps_up(p, path.first_index), name in voters, p.quiescing
         peer.match_index, peer.next_index, peer.advanced = p.match_index, p.next_index, p.advanced
-        peer.peer_committed, peer.told_commit, peer.in_flight_bytes = p.peer_committed, p.told_commit, p.in_flight_bytes
+        peer.peer_committed, peer.sent_commit, peer.in_flight_bytes = p.peer_committed, p.sent_commit, p.in_flight_bytes
         peer.filling_seq, peer.sent_seq, peer.acked_seq, peer.heard_seq = p.filling_seq, p.sent_seq, p.acked_seq, p.heard_seq
         peer.contact_us, peer.running_us, peer.sent_us = p.contact_us, p.running_us, p.sent_us
         peer.time_floor, peer.sent_floor, peer.withholds_until_us = p.time_floor, p.sent_floor, p.withholds_until_us
@@ -471,11 +471,11 @@ cdef bint _load_leader(FastPath path, s) except -1:
 cdef int _store_leader(FastPath path, s) except -1:
     cdef Peer* peer = path.peers
     lead = s.leadership
-    lead.tell_commit_us = _optional(path.tell_commit_us)
+    lead.send_commit_us = _optional(path.send_commit_us)
     for name in path.names:
         p = lead.progress[name]
         p.match_index, p.next_index, p.advanced = peer.match_index, peer.next_index, peer.advanced
-        p.peer_committed, p.told_commit, p.in_flight_bytes = peer.peer_committed, peer.told_commit, peer.in_flight_bytes
+        p.peer_committed, p.sent_commit, p.in_flight_bytes = peer.peer_committed, peer.sent_commit, peer.in_flight_bytes
         p.filling_seq, p.sent_seq, p.acked_seq, p.heard_seq = peer.filling_seq, peer.sent_seq, peer.acked_seq, peer.heard_seq
         p.contact_us, p.running_us, p.sent_us = peer.contact_us, peer.running_us, peer.sent_us
         p.time_floor, p.sent_floor, p.quiescing = peer.time_floor, peer.sent_floor, peer.quiescing

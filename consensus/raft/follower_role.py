@@ -22,9 +22,9 @@ def on_update_request(s: State, request: UpdateRequest) -> None:
         _reject(s, request, UpdateError.TOMBSTONED)
         return
     if not s.origin.admitted:
-        if request.admits != s.origin.birth:
+        if request.admits != s.origin.incarnation:
             s.effects.append(Reply(request.call, UpdateResponse(s.me, 0, error=UpdateError.EMPTIED, seq=request.seq,
-                                                                birth=s.origin.birth)))
+                                                                incarnation=s.origin.incarnation)))
             return
         group_bootstrap.admit(s)
     if _is_of_another_group(s, request):
@@ -100,7 +100,7 @@ def _adopt_group_id(s: State, group_id: int) -> None:
             return
         if s.origin.group_id:
             s.truncate_after(0)
-    s.origin = Origin(s.origin.birth, True, s.origin.founders, group_id)
+    s.origin = Origin(s.origin.incarnation, True, s.origin.founders, group_id)
     s.effects.append(PersistOrigin(s.origin))
 
 
@@ -166,7 +166,7 @@ def _hear_leader(s: State, leader_id: str) -> None:
     s.failures = 0
     s.excused = 0
     s.resting_since_us = None
-    s.was_told_to_rest = False
+    s.was_asked_to_rest = False
     timing = s.timing
     s.withhold_until_us = s.now_us + timing.election_timeout_us
     if s.election_at_us is not None:
@@ -175,7 +175,7 @@ def _hear_leader(s: State, leader_id: str) -> None:
 
 def on_coalesced_heartbeat(s: State, event: CoalescedHeartbeat) -> None:
     """Treat the event as a repeat of the last heartbeat, so that a slow server need not send one for each group."""
-    if s.was_told_to_rest and s.leader_id == event.leader_id and s.leadership is None:
+    if s.was_asked_to_rest and s.leader_id == event.leader_id and s.leadership is None:
         _hear_leader(s, event.leader_id)
         idle_groups.follow(s)
 

@@ -1,7 +1,7 @@
 """Group bootstrap: a replica without data finds out whether its group is new (origin.O1 to origin.O3). Pure.
 
-The probe is a VoteRequest that carries the replica's incarnation id (`birth`) and asks for no vote. Its `term` is the
-probe's number. A new replica responds with its own incarnation id, and any other with the initial members that it
+The probe is a VoteRequest that carries the replica's incarnation id (`incarnation`) and asks for no vote. Its `term` is
+the probe's number. A new replica responds with its own incarnation id, and any other with the initial members that it
 knows. As soon as a replica knows all incarnation ids, it sends the second round of probes.
 """
 from __future__ import annotations
@@ -31,13 +31,13 @@ def ask(s: State) -> bool:
         return True
     # Not a plain counter: a response to a probe sent before a restart must not count for the current one.
     probe.number = max(probe.number + 1, s.now_us)
-    probe.asked = {name: probe.births[name] for name in others} if others <= probe.births.keys() else None
+    probe.asked = {name: probe.incarnations[name] for name in others} if others <= probe.incarnations.keys() else None
     probe.confirmed = set()
     # Once a member is known to have files there is no hurry: a leader will come.
     s.election_at_us = s.now_us + (s.timing.election_timeout_us if probe.settled else s.timing.heartbeat_us)
     if s.now_us - probe.began_us > 2 * s.timing.election_timeout_us and not probe.settled:
-        _alert_once(s, probe, Alert.FIRST_START_WAITS, others - probe.births.keys())
-    question = VoteRequest(s.me, probe.number, s.last_received, True, birth=s.origin.birth)
+        _alert_once(s, probe, Alert.FIRST_START_WAITS, others - probe.incarnations.keys())
+    question = VoteRequest(s.me, probe.number, s.last_received, True, incarnation=s.origin.incarnation)
     s.effects.extend(Send(name, question) for name in sorted(others))
     return False
 
@@ -46,16 +46,16 @@ def _others(s: State, probe: BootstrapProbe) -> set[str]:
     return {p.peer_id for p in s.configs.active.peers} - {s.me} - probe.without
 
 
-def record_incarnation(s: State, name: str, birth: int) -> None:
+def record_incarnation(s: State, name: str, incarnation: int) -> None:
     """Record the incarnation id of another member that reports being new."""
     probe = s.probe
     if probe is None:
         return
     others = _others(s, probe)
     if name in others:
-        probe.births[name] = birth
+        probe.incarnations[name] = incarnation
         probe.settled.pop(name, None)
-        if probe.asked is None and others <= probe.births.keys():
+        if probe.asked is None and others <= probe.incarnations.keys():
             ask(s)
 
 
@@ -67,10 +67,10 @@ def on_probe_response(s: State, response: VoteResponse) -> bool:
     probe, name = s.probe, response.voter_id
     if probe is None:
         return False
-    if response.birth:
+    if response.incarnation:
         asked, number = probe.asked, probe.number
-        record_incarnation(s, name, response.birth)
-        if asked is None or response.term != number or asked.get(name) != response.birth:
+        record_incarnation(s, name, response.incarnation)
+        if asked is None or response.term != number or asked.get(name) != response.incarnation:
             return False
         probe.confirmed.add(name)
         if probe.confirmed < asked.keys():
@@ -78,7 +78,7 @@ def on_probe_response(s: State, response: VoteResponse) -> bool:
         _bootstrap(s, probe, asked)
         return True
     if name in _others(s, probe):
-        probe.births.pop(name, None)
+        probe.incarnations.pop(name, None)
         probe.settled[name] = s.now_us
         _alert_once(s, probe, Alert.FILES_ARE_LOST, set(probe.settled))
         if probe.token is not None:
@@ -89,20 +89,20 @@ def on_probe_response(s: State, response: VoteResponse) -> bool:
 
 def is_founder(s: State, founders: Founders) -> bool:
     """Whether the list of initial members has this incarnation of the replica (origin.O2)."""
-    return (s.me, s.origin.birth) in founders
+    return (s.me, s.origin.incarnation) in founders
 
 
-def _bootstrap(s: State, probe: BootstrapProbe, births: dict[str, int]) -> None:
+def _bootstrap(s: State, probe: BootstrapProbe, incarnations: dict[str, int]) -> None:
     """Bootstrap the group with the initial members that the probe found to have no data (origin.O1)."""
     if probe.without:
         s.effects.append(Alerted(Alert.BEGUN_WITHOUT, tuple(sorted(probe.without))))
-    admit(s, tuple(sorted({**births, s.me: s.origin.birth}.items())))
+    admit(s, tuple(sorted({**incarnations, s.me: s.origin.incarnation}.items())))
 
 
 def admit(s: State, founders: Founders = ()) -> None:
     """Make this replica a regular member. That is made durable before any other effect."""
     probe, s.probe = s.probe, None
-    s.origin = Origin(s.origin.birth, True, founders, group_id_of(founders))
+    s.origin = Origin(s.origin.incarnation, True, founders, group_id_of(founders))
     s.effects.append(PersistOrigin(s.origin))
     if probe is not None and probe.token is not None:
         s.effects.append(Done(probe.token))
@@ -129,6 +129,6 @@ def on_first_start(s: State, event: FirstStart) -> bool:
 
 
 def _alert_once(s: State, probe: BootstrapProbe, alert: Alert, names: set[str]) -> None:
-    if probe.told is not alert:
-        probe.told = alert
+    if probe.notified is not alert:
+        probe.notified = alert
         s.effects.append(Alerted(alert, tuple(sorted(names))))

@@ -6,9 +6,9 @@ expects regular heartbeats or responses. At each heartbeat interval their server
 Any other request also ends the idle state.
 
 In the code, to *rest* is to be idle. `rests` is the heartbeat's flag, `Progress.resting` the leader's record of an idle
-peer, and `resting_since_us` the follower's own. `was_told_to_rest` means that the follower's last request had the flag,
-even if a waiting reader keeps the follower active. sleep() postpones the leader's next heartbeat, and _on_the_beat()
-aligns a deadline with the heartbeat interval.
+peer, and `resting_since_us` the follower's own. `was_asked_to_rest` means that the follower's last request had the
+flag, even if a waiting reader keeps the follower active. sleep() postpones the leader's next heartbeat, and
+_on_the_beat() aligns a deadline with the heartbeat interval.
 
 Q1  Being idle only moves deadlines. No commit, vote, read or safe time depends on it.
 Q2  An idle peer still gets a heartbeat about every `Timing.rest_us`, and starts an election if those stop.
@@ -44,7 +44,7 @@ def has_caught_up(s: State, p: Progress) -> bool:
 
 def follow(s: State) -> None:
     """Become idle, as the leader's request asked, unless a reader is waiting for safe time."""
-    s.was_told_to_rest = True
+    s.was_asked_to_rest = True
     if s.wanted_time > s.times.safe:
         ask_leader(s)
     elif s.timing.rest_us:

@@ -59,7 +59,7 @@ def on_propose(s: State, event: Propose) -> None:
         last = first + event.count - 1
         s.times.appended(last, event.first_timestamp, event.last_timestamp)
         s.append((Run(s.term, first, last, Kind.DATA, event.size_bytes),), event.payload, event.token)
-        lead.tell_commit_us = None      # the commit index is sent with these; a separate request would delay the next
+        lead.send_commit_us = None      # the commit index is sent with these; a separate request would delay the next
         send_next_to_all(s)
 
 
@@ -111,8 +111,8 @@ def _needs_copy(s: State, lead: Leadership, p: Progress) -> None:
 
 def _report_health(s: State, p: Progress) -> None:
     health = p.health(s.now_us, s.timing.follower_failed_us)
-    if health is not p.told_health:
-        p.told_health = health
+    if health is not p.reported_health:
+        p.reported_health = health
         if s.timing.kudu_rules:
             s.effects.append(HealthChanged())
 
@@ -148,7 +148,7 @@ def on_update_response(s: State, response: UpdateResponse) -> None:
     if p.emptied_seq:
         if response.seq <= p.emptied_seq:
             return
-        p.emptied_seq = p.birth = p.admits = 0
+        p.emptied_seq = p.incarnation = p.admits = 0
     if not p.resting and lead.next_heartbeat_us > s.now_us + s.timing.heartbeat_us:
         resume_heartbeats(s)       # the peer was unreachable
     p.contact_us = p.running_us = s.now_us
@@ -190,7 +190,7 @@ def _after_success(s: State, lead: Leadership, p: Progress) -> None:
         if p.sent_seq <= lead.barriers[-1].seq:     # it had a request in flight when the read began
             send_empty(s, p)
         _finish_barriers(s, lead)
-    if p.told_health is not Health.HEALTHY:
+    if p.reported_health is not Health.HEALTHY:
         _report_health(s, p)
 
 
@@ -223,7 +223,7 @@ def advance_commit(s: State) -> None:
         s.commit_to(index)
         declare_safe_time(s, lead)
         for p in progress.values():
-            if p.birth:
+            if p.incarnation:
                 readmit(s, p)
             elif not p.in_flight:
                 send_next(s, p)
@@ -240,7 +240,7 @@ def lead_tick(s: State, late: bool) -> None:
         return
     lead.next_heartbeat_us = s.now_us + s.timing.heartbeat_us
     if lead.transfer is not None and s.now_us >= lead.transfer.until_us:
-        if not lead.transfer.told:
+        if not lead.transfer.notified:
             s.refuse(lead.transfer.token, Refusal.NOT_READY)
         lead.transfer = None
     patience_us = max(s.timing.election_timeout_us, s.timing.slow_answer_us if s.timing.kudu_rules else 0)

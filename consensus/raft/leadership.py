@@ -24,14 +24,14 @@ class Handover:
     to: str | None
     token: object
     until_us: int
-    told: bool = False
+    notified: bool = False
 
 
 class Leadership:
     """A leader's state, from the NO_OP of its term until it steps down."""
 
     __slots__ = ("barriers", "first_index", "first_seq", "next_handover_us", "next_heartbeat_us", "progress",
-                 "started_us", "tell_commit_us", "transfer", "wanted_time")
+                 "send_commit_us", "started_us", "transfer", "wanted_time")
 
     def __init__(self, first_index: int, first_seq: int, now_us: int) -> None:
         self.first_index = first_index
@@ -41,7 +41,7 @@ class Leadership:
         self.progress: dict[str, Progress] = {}
         self.barriers: list[Barrier] = []
         self.transfer: Handover | None = None
-        self.tell_commit_us: int | None = None      # when to send the commit index to peers that lack it
+        self.send_commit_us: int | None = None      # when to send the commit index to peers that lack it
         self.wanted_time = 0                        # a reader waits until this is safe; 0: none does
         self.next_handover_us = now_us              # a quiescing leader begins no transfer before
 

@@ -78,8 +78,8 @@ class VoteRequest:
     """RequestConsensusVote. A pre-election (pre-vote) asks what the vote would be and changes nothing at the voter.
 
     `time_floor` is the candidate's clock reading, and `safe_time` is as in an update. `founders` are the initial
-    members, as far as the candidate knows them. With an incarnation id in `birth`, this is a new replica's bootstrap
-    probe (group_bootstrap.py). `group_id` tells groups with the same member names apart (origin.O4).
+    members, as far as the candidate knows them. With an incarnation id in `incarnation`, this is a new replica's
+    bootstrap probe (group_bootstrap.py). `group_id` tells groups with the same member names apart (origin.O4).
     """
 
     candidate_id: str
@@ -90,7 +90,7 @@ class VoteRequest:
     call: object = field(default=None, compare=False, repr=False)
     time_floor: int = 0
     safe_time: int = 0
-    birth: int = 0
+    incarnation: int = 0
     founders: Founders = ()
     group_id: int = 0
 
@@ -100,8 +100,8 @@ class VoteResponse:
     """The response to RequestConsensusVote. `term` and `is_pre_election` are copied from the request.
 
     `responder_term` is 0 if the vote is withheld: a candidate that lost contact with a live leader must not learn a
-    term from replicas that still hear it. `birth` is the incarnation id of a new replica, which cannot vote. `founders`
-    is set in the response to a bootstrap probe.
+    term from replicas that still hear it. `incarnation` is the incarnation id of a new replica, which cannot vote.
+    `founders` is set in the response to a bootstrap probe.
     """
 
     voter_id: str
@@ -112,7 +112,7 @@ class VoteResponse:
     denial: VoteDenial | None = None
     time_floor: int = 0
     safe_time: int = 0
-    birth: int = 0
+    incarnation: int = 0
     founders: Founders = ()
 
 
@@ -147,7 +147,7 @@ class UpdateResponse:
     """The response to UpdateConsensus, sent only once all operations of the request are durable (R13).
 
     `last_received_current_leader` is the last durable operation that is known to match the leader's log.
-    `last_received` is the last operation in the peer's log, which may be another leader's. `birth` is the peer's
+    `last_received` is the last operation in the peer's log, which may be another leader's. `incarnation` is the peer's
     incarnation id, sent with EMPTIED. `quiescing` means that the peer's server does not want to lead.
     """
 
@@ -159,7 +159,7 @@ class UpdateResponse:
     error: UpdateError | None = None
     seq: int = 0
     time_floor: int = 0
-    birth: int = 0
+    incarnation: int = 0
     quiescing: bool = False
 
 

@@ -2,7 +2,7 @@
 
 A member whose directory was lost restarts under its old name, but has forgotten its votes and acknowledgements. If it
 voted again, a candidate that lacks committed operations could win. Yet its empty directory looks like that of a group's
-first start. So each empty directory gets a random incarnation id (`birth`), and its replica neither votes nor
+first start. So each empty directory gets a random incarnation id (`incarnation`), and its replica neither votes nor
 acknowledges anything until it is *admitted* in one of three ways:
 
 O1  As an initial member (`founders`): at one moment, all members of the initial config were new. The replica learns the
@@ -37,10 +37,10 @@ Founders = tuple[tuple[str, int], ...]
 
 @value
 class Origin:
-    """`birth` is the incarnation id, or 0. `founders` are the initial members; empty if a leader admitted this replica.
+    """`incarnation` is an id, or 0. `founders` are the initial members; empty if a leader admitted this replica.
     """
 
-    birth: int = 0
+    incarnation: int = 0
     admitted: bool = True
     founders: Founders = ()
     group_id: int = 0
@@ -52,7 +52,7 @@ class Origin:
 
 def group_id_of(founders: Founders) -> int:
     """Incarnation ids are random, so the lowest one identifies a group."""
-    return min((birth for _, birth in founders), default=0)
+    return min((incarnation for _, incarnation in founders), default=0)
 
 
 OLD_FILES: Final = Origin()

@@ -42,11 +42,11 @@ class Health(Enum):
 class Progress:
     """One peer, as its leader sees it."""
 
-    __slots__ = ("acked_seq", "admits", "advanced", "appended_index", "awaited_seq", "birth", "contact_us", "doubts",
-                 "emptied_seq", "filling_seq", "heard_seq", "in_flight", "in_flight_bytes", "is_lost", "is_ours",
-                 "last_error", "match_index", "next_index", "paused", "peer_committed", "peer_id", "quiescing",
-                 "resting", "rewound_seq", "running_us", "sending", "sent_floor", "sent_seq", "sent_us", "time_floor",
-                 "told_commit", "told_health", "wanted_time", "withholds_until_us")
+    __slots__ = ("acked_seq", "admits", "advanced", "appended_index", "awaited_seq", "contact_us", "doubts",
+                 "emptied_seq", "filling_seq", "heard_seq", "in_flight", "in_flight_bytes", "incarnation", "is_lost",
+                 "is_ours", "last_error", "match_index", "next_index", "paused", "peer_committed", "peer_id",
+                 "quiescing", "reported_health", "resting", "rewound_seq", "running_us", "sending", "sent_commit",
+                 "sent_floor", "sent_seq", "sent_us", "time_floor", "wanted_time", "withholds_until_us")
 
     def __init__(self, peer_id: str, next_index: int, now_us: int) -> None:
         self.peer_id = peer_id
@@ -65,11 +65,11 @@ class Progress:
         self.contact_us = now_us
         self.running_us = now_us      # when its replica was last seen running; its server's rejections do not count
         self.sent_us = now_us
-        self.told_commit = 0
+        self.sent_commit = 0
         self.peer_committed = 0
         self.time_floor = 0
         self.last_error: UpdateError | None = None
-        self.birth = 0                # incarnation id of an emptied peer that is not yet readmitted (readmission.py)
+        self.incarnation = 0          # incarnation id of an emptied peer that is not yet readmitted (readmission.py)
         self.appended_index = 0       # the first operation appended to readmit that incarnation
         self.admits = 0               # the value of `admits` in requests to it
         self.emptied_seq = 0          # responses to requests up to this one may predate the loss of its data
@@ -82,7 +82,7 @@ class Progress:
         self.quiescing = False
         self.resting = False          # idle_groups.py
         self.is_lost = False          # its replica has failed, or needs operations that log GC has removed
-        self.told_health = Health.UNKNOWN
+        self.reported_health = Health.UNKNOWN
 
     def health(self, now_us: int, failed_after_us: int) -> Health:
         """Classify the peer as Kudu does. One that responds without replicating, as during a tablet copy, is UNKNOWN.
@@ -160,11 +160,11 @@ class Progress:
         self._restart(max(first, self.match_index + 1))
         self.paused = True
 
-    def emptied(self, birth: int, newest_seq: int) -> None:
+    def emptied(self, incarnation: int, newest_seq: int) -> None:
         """Record that the peer lost its data, including the operations that it had acknowledged."""
         self.emptied_seq = newest_seq
-        if birth != self.birth:
-            self.birth, self.appended_index, self.admits = birth, 0, 0
+        if incarnation != self.incarnation:
+            self.incarnation, self.appended_index, self.admits = incarnation, 0, 0
         self.match_index = 0
         self.failed()
 

@@ -1,8 +1,8 @@
 """How a leader readmits members that lost their data: they return as learners (origin.O3). Pure.
 
 1. A peer that started with an empty directory rejects requests with the error EMPTIED, and sends that directory's
-   random incarnation id (`birth`). The leader forgets the peer's acknowledgements. It appends a config that demotes the
-   peer to a learner and logs the alert TAKEN_BACK, or appends a NO_OP if the peer already is a learner.
+   random incarnation id (`incarnation`). The leader forgets the peer's acknowledgements. It appends a config that
+   demotes the peer to a learner and logs the alert TAKEN_BACK, or appends a NO_OP if the peer already is a learner.
 2. Once that is committed, requests to the peer carry its incarnation id in the field `admits`. The peer accepts such
    requests, and catches up like any learner.
 3. When it has caught up, it is promoted to voter again (reconfiguration.promote).
@@ -24,7 +24,7 @@ from consensus.raft.state import State
 
 def on_emptied(s: State, p: Progress, response: UpdateResponse) -> None:
     p.last_error = response.error
-    p.emptied(response.birth, s.seq)
+    p.emptied(response.incarnation, s.seq)
     readmit(s, p)
 
 
@@ -36,13 +36,13 @@ def readmit(s: State, p: Progress) -> None:
         return
     if not p.admits:
         is_voter = p.peer_id in s.configs.active.voters
-        if (p.peer_id, p.birth) not in s.origin.founders:       # a listed initial member has lost nothing (origin.O2)
+        if (p.peer_id, p.incarnation) not in s.origin.founders:  # a listed initial member has lost nothing (origin.O2)
             if not p.appended_index or (is_voter and s.commit_index >= p.appended_index):
                 _append_for(s, p, is_voter)
                 return
             if is_voter or s.commit_index < p.appended_index:
                 return
-        p.admits = p.birth
+        p.admits = p.incarnation
         send_empty(s, p)
 
 

@@ -156,7 +156,7 @@ def hand_over(s: State, p: Progress) -> None:
     """Ask this peer to start an election, if it is the awaited successor and has caught up."""
     assert s.leadership is not None
     transfer = s.leadership.transfer
-    if transfer is None or transfer.told or p.match_index != s.terms.last_index:
+    if transfer is None or transfer.notified or p.match_index != s.terms.last_index:
         return
     if p.peer_id not in s.configs.active.voters or transfer.to not in (None, p.peer_id):
         return
@@ -164,7 +164,7 @@ def hand_over(s: State, p: Progress) -> None:
         if transfer.to is not None and transfer.token is None:
             s.leadership.transfer = None        # writes need not wait for a transfer that cannot happen
         return
-    transfer.told = True
+    transfer.notified = True
     s.effects.append(Send(p.peer_id, RunElection(s.me)))
     s.effects.append(Done(transfer.token))
 

@@ -43,7 +43,7 @@ def send_next(s: State, p: Progress) -> None:
         if request is not None:
             p.filling_seq = request.seq
             s.effects.append(Replicate(p.peer_id, request, last))
-    elif p.told_commit < s.commit_index and p.sending is Sending.REPLICATE and not p.in_flight:
+    elif p.sent_commit < s.commit_index and p.sending is Sending.REPLICATE and not p.in_flight:
         _send_commit(s, p)
 
 
@@ -52,19 +52,19 @@ def _send_commit(s: State, p: Progress) -> None:
     assert lead is not None
     if not delay_us:
         send_empty(s, p)
-    elif lead.tell_commit_us is None:
-        lead.tell_commit_us = s.now_us + max(delay_us, min(s.now_us - p.sent_us, COMMIT_DELAY_FACTOR_MAX * delay_us))
+    elif lead.send_commit_us is None:
+        lead.send_commit_us = s.now_us + max(delay_us, min(s.now_us - p.sent_us, COMMIT_DELAY_FACTOR_MAX * delay_us))
 
 
 def send_delayed_commit(s: State) -> None:
     """Send the commit index alone if no operations have arrived to carry it."""
     lead = s.leadership
     assert lead is not None
-    if lead.tell_commit_us is None or s.now_us < lead.tell_commit_us:
+    if lead.send_commit_us is None or s.now_us < lead.send_commit_us:
         return
-    lead.tell_commit_us = None
+    lead.send_commit_us = None
     for p in lead.progress.values():
-        if p.told_commit < s.commit_index and p.sending is Sending.REPLICATE and not (p.in_flight or p.paused
+        if p.sent_commit < s.commit_index and p.sending is Sending.REPLICATE and not (p.in_flight or p.paused
                                                                                       or p.filling_seq):
             send_empty(s, p)
 
@@ -84,7 +84,7 @@ def _request(s: State, p: Progress, stays_empty: bool = False, rests: bool = Fal
         return None
     s.seq += 1
     p.sent_us = s.now_us
-    p.told_commit = s.commit_index
+    p.sent_commit = s.commit_index
     p.sent_seq = s.seq
     p.sent_floor = s.times.floor
     if p.resting:

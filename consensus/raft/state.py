@@ -102,6 +102,7 @@ class State:
         "lost_leader_id",
         "matched_index",
         "me",
+        "notified",
         "now_us",
         "origin",
         "probe",
@@ -114,13 +115,12 @@ class State:
         "terms",
         "times",
         "timing",
-        "told",
         "tombstone",
         "unsure_until",
         "voted_for",
         "waiting",
         "wanted_time",
-        "was_told_to_rest",
+        "was_asked_to_rest",
         "withhold_until_us",
     )
 
@@ -160,7 +160,7 @@ class State:
         self.leader_is_ours = False               # it sends timestamp lower bounds, unlike Apache Kudu
         self.all_replicated_index = 0             # as last reported by a leader
         self.resting_since_us: int | None = None  # when the leader declared the group idle (idle_groups.py)
-        self.was_told_to_rest = False             # by the last request, whose connection is still open
+        self.was_asked_to_rest = False            # by the last request, whose connection is still open
         self.quiescing = False
         self.allowance_bytes: int | None = None   # what is left of LimitAppends; None: there is no limit
         self.wanted_time = 0                      # a reader here waits, or waited, until this is safe
@@ -171,7 +171,7 @@ class State:
         self.draw = 0.0
         self.clock = 0
         self.effects: list[Effect] = []
-        self.told: tuple[Role, int, str | None] | None = None
+        self.notified: tuple[Role, int, str | None] | None = None
 
     # -- derived values ------------------------------------------------------------------------------------------------
     @property
@@ -206,8 +206,8 @@ class State:
     # -- roles and terms -----------------------------------------------------------------------------------------------
     def announce(self) -> None:
         now = (self.role, self.term, self.leader_id)
-        if now != self.told:
-            self.told = now
+        if now != self.notified:
+            self.notified = now
             self.effects.append(RoleChanged(*now, self.times.floor if self.role is Role.LEADER else 0))
 
     def refuse(self, token: object, refusal: Refusal) -> None:
@@ -217,7 +217,7 @@ class State:
         """Leave the current role, in the same term or, through `advance_term`, in a higher one."""
         if self.leadership is not None:
             self.effects.extend(ReadFailed(barrier.token) for barrier in self.leadership.barriers)
-            if self.leadership.transfer is not None and not self.leadership.transfer.told:
+            if self.leadership.transfer is not None and not self.leadership.transfer.notified:
                 self.refuse(self.leadership.transfer.token, Refusal.NOT_LEADER)
             self.leadership = None
             self.leader_id = None
@@ -332,8 +332,8 @@ class State:
         at_us = self.election_at_us
         if lead is not None:
             at_us = lead.next_heartbeat_us
-            if lead.tell_commit_us is not None and lead.tell_commit_us < at_us:
-                at_us = lead.tell_commit_us
+            if lead.send_commit_us is not None and lead.send_commit_us < at_us:
+                at_us = lead.send_commit_us
         if at_us is not None and (self.scheduled_us is None or at_us < self.scheduled_us):
             self.scheduled_us = at_us
             self.effects.append(Schedule(at_us))

@@ -20,15 +20,15 @@ def is_steady(s: State) -> bool:
     config = s.configs.active
     if len(config.voters) < len(config.peers) and any(peer.promote for peer in config.peers):
         return False
-    return all(not p.birth and (keeps_up(p, lead.first_index) or _is_parked(p)) for p in lead.progress.values())
+    return all(not p.incarnation and (keeps_up(p, lead.first_index) or _is_parked(p)) for p in lead.progress.values())
 
 
 def keeps_up(p: Progress, first_index: int) -> bool:
     """Return whether the fast path handles this peer. `first_index` is the first index of the leader's term."""
     if p.paused or p.resting or p.is_lost or p.awaited_seq or p.emptied_seq or p.doubts:
         return False
-    return (p.is_ours and p.sending is Sending.REPLICATE and p.told_health is Health.HEALTHY and p.last_error is None
-            and p.match_index >= first_index)
+    return (p.is_ours and p.sending is Sending.REPLICATE and p.reported_health is Health.HEALTHY
+            and p.last_error is None and p.match_index >= first_index)
 
 
 def _is_parked(p: Progress) -> bool:
@@ -41,6 +41,6 @@ def _is_parked(p: Progress) -> bool:
 def _follows_steadily(s: State) -> bool:
     if s.leader_id is None or s.election is not None or s.tombstone is not None or not s.origin.admitted:
         return False
-    if s.failures or s.excused or s.was_told_to_rest or s.resting_since_us is not None:
+    if s.failures or s.excused or s.was_asked_to_rest or s.resting_since_us is not None:
         return False
     return s.leader_is_ours and s.matched_index == s.terms.last_index and s.terms.term_at(s.durability.index) == s.term

@@ -85,7 +85,7 @@ def on_leader_lost(s: State, event: LeaderLost) -> None:
     """If the lost peer is the leader, stop withholding votes and start an election soon."""
     if s.leadership is None and s.leader_id == event.leader_id:
         s.wake(0)
-        s.was_told_to_rest = False
+        s.was_asked_to_rest = False
         if s.timing.kudu_rules:
             s.excused = _TABLET_EXCUSES     # none of its messages is queued
         s.lost_leader_id, s.leader_lost_until_us = event.leader_id, s.now_us + s.timing.election_timeout_us
@@ -177,8 +177,8 @@ def _count(s: State, election: Election) -> None:
 
 
 def on_vote_request(s: State, request: VoteRequest) -> None:
-    if request.birth:
-        group_bootstrap.record_incarnation(s, request.candidate_id, request.birth)
+    if request.incarnation:
+        group_bootstrap.record_incarnation(s, request.candidate_id, request.incarnation)
         _respond(s, request, VoteDenial.BUSY)
         return
     if not s.origin.admitted:
@@ -250,7 +250,7 @@ def _rank(s: State, name: str) -> tuple[int, str]:
 def _respond(s: State, request: VoteRequest, denial: VoteDenial | None) -> None:
     withheld = denial in _WITHHELD
     # A member in term 0 has promised nothing, so one written by an earlier release counts as new (origin.O1).
-    is_new = not s.origin.admitted or (request.birth and s.term == 0)
+    is_new = not s.origin.admitted or (request.incarnation and s.term == 0)
     s.effects.append(Reply(request.call, VoteResponse(
         s.me, request.term, request.is_pre_election, denial is None, 0 if withheld else s.term, denial, s.times.floor,
-        s.times.safe, s.origin.birth if is_new else 0, s.origin.founders if request.birth else ())))
+        s.times.safe, s.origin.incarnation if is_new else 0, s.origin.founders if request.incarnation else ())))

@@ -125,6 +125,6 @@ def failure_of(error):
     if not isinstance(error, asyncio.CancelledError):
         return Failure(error)
     # A proposer that received the CancelledError itself would think that it had been cancelled.
-    told = RuntimeError("apply() was cancelled because something that it awaited was cancelled")
-    told.__cause__ = error
-    return Failure(told)
+    failure = RuntimeError("apply() was cancelled because something that it awaited was cancelled")
+    failure.__cause__ = error
+    return Failure(failure)

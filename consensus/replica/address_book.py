@@ -80,8 +80,8 @@ class AddressBook:
         return bool(gone)
 
 
-def book_path(folder: str, tablet_id: str) -> str:
-    return os.path.join(folder, "addresses", tablet_id)
+def book_path(directory: str, tablet_id: str) -> str:
+    return os.path.join(directory, "addresses", tablet_id)
 
 
 def open_book(path: str, peers: Mapping[str, str], config: Config, oldest: Config | None, disk: Disk) -> AddressBook:

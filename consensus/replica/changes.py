@@ -153,8 +153,8 @@ def plan_of(config: Config, silent: Iterable[str]) -> ConfigPlan:
     voters = tuple(peer.peer_id for peer in config.peers if peer.member_type is MemberType.VOTER or peer.promote)
     learners = tuple(peer.peer_id for peer in config.peers if peer.peer_id not in voters)
     missing = frozenset(silent)
-    answering = tuple(name for name in voters if name not in missing)
+    responding = tuple(name for name in voters if name not in missing)
     quorum = majority_size(len(voters))
-    may_fail = answering if len(answering) > quorum else ()
+    may_fail = responding if len(responding) > quorum else ()
     return ConfigPlan(voters, learners, quorum, tuple(name for name in voters if name in missing), may_fail,
                       not may_fail)

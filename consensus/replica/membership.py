@@ -32,11 +32,11 @@ class Membership:
         start: starts a task that the owner supervises.
     """
 
-    def __init__(self, peers: Mapping[str, str], by_wire: bool, folder: str, tablet_id: str, disk: Disk,
+    def __init__(self, peers: Mapping[str, str], by_wire: bool, directory: str, tablet_id: str, disk: Disk,
                  trail: TrailFile, failures: PeerFailures, start: Callable[[Coroutine[Any, Any, None]], None]) -> None:
         self._peers = peers
         self._by_wire = by_wire
-        self._path = book_path(folder, tablet_id)
+        self._path = book_path(directory, tablet_id)
         self._disk = disk
         self._trail = trail
         self._failures = failures

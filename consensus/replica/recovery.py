@@ -57,15 +57,15 @@ def first_config(me: str, peers: Mapping[str, str], join: bool) -> Config:
                         for name, address in members.items()))
 
 
-def open_replica(folder: str, me: str, tablet_id: str, first: Config, names: Names, disk: Disk,
+def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: Names, disk: Disk,
                  open_log: Callable[[str, OpId], Log]) -> Found:
     """Open or create a replica's files. Raises CorruptionError, LogLocked, InvalidArgument or DiskError."""
-    make_directory(folder, disk)
-    _check_instance(os.path.join(folder, "instance"), names.uuid(me), me, disk)
-    metadata = MetadataFile.open(os.path.join(folder, "consensus-meta", tablet_id), first, names, disk)
-    make_directory(os.path.join(folder, "snapshots"), disk)
-    snapshot = read_snapshot(snapshot_path(folder, tablet_id))
-    wal = os.path.join(folder, "wals", tablet_id)
+    make_directory(directory, disk)
+    _check_instance(os.path.join(directory, "instance"), names.uuid(me), me, disk)
+    metadata = MetadataFile.open(os.path.join(directory, "consensus-meta", tablet_id), first, names, disk)
+    make_directory(os.path.join(directory, "snapshots"), disk)
+    snapshot = read_snapshot(snapshot_path(directory, tablet_id))
+    wal = os.path.join(directory, "wals", tablet_id)
     if metadata.origin.admitted and metadata.term > 0 and snapshot is None and _is_lost(wal, metadata.config):
         metadata.forget()       # before recreating the directory, which would hide the loss after a crash
     make_directory(wal, disk)

@@ -112,7 +112,7 @@ class RaftReplica(ReplicaCalls):
         peers = checked_members(me, peers, by_wire)
         self.name = me
         """This replica's name in its group."""
-        self.folder = arguments.folder(dir, "dir must be the path of a directory")
+        self.folder = arguments.directory(dir, "dir must be the path of a directory")
         """The replica's directory."""
         self.tablet_id = tablet_id_of(group)
         """The group's id in file names and RPCs."""

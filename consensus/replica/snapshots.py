@@ -89,5 +89,5 @@ def decode(data: bytes, path: str | None = None) -> StateSnapshot:
     return StateSnapshot(OpId(term, index), data[begin:begin + config_bytes], data[begin + config_bytes:end])
 
 
-def snapshot_path(folder: str, tablet_id: str) -> str:
-    return os.path.join(folder, "snapshots", tablet_id)
+def snapshot_path(directory: str, tablet_id: str) -> str:
+    return os.path.join(directory, "snapshots", tablet_id)

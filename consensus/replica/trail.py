@@ -123,8 +123,8 @@ def _threads(process: int) -> ThreadPoolExecutor:
     return ThreadPoolExecutor(2, f"trails of {process}")
 
 
-def trail_path(folder: str, tablet_id: str) -> str:
-    return os.path.join(folder, "trail", tablet_id)
+def trail_path(directory: str, tablet_id: str) -> str:
+    return os.path.join(directory, "trail", tablet_id)
 
 
 def read_trail(path: str) -> list[tuple[str, str]]:

@@ -18,7 +18,7 @@ from kudu_storage.protos import pb, unknown_fields
 from kudu_storage.rpc.core.framing import Buffer
 
 _extras_pb = pb.RaftExtrasPB
-BIRTH_FIELD: Final = 2003
+INCARNATION_FIELD: Final = 2003
 ADMITS_FIELD: Final = 2005
 DIVERGED_FIELD: Final = 2007
 RESTS_FIELD: Final = 2008
@@ -40,7 +40,7 @@ class Extras(NamedTuple):
 
     time_floor: int = 0
     safe_time: int = 0
-    birth: int = 0
+    incarnation: int = 0
     founders: Founders = ()
 
 
@@ -90,14 +90,14 @@ def bytes_of(message: Message, number: int) -> list[bytes]:
 
 def encode_extras(extras: Extras, names: Names) -> bytes:
     """Encode the extra fields, to be appended to a message."""
-    time_floor, safe_time, birth, founders = extras
+    time_floor, safe_time, incarnation, founders = extras
     message = _extras_pb()
     if time_floor:
         message.time_floor = time_floor
     if safe_time:
         message.safe_time = safe_time
-    if birth:
-        message.birth = birth
+    if incarnation:
+        message.birth = incarnation
     _put_founders(message, founders, names)
     data: bytes = message.SerializeToString()
     return data
@@ -121,8 +121,8 @@ def encode_field(field: str, value: int) -> bytes:
 
 
 def _put_founders(message: Any, founders: Founders, names: Names) -> None:
-    for name, birth in founders:
-        message.founders.add(uuid=names.wire(name), birth=birth)
+    for name, incarnation in founders:
+        message.founders.add(uuid=names.wire(name), birth=incarnation)
 
 
 def _founders_of(message: Any, names: Names) -> Founders:
@@ -151,7 +151,7 @@ def put_origin(metadata: pb.ConsensusMetadataPB, origin: Origin, names: Names) -
         known.voted_for = metadata.voted_for
     known.committed_config.CopyFrom(metadata.committed_config)
     metadata.CopyFrom(known)
-    message = _extras_pb(birth=origin.birth, admitted=origin.admitted)
+    message = _extras_pb(birth=origin.incarnation, admitted=origin.admitted)
     if origin.group_id:
         message.group_id = origin.group_id
     _put_founders(message, origin.founders, names)

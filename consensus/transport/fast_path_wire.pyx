@@ -8,9 +8,10 @@ May not touch: files, sockets. Runs on one loop's thread.
 cimport cython
 from libc.stdint cimport int64_t, uint64_t
 
-cdef object make_update_answer, make_update_head, update_answer, update_head, split_request, Reply, LATER
+cdef object make_update_response, make_update_head, update_response, update_head, split_request, Reply, LATER
 from consensus.transport.extras import PEER_TIMESTAMP_MAX
-from kudu_storage._native.messages.consensus_fields import make_update_answer, make_update_head, update_answer, update_head
+from kudu_storage._native.messages.consensus_fields import (
+    make_update_response, make_update_head, update_response, update_head)
 from kudu_storage._native.messages.consensus_ops import split_request
 from kudu_storage.errors import BadFrame, RpcError
 from kudu_storage.rpc.connection import Reply, State
@@ -102,7 +103,8 @@ cdef class FastPathWire:
     cdef int reply(self, call, int64_t term, const Effect* response) except -1:
         agreed = (term, <object> response.last)
         (<IncomingCall?> call).respond(
-            make_update_answer(self.uuid, term, agreed, agreed, response.commit_index, response.time_floor, response.quiescing))
+            make_update_response(self.uuid, term, agreed, agreed, response.commit_index, response.time_floor,
+                                 response.quiescing))
         return 0
 
     cdef bint send(self, str to, int64_t term, const Effect* request, bytes ops) except -1:
@@ -147,7 +149,7 @@ cdef bint _read_update(tuple head, tuple parts, Update* update) except -1:
 
 
 cdef bint _read_response(tuple fields, Response* response) except -1:
-    """Fill `response` from update_answer(). Returns False if it does not qualify for the fast path."""
+    """Fill `response` from update_response(). Returns False if it does not qualify for the fast path."""
     if fields is None or fields[1] != fields[2] or <uint64_t> fields[4] > TIMESTAMP_MAX:
         return False
     cdef tuple agreed = fields[1]
@@ -169,7 +171,8 @@ cdef class AwaitedResponse:
         cdef FastPathEntry driver = wire.driver
         if self.peer_id in wire.failing:
             wire.failing.discard(self.peer_id)
-        elif driver is not None and type(outcome) is Reply and _read_response(update_answer(outcome[0]), &self.response):
+        elif driver is not None and type(outcome) is Reply \
+                and _read_response(update_response(outcome[0]), &self.response):
             if driver.take_response(self.peer_id, &self.response):
                 return
         wire.updated(self.peer_id, self.response.seq, outcome)

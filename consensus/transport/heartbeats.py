@@ -150,8 +150,8 @@ class Heartbeats:
         if resting:
             self._wake(resting - named, leader, self._heard_s.get(leader, _now_s()))
             self._heard_s[leader] = _now_s()
-        answer: bytes = _response_pb(awake_tablet_ids=named - resting).SerializeToString()
-        return answer
+        response: bytes = _response_pb(awake_tablet_ids=named - resting).SerializeToString()
+        return response
 
     def _on_advance(self, request: Request) -> bytes:
         follower, named, timestamp = self._parsed(request)

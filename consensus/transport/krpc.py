@@ -341,28 +341,28 @@ class KrpcTransport:
             self.on_failure(peer, why)
 
     def _updated(self, peer: str, seq: int, outcome: Reply | RpcError) -> None:
-        answer: UpdateResponse | SendFailed
+        response: UpdateResponse | SendFailed
         if isinstance(outcome, Reply):
             try:
-                answer = wire.decode_update_response(outcome.message, peer, seq)
+                response = wire.decode_update_response(outcome.message, peer, seq)
             except BadFrame:
-                answer = SendFailed(peer, seq)
+                response = SendFailed(peer, seq)
         else:
-            answered = isinstance(outcome, RemoteError)
-            answer = SendFailed(peer, seq, SendFailure.REFUSED if answered else SendFailure.UNREACHABLE)
-        if type(answer) is SendFailed:
+            responded = isinstance(outcome, RemoteError)
+            response = SendFailed(peer, seq, SendFailure.REFUSED if responded else SendFailure.UNREACHABLE)
+        if type(response) is SendFailed:
             self._failed(peer, outcome)
-        self._notify(peer, answer)
+        self._notify(peer, response)
 
     def _voted(self, peer: str, request: VoteRequest, outcome: Reply | RpcError) -> None:
-        answer: VoteResponse | None = None
+        response: VoteResponse | None = None
         if isinstance(outcome, Reply):
             with suppress(BadFrame):
-                answer = wire.decode_vote_response(outcome.message, peer, request, self.names)
-        if answer is None:
+                response = wire.decode_vote_response(outcome.message, peer, request, self.names)
+        if response is None:
             self._failed(peer, outcome)
         else:
-            self._notify(peer, answer)
+            self._notify(peer, response)
 
 
 def _ignore(_: Reply | RpcError) -> None:

@@ -61,7 +61,7 @@ class SnapshotId(NamedTuple):
     size: int
 
 
-class Piece(NamedTuple):
+class SnapshotChunk(NamedTuple):
     tablet_id: str
     snapshot_id: SnapshotId
     offset: int
@@ -77,7 +77,7 @@ class Inbox:
         self._size = 0                          # the bytes received; the full size means that it is installed
         self._lock = asyncio.Lock()             # a request that timed out may be retried while it still runs
 
-    async def take(self, piece: Piece) -> int:
+    async def take(self, piece: SnapshotChunk) -> int:
         """Store a chunk, and return the bytes received of its snapshot. Raises CallRefused, or the installation's
         error."""
         async with self._lock:
@@ -127,7 +127,7 @@ class SnapshotService:
         return _RESPONSE.pack(await asyncio.shield(inbox.take(piece)))
 
 
-def parse_piece(message: Any) -> Piece:
+def parse_piece(message: Any) -> SnapshotChunk:
     """Raises BadFrame."""
     if len(message) < _HEAD.size:
         raise BadFrame(f"a snapshot chunk has the invalid length of {len(message)} bytes")
@@ -137,10 +137,10 @@ def parse_piece(message: Any) -> Piece:
         raise FrameTooLarge(f"the snapshot has {total} bytes; the limit is {SNAPSHOT_BYTES_MAX}")
     if crc32c(data) != crc:
         raise BadFrame("a snapshot chunk is corrupt: its checksum does not match")
-    return Piece(tablet_id.rstrip(b"\0").decode("ascii", "replace"), SnapshotId(whole_crc, total), offset, data)
+    return SnapshotChunk(tablet_id.rstrip(b"\0").decode("ascii", "replace"), SnapshotId(whole_crc, total), offset, data)
 
 
-def encode_piece(piece: Piece) -> bytes:
+def encode_piece(piece: SnapshotChunk) -> bytes:
     return _HEAD.pack(piece.tablet_id.encode(), *piece.snapshot_id, piece.offset, crc32c(piece.data)) + piece.data
 
 
@@ -173,15 +173,16 @@ class CopyingTransport(KrpcTransport):
     async def copy(self, to: str, data: bytes) -> None:
         """Send a snapshot and wait until it is installed, resuming any earlier attempt (C1). Raises RpcError."""
         whole = SnapshotId(await asyncio.get_running_loop().run_in_executor(None, crc32c, data), len(data))
-        offset = await self._send_piece(to, Piece(self.tablet_id, whole, 0, b""))
+        offset = await self._send_piece(to, SnapshotChunk(self.tablet_id, whole, 0, b""))
         while offset < len(data):
-            came = await self._send_piece(to, Piece(self.tablet_id, whole, offset, data[offset:offset + PIECE_BYTES]))
+            came = await self._send_piece(to, SnapshotChunk(self.tablet_id, whole, offset,
+                                                            data[offset:offset + PIECE_BYTES]))
             if not offset < came <= len(data):
                 raise BadFrame(f"peer {to} reported an invalid snapshot position: {came} of {len(data)} bytes, after a "
                                f"chunk at offset {offset}")
             offset = came
 
-    async def _send_piece(self, to: str, piece: Piece) -> int:
+    async def _send_piece(self, to: str, piece: SnapshotChunk) -> int:
         """Send a chunk, and return the bytes that the peer has received."""
         done: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 

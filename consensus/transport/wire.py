@@ -37,9 +37,9 @@ from consensus.transport.codes import (
 from consensus.transport.configs import record_config
 from consensus.transport.extras import (
     ADMITS_FIELD,
-    BIRTH_FIELD,
     DIVERGED_FIELD,
     GROUP_ID_FIELD,
+    INCARNATION_FIELD,
     PEER_TIMESTAMP_MAX,
     RESTS_FIELD,
     Extras,
@@ -50,10 +50,10 @@ from consensus.transport.extras import (
 from consensus.transport.names import Names
 from consensus.transport.payloads import Operations
 from kudu_storage._native.messages.consensus_fields import (
-    make_update_answer,
     make_update_head,
-    update_answer,
+    make_update_response,
     update_head,
+    update_response,
 )
 from kudu_storage._native.messages.consensus_ops import fixed64_field, split_request
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
@@ -202,12 +202,12 @@ def encode_update_response(response: UpdateResponse, names: Names) -> bytes:
         message = _update_response_pb(responder_uuid=names.wire(response.peer_id))
         set_error(message.error, TabletError.TABLET_NOT_RUNNING, AppStatus.ILLEGAL_STATE,
                   "Tablet not RUNNING: the replica has no data, and no leader has re-added it yet")
-        answer: bytes = message.SerializeToString()
-        return answer + encode_field("birth", response.birth)
+        reply: bytes = message.SerializeToString()
+        return reply + encode_field("birth", response.incarnation)
     if error is None:
-        return make_update_answer(names.wire(response.peer_id), response.term, response.last_received,
-                                  response.last_received_current_leader, response.last_committed_index,
-                                  response.time_floor, response.quiescing)
+        return make_update_response(names.wire(response.peer_id), response.term, response.last_received,
+                                    response.last_received_current_leader, response.last_committed_index,
+                                    response.time_floor, response.quiescing)
     message = _update_response_pb(responder_uuid=names.wire(response.peer_id), responder_term=response.term)
     if error in CONSENSUS_ERRORS:
         if response.quiescing:
@@ -236,7 +236,7 @@ def decode_update_response(data: Buffer, peer: str, seq: int) -> UpdateResponse 
     A rejection that says nothing about the log becomes a SendFailed. If it carries a term, which Kudu does not send
     with such errors, it becomes an UpdateResponse, since it may show the leader that its term is over.
     """
-    usual = update_answer(data)
+    usual = update_response(data)
     if usual is not None and usual[0] <= _NUMBER_MAX and usual[4] <= PEER_TIMESTAMP_MAX:
         term, received, of_leader, committed_index, time_floor, quiescing = usual
         return UpdateResponse(peer, term, _new(OpId, received), _new(OpId, of_leader), committed_index, None, seq,
@@ -246,9 +246,9 @@ def decode_update_response(data: Buffer, peer: str, seq: int) -> UpdateResponse 
     if message.responder_term > _NUMBER_MAX:
         raise BadFrame(f"the update response has the invalid term {message.responder_term}")
     if message.HasField("error"):
-        birth = fixed64_field(data, BIRTH_FIELD)
-        if birth:
-            return UpdateResponse(peer, 0, error=UpdateError.EMPTIED, seq=seq, birth=birth)
+        incarnation = fixed64_field(data, INCARNATION_FIELD)
+        if incarnation:
+            return UpdateResponse(peer, 0, error=UpdateError.EMPTIED, seq=seq, incarnation=incarnation)
         failure = send_failure_from(message.error.code)
         if failure is SendFailure.REFUSED and message.HasField("responder_term"):
             refusal = UpdateError.DIVERGED if fixed64_field(data, DIVERGED_FIELD) else UpdateError.MALFORMED
@@ -272,7 +272,7 @@ def encode_vote_request(request: VoteRequest, tablet_id: str, to: str, names: Na
         message.is_pre_election = True
     message.ignore_live_leader = request.ignore_live_leader
     data: bytes = message.SerializeToString()
-    extras = Extras(request.time_floor, request.safe_time, request.birth, request.founders)
+    extras = Extras(request.time_floor, request.safe_time, request.incarnation, request.founders)
     return data + encode_extras(extras, names) + encode_field("group_id", request.group_id)
 
 
@@ -297,7 +297,8 @@ def encode_vote_response(response: VoteResponse, names: Names) -> bytes:
         set_consensus_error(message.consensus_error, response.denial.value, AppStatus.INVALID_ARGUMENT,
                             response.denial.name)
     data: bytes = message.SerializeToString()
-    return data + encode_extras(Extras(response.time_floor, response.safe_time, response.birth, response.founders),
+    return data + encode_extras(Extras(response.time_floor, response.safe_time, response.incarnation,
+                                       response.founders),
                                 names)
 
 

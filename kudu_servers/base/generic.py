@@ -102,9 +102,9 @@ def printable(text: str | bytes) -> str:
 def _handler(name: str, fill: Callable[[Any, Any], None]) -> Handler:
     typed = typed_method(GENERIC, name)
 
-    def answer(message: Any, _: Request) -> Any:
+    def respond(message: Any, _: Request) -> Any:
         response = typed.response_type()
         fill(message, response)
         return response
 
-    return with_messages(typed.request_type, answer)
+    return with_messages(typed.request_type, respond)

@@ -29,17 +29,17 @@ def trail(folder: str, last: int | None) -> None:
         click.echo(f"{when} {member}{what}")
 
 
-def find_trails(folder: str) -> list[str]:
-    """Return the trail files in `folder`, or else those in its subdirectories. Raises NotFound or DiskError."""
+def find_trails(directory: str) -> list[str]:
+    """Return the trail files in `directory`, or else those in its subdirectories. Raises NotFound or DiskError."""
     from consensus.replica.trail import BEFORE
     from kudu_storage.errors import DiskError, NotFound
 
     try:
-        places = [folder, *sorted(entry.path for entry in os.scandir(folder) if entry.is_dir())]
+        places = [directory, *sorted(entry.path for entry in os.scandir(directory) if entry.is_dir())]
     except FileNotFoundError:
-        raise NotFound("the directory does not exist", path=folder) from None
+        raise NotFound("the directory does not exist", path=directory) from None
     except OSError as error:
-        raise DiskError(f"cannot list the directory: {error.strerror}", path=folder) from error
+        raise DiskError(f"cannot list the directory: {error.strerror}", path=directory) from error
     for some in (places[:1], places[1:]):
         trails = [os.path.join(place, "trail") for place in some]
         found = {os.path.join(path, name.removesuffix(BEFORE)) for path in trails if os.path.isdir(path)
@@ -47,4 +47,4 @@ def find_trails(folder: str) -> list[str]:
         if found:
             return sorted(found)
     raise NotFound("the directory contains no Raft history (trail)",
-                   path=folder, advice="pass the directory that was given to RaftReplica")
+                   path=directory, advice="pass the directory that was given to RaftReplica")

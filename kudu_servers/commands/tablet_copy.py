@@ -98,14 +98,14 @@ def _run(tablet: str, quiet: bool, copy: Callable[..., Coroutine[Any, Any, CopyR
 
     line = StatusLine(quiet=quiet)
 
-    def tell(progress: CopyProgress) -> None:
+    def print_progress(progress: CopyProgress) -> None:
         if line.is_due():
             speed = progress.bytes_fetched / line.elapsed_s / _MIB
             line.show(f"{tablet}: {progress.files_done} of {progress.files_total} files, "
                       f"{progress.bytes_fetched / _MIB:.1f} MiB, {speed:.1f} MiB/s")
 
     try:
-        report = asyncio.run(copy(progress=tell))
+        report = asyncio.run(copy(progress=print_progress))
     finally:
         line.close()
     kept = f", {report.files_kept} of them kept from an earlier attempt" if report.files_kept else ""

@@ -111,12 +111,13 @@ def server_names(masters: int, tservers: int) -> list[str]:
     return [f"{kind}-{n + 1}" for kind, count in (("master", masters), ("tserver", tservers)) for n in range(count)]
 
 
-def kept_ports(folder: Path) -> dict[str, int]:
+def kept_ports(directory: Path) -> dict[str, int]:
     """Return the ports by server of the cluster in this directory, or {} for a new one. Raises InvalidArgument."""
-    path = folder / PORTS_FILE
+    path = directory / PORTS_FILE
     if not path.exists():
-        if folder.exists() and (not folder.is_dir() or any(one.name != "lost+found" for one in folder.iterdir())):
-            raise InvalidArgument("this directory is not empty and does not hold a local cluster", path=str(folder),
+        if directory.exists() \
+                and (not directory.is_dir() or any(one.name != "lost+found" for one in directory.iterdir())):
+            raise InvalidArgument("this directory is not empty and does not hold a local cluster", path=str(directory),
                                   advice="a new directory")
         return {}
     try:
@@ -133,7 +134,7 @@ def count_of(kind: str, ports: dict[str, int]) -> int:
     return sum(name.startswith(kind) for name in ports)
 
 
-def plan_servers(folder: Path, names: list[str], base_port: int, held: ExitStack, *, relayed: bool,
+def plan_servers(directory: Path, names: list[str], base_port: int, held: ExitStack, *, relayed: bool,
             web: bool) -> list[LocalServer]:
     """Return the servers, with ports reserved until `held` is closed. A `base_port` of 0 picks free ports, or those
     recorded in the directory. Raises InvalidArgument."""
@@ -141,29 +142,29 @@ def plan_servers(folder: Path, names: list[str], base_port: int, held: ExitStack
         raise InvalidArgument(f"the first of {len(names)} ports must be at most {PORT_MAX + 1 - len(names)}, or 0 for "
                               f"any; not {base_port!r:.40}")
     wanted = {name: base_port and base_port + offset for offset, name in enumerate(names)}
-    kept = kept_ports(folder)
+    kept = kept_ports(directory)
     if kept:
-        _check_same_cluster(folder, kept, wanted)
+        _check_same_cluster(directory, kept, wanted)
     advice = ("stop the process on that port, which may be this cluster; a cluster's ports cannot change" if kept
               else "another --rpc-base-port; 0 picks free ports")
     ports = {name: reserve_port(name, port, held, advice) for name, port in (wanted | kept).items()}
     if ports != kept:
         from kudu_storage.fs.files.pb_container import replace_file
 
-        folder.mkdir(parents=True, exist_ok=True)
-        replace_file(str(folder / PORTS_FILE), json.dumps({"ports": ports}, indent=2).encode())
-    return [LocalServer(name, folder / name, port, reserve_port(name, 0, held) if relayed else port,
+        directory.mkdir(parents=True, exist_ok=True)
+        replace_file(str(directory / PORTS_FILE), json.dumps({"ports": ports}, indent=2).encode())
+    return [LocalServer(name, directory / name, port, reserve_port(name, 0, held) if relayed else port,
                         reserve_port(name, 0, held) if web else None) for name, port in ports.items()]
 
 
-def _check_same_cluster(folder: Path, kept: dict[str, int], wanted: dict[str, int]) -> None:
+def _check_same_cluster(directory: Path, kept: dict[str, int], wanted: dict[str, int]) -> None:
     if kept.keys() - wanted.keys() or count_of("master", kept) != count_of("master", wanted):
         raise InvalidArgument(f"this cluster has {count_of('master', kept)} master(s) and {count_of('tserver', kept)} "
-                              "tablet server(s)", path=str(folder),
+                              "tablet server(s)", path=str(directory),
                               advice="the same number of masters, and at least as many tablet servers")
     if wanted["master-1"] not in (0, kept["master-1"]):
-        raise InvalidArgument(f"this cluster's first port is {kept['master-1']}, and cannot change", path=str(folder),
-                              advice="omitting --rpc-base-port")
+        raise InvalidArgument(f"this cluster's first port is {kept['master-1']}, and cannot change",
+                              path=str(directory), advice="omitting --rpc-base-port")
 
 
 def reserve_port(name: str, port: int, held: ExitStack, advice: str | None = None) -> int:

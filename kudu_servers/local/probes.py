@@ -53,12 +53,12 @@ class Probe:
         """
         await self.listening([*masters, *tservers])
         for master in masters:
-            told = await _of(master, self.server(master).call(_MASTER, "ListTabletServers"))
-            known = {(one.instance_id.permanent_uuid.decode(), one.instance_id.instance_seqno) for one in told.servers}
+            reply = await _of(master, self.server(master).call(_MASTER, "ListTabletServers"))
+            known = {(one.instance_id.permanent_uuid.decode(), one.instance_id.instance_seqno) for one in reply.servers}
             if missing := [one.name for one in tservers if (one.uuid, one.instance) not in known]:
                 raise Pending(f"{master.name} has not received a heartbeat from {', '.join(missing)}")
-        answers = [await _of(master, self.server(master).call(_MASTER, "ConnectToMaster")) for master in masters]
-        if all(enum_name("kudu.consensus.RaftPeerPB.Role", answer.role) != "LEADER" for answer in answers):
+        responses = [await _of(master, self.server(master).call(_MASTER, "ConnectToMaster")) for master in masters]
+        if all(enum_name("kudu.consensus.RaftPeerPB.Role", response.role) != "LEADER" for response in responses):
             raise Pending("no master is the leader")
 
     async def opened(self, tserver: LocalServer) -> None:

@@ -153,15 +153,15 @@ class Group:
         async for _ in self._attempts():
             for address in set(self.listed) - {own_address}:
                 try:
-                    answer: pb.AddMasterResponsePB = await self._ask(
+                    response: pb.AddMasterResponsePB = await self._ask(
                         address, "AddMaster", rpc_addr=host_port(own_address))
                 except RpcError as error:
                     troubles[address] = error.detail
                     continue
-                if not answer.HasField("error") or answer.error.code == MasterError.MASTER_ALREADY_PRESENT:
+                if not response.HasField("error") or response.error.code == MasterError.MASTER_ALREADY_PRESENT:
                     _log.info("the master at %s has added this master to the Raft configuration", address)
                     return
-                troubles[address] = answer.error.status.message
+                troubles[address] = response.error.status.message
         raise Timeout(f"no master has added this master to the Raft configuration: {troubles}",
                       advice="start a majority of the masters with their catalogs; if a majority has lost them, copy "
                              "the catalog of the survivor with `kudu-storage local_replica copy_from_remote`")
@@ -183,12 +183,12 @@ class Group:
         """Return a master's entry for ListMasters. If the master cannot be reached, the entry has the error."""
         entry = pb.ServerEntryPB
         try:
-            answer: pb.GetMasterRegistrationResponsePB = await self._ask(address, "GetMasterRegistration")
+            response: pb.GetMasterRegistrationResponsePB = await self._ask(address, "GetMasterRegistration")
         except RpcError as error:
             return entry(error={"code": _NETWORK_ERROR, "message": f"the master at {address}: {error.detail}"})
-        if answer.HasField("error"):
-            return entry(instance_id=answer.instance_id, error=answer.error.status)
-        return entry(**{field.name: value for field, value in answer.ListFields()})
+        if response.HasField("error"):
+            return entry(instance_id=response.instance_id, error=response.error.status)
+        return entry(**{field.name: value for field, value in response.ListFields()})
 
     async def add(self, tablet: ReplicatedTablet, address: str) -> None:
         """Add a master as a non-voter that is promoted once it has caught up.

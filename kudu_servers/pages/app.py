@@ -42,19 +42,19 @@ def make_app(site: Site, pages: Sequence[Page], measure: scrape.Measure,
     plain: dict[str, Callable[[], str | bytes | Sections]] = {
         "healthz": lambda: site.ask(lambda: "OK"),
         "version": lambda: {"version_info": {"build_id": VERSION, "version_string": __version__}}, **(texts or {})}
-    answers: dict[str, Callable[[Request], Response]] = {
+    renderers: dict[str, Callable[[Request], Response]] = {
         **{page.path: partial(_page, site, pages, page) for page in pages},
         **{path: partial(_text, text) for path, text in plain.items()},
         **dict.fromkeys(("metrics", "jsonmetricz"), partial(_metrics, measure)),
         "metrics_prometheus": lambda request: _response(
             scrape.as_prometheus(measure, request.query_params), _PROMETHEUS),
         **{name: partial(_asset, name) for name in _ASSETS}}
-    return Starlette(routes=[Route(f"/{path}", _SerializedHandler(answer).serve) for path, answer in answers.items()])
+    return Starlette(routes=[Route(f"/{path}", _SerializedHandler(render).serve) for path, render in renderers.items()])
 
 
 class _SerializedHandler:
-    def __init__(self, answer: Callable[[Request], Response]) -> None:
-        self._answer = answer
+    def __init__(self, render: Callable[[Request], Response]) -> None:
+        self._render = render
         self._turn = asyncio.Lock()
         self._count = 0
 
@@ -67,7 +67,7 @@ class _SerializedHandler:
         try:
             async with self._turn:
                 with deferred_collection:
-                    return await run_in_threadpool(self._answer, request)
+                    return await run_in_threadpool(self._render, request)
         except KuduStorageError as error:
             return _response(f"{error}\n", status=_status_of(error))
         finally:

@@ -59,10 +59,10 @@ class Site:
     def ask(self, question: Callable[[], _Result]) -> _Result:
         """Call `question` in the server's loop, and return its result. Raises Timeout if the server hangs or has
         stopped."""
-        async def answer() -> _Result:
+        async def on_loop() -> _Result:
             return question()
 
-        return self.wait_for(answer)
+        return self.wait_for(on_loop)
 
     def wait_for(self, question: Callable[[], Coroutine[Any, Any, _Result]]) -> _Result:
         """Like ask(), for a coroutine function."""

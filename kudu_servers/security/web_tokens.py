@@ -63,8 +63,8 @@ class JwtVerifier:
         self._stale_at = time.monotonic() + options.jwks_update_frequency_s
         try:
             if options.jwks_url:
-                with urllib.request.urlopen(options.jwks_url, timeout=_FETCH_S) as answer:
-                    data = answer.read(FILE_BYTES_MAX)
+                with urllib.request.urlopen(options.jwks_url, timeout=_FETCH_S) as response:
+                    data = response.read(FILE_BYTES_MAX)
             else:
                 data = read_file("jwks_file_path", options.jwks_file_path)
             return list(jwt.PyJWKSet.from_json(data.decode()).keys)

@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from kudu_servers.tablet_copy.ports import Target
 from kudu_servers.tablet_copy.remote import Begun, Patience, RemoteSource
-from kudu_servers.tablet_copy.wire import PIECE_BYTES_MAX, Piece
+from kudu_servers.tablet_copy.wire import PIECE_BYTES_MAX, FileChunk
 from kudu_storage.common.limits import MIB, PB_RECORD_BYTES_MAX
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
 from kudu_storage.errors import CopyRefused, CopySessionLost, InvalidArgument
@@ -193,7 +193,7 @@ class Sessions(Protocol):
     async def begin(self, requestor_uuid: str, tablet_id: str) -> Begun: ...
 
     async def fetch(self, session_id: bytes, file: FileId, offset: int, wanted: int,
-                    total: int | None = None) -> Piece: ...
+                    total: int | None = None) -> FileChunk: ...
 
     async def end(self, session_id: bytes, error: str | None = None) -> None: ...
 
@@ -334,7 +334,7 @@ class TabletCopy:
             self._disk.queue(incoming.abort)
             raise
 
-    async def _piece(self, session_id: bytes, file: FileId, offset: int, total: int | None) -> Piece:
+    async def _piece(self, session_id: bytes, file: FileId, offset: int, total: int | None) -> FileChunk:
         piece = await self._source.fetch(session_id, file, offset, self._options.piece_bytes, total)
         self._note(len(piece.data))
         return piece

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from kudu_servers.tablet_copy.client import CopyOptions, CopyProgress, CopyReport, DiskThread, TabletCopy
 from kudu_servers.tablet_copy.ports import Held
 from kudu_servers.tablet_copy.remote import Begun
-from kudu_servers.tablet_copy.wire import Piece
+from kudu_servers.tablet_copy.wire import FileChunk
 from kudu_storage.admin.patterns import name_filter
 from kudu_storage.common.tablet_files import FileId
 from kudu_storage.errors import CopyRefused, NotFound
@@ -92,11 +92,13 @@ class _LocalSource:
         return Begun(b"", self._uuid, held.superblock, tuple(held.sequences), held.consensus.current_term,
                      held.consensus.committed_config)
 
-    async def fetch(self, session_id: bytes, file: FileId, offset: int, wanted: int, total: int | None = None) -> Piece:
+    async def fetch(self, session_id: bytes, file: FileId, offset: int, wanted: int,
+                    total: int | None = None) -> FileChunk:
         opened = self._held.open(file)
         if offset >= opened.length:
             raise CopyRefused(f"{file} has only {opened.length} bytes")
-        return Piece(await asyncio.to_thread(opened.read, offset, min(wanted, opened.length - offset)), opened.length)
+        return FileChunk(await asyncio.to_thread(opened.read, offset, min(wanted, opened.length - offset)),
+                         opened.length)
 
     async def end(self, session_id: bytes, error: str | None = None) -> None:
         self._held.release()

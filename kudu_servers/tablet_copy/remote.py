@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 from consensus.transport.addresses import split_address
 from kudu_servers.tablet_copy.wire import (
     SERVICE,
-    Piece,
+    FileChunk,
     check_piece,
     copy_error,
     data_id_of,
@@ -105,7 +105,8 @@ class RemoteSource:
                      None if found.superblock_is_too_large else found.superblock, tuple(found.wal_segment_seqnos),
                      found.initial_cstate.current_term, found.initial_cstate.committed_config, offers_results(found))
 
-    async def fetch(self, session_id: bytes, file: FileId, offset: int, wanted: int, total: int | None = None) -> Piece:
+    async def fetch(self, session_id: bytes, file: FileId, offset: int, wanted: int,
+                    total: int | None = None) -> FileChunk:
         """Fetch and verify at most `wanted` bytes. `total` is the file's length, if known. Raises CopySessionLost,
         CopyRefused or RpcError."""
         chunk = await self._call("FetchData", decode_piece, session_id=session_id, data_id=data_id_of(file),
@@ -130,7 +131,7 @@ class RemoteSource:
         while True:
             try:
                 reply = await self._channel.call(typed.method, request, timeout_s=self.patience.call_s)
-                answer = (decode or typed.response_type.FromString)(reply.message)
+                response = (decode or typed.response_type.FromString)(reply.message)
             except DecodeError as error:
                 raise BadFrame(f"{typed.method}: cannot parse the response: {error}") from None
             except RpcError as error:
@@ -139,7 +140,7 @@ class RemoteSource:
                     raise problem from None
             else:
                 self._succeeded_at, self._failing_since = self._loop.time(), None
-                return answer
+                return response
             await asyncio.sleep(pause_s)
             pause_s = doubled_s(pause_s, _PAUSE_S_MAX)
 

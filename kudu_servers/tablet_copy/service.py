@@ -94,7 +94,7 @@ class TabletCopyService:
     def __init__(self, find: Callable[[str], Source | None], server_uuid: str,
                  options: SourceOptions | None = None, *,
                  on_damage: Callable[[str, KuduStorageError], None] | None = None) -> None:
-        self._find, self._uuid, self._on_damage = find, server_uuid.encode(), on_damage
+        self._find, self._uuid, self._on_corruption = find, server_uuid.encode(), on_damage
         self.options = options or SourceOptions()
         self._sessions: dict[bytes, _Session] = {}
         self._reads = asyncio.Semaphore(self.options.reads_max)
@@ -125,9 +125,9 @@ class TabletCopyService:
         for session in [session for session in self._sessions.values() if session.id.endswith(ending)]:
             await self._drop(session)
 
-    def _typed(self, name: str, answer: Callable[[Any, Request], Any]) -> Handler:
+    def _typed(self, name: str, respond: Callable[[Any, Request], Any]) -> Handler:
         request_type = typed_method(SERVICE, name).request_type
-        return lambda request: answer(parse_message(request_type, request), request)
+        return lambda request: respond(parse_message(request_type, request), request)
 
     # -- sessions ------------------------------------------------------------------------------------------------------
     async def _begin(self, message: pb.BeginTabletCopySessionRequestPB, request: Request) -> Answer:
@@ -257,8 +257,9 @@ class TabletCopyService:
                 return await _in_executor(_read_piece, held, file, message.offset, message.max_length)
             except CallRefused as refused:
                 cause = refused.__cause__
-                if isinstance(cause, CorruptionError) and self._on_damage and self._sessions.get(session.id) is session:
-                    self._on_damage(held.superblock.tablet_id.decode("latin-1"), cause)
+                if isinstance(cause, CorruptionError) and self._on_corruption \
+                        and self._sessions.get(session.id) is session:
+                    self._on_corruption(held.superblock.tablet_id.decode("latin-1"), cause)
                 raise
 
 

@@ -128,7 +128,7 @@ def offers_results(begun: Any) -> bool:
 
 
 # -- chunks ------------------------------------------------------------------------------------------------------------
-class Piece(NamedTuple):
+class FileChunk(NamedTuple):
     """A chunk of a file, at an offset that the caller knows, and the file's total length."""
 
     data: bytes | memoryview
@@ -181,7 +181,7 @@ def _number(varint: bytes) -> int:
     return sum((byte & 0x7F) << 7 * place for place, byte in enumerate(varint))
 
 
-def check_piece(chunk: pb.DataChunkPB, file: FileId, offset: int, wanted: int, total: int | None) -> Piece:
+def check_piece(chunk: pb.DataChunkPB, file: FileId, offset: int, wanted: int, total: int | None) -> FileChunk:
     """Verify the DataChunkPB received for this range of a file (P1). Raises CopyRefused.
 
     `total` is the file's length as reported earlier.
@@ -201,4 +201,4 @@ def check_piece(chunk: pb.DataChunkPB, file: FileId, offset: int, wanted: int, t
     if wrong is not None:
         raise CopyRefused(f"the tablet copy source sent {wrong} when asked for {wanted} bytes at offset {offset} of "
                           f"{file}")
-    return Piece(data, chunk.total_data_length)
+    return FileChunk(data, chunk.total_data_length)

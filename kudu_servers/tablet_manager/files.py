@@ -102,12 +102,12 @@ class ReplicaFiles:
     def find_all(self) -> dict[str, Stored]:
         """Return all replicas by tablet id, and remove temporary files. Called at startup."""
         names = {name.removesuffix(RECOVERY_SUFFIX) for name in os.listdir(self._logs)}
-        for folder in (self._superblocks, self._consensus):
-            for name in os.listdir(folder):
+        for directory in (self._superblocks, self._consensus):
+            for name in os.listdir(directory):
                 names.add(name)
                 if TEMPORARY_INFIX in name:
-                    self._disk.unlink(f"{folder}/{name}")
-            self._disk.sync_dir(folder)     # a killed server may have left a rename that is not durable (W8)
+                    self._disk.unlink(f"{directory}/{name}")
+            self._disk.sync_dir(directory)  # a killed server may have left a rename that is not durable (W8)
         found = {name: self.read(name) for name in sorted(filter(is_tablet_id, names))}
         for tablet_id, stored in found.items():
             if not stored.is_replica and stored.consensus is not None and not stored.consensus.current_term:
@@ -140,8 +140,9 @@ class ReplicaFiles:
         stored.consensus = read_consensus_metadata(self.consensus_path(tablet_id)).message
 
     def _read_log(self, tablet_id: str, stored: Stored) -> None:
-        folder = f"{self._logs}/{tablet_id}"
-        with os.scandir(folder + RECOVERY_SUFFIX if os.path.isdir(folder + RECOVERY_SUFFIX) else folder) as entries:
+        directory = f"{self._logs}/{tablet_id}"
+        with os.scandir(directory + RECOVERY_SUFFIX
+                        if os.path.isdir(directory + RECOVERY_SUFFIX) else directory) as entries:
             stored.log_bytes = sum(entry.stat().st_size for entry in entries if segment_sequence(entry.name))
 
     def _missing(self, tablet_id: str, stored: Stored) -> NotFound | None:

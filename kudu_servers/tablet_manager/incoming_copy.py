@@ -17,7 +17,7 @@ from functools import partial
 
 from kudu_servers.tablet_copy.client import CopyOptions, CopyProgress, DiskThread, TabletCopy
 from kudu_servers.tablet_copy.remote import Begun, RemoteSource
-from kudu_servers.tablet_manager.replica import Host, Replica, State
+from kudu_servers.tablet_manager.replica import Host, ManagedReplica, State
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.tablet_files import WRITE_RESULTS
@@ -36,7 +36,7 @@ _log = logging.getLogger(logger_name(__name__))
 class IncomingCopy:
     """One attempt to copy into a replica without data. `begun` completes when the source agrees, or with the error."""
 
-    def __init__(self, host: Host, replica: Replica, address: str, options: CopyOptions) -> None:
+    def __init__(self, host: Host, replica: ManagedReplica, address: str, options: CopyOptions) -> None:
         """Raises InvalidArgument for an invalid address."""
         self.host, self.replica, self._options = host, replica, options
         self._source = RemoteSource(address, options.patience, host.shared.endpoint.peers.options)

@@ -27,7 +27,7 @@ from kudu_servers.tablet_manager.backoff import is_transient
 from kudu_servers.tablet_manager.files import Stored, check_tablet_id
 from kudu_servers.tablet_manager.incoming_copy import IncomingCopy
 from kudu_servers.tablet_manager.quiescing import quiesce_replicas
-from kudu_servers.tablet_manager.replica import Host, Replica, State
+from kudu_servers.tablet_manager.replica import Host, ManagedReplica, State
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, ReplicaNewer, ReplicaPresent, TabletFailed
@@ -68,8 +68,8 @@ class TabletManager:
         self._quiescing: asyncio.Task[None] | None = None
         self._is_closing = False
 
-    def _new_replica(self, tablet_id: str, stored: Stored) -> Replica:
-        return Replica(self.host, tablet_id, stored, self._retry_later)
+    def _new_replica(self, tablet_id: str, stored: Stored) -> ManagedReplica:
+        return ManagedReplica(self.host, tablet_id, stored, self._retry_later)
 
     # -- finding -------------------------------------------------------------------------------------------------------
     def find(self, tablet_id: str) -> ReplicatedTablet | None:
@@ -141,7 +141,7 @@ class TabletManager:
                       "failed" if replica.state is State.FAILED else replica.text.lower(), time.monotonic() - began,
                       f", {replica.sizes[1]} rows" if replica.tablet is not None else "")
 
-    async def _resume(self, replica: Replica) -> None:
+    async def _resume(self, replica: ManagedReplica) -> None:
         if not replica.stored.is_replica:       # its creation failed, and left no files
             return
         if replica.stored.data_state in (READY, None):
@@ -165,7 +165,7 @@ class TabletManager:
         if replica.tablet is None and replica.transition is None and not self._is_closing:
             await asyncio.shield(self._begin(replica, "opening tablet", steps()))
 
-    def _retry_later(self, replica: Replica, error: BaseException | None) -> None:
+    def _retry_later(self, replica: ManagedReplica, error: BaseException | None) -> None:
         """Schedule a retry after a transient failure (M5). A failure during a transition is handled when that ends."""
         if error is None or not is_transient(error) or replica.transition is not None or self._is_closing:
             return
@@ -202,7 +202,7 @@ class TabletManager:
         await asyncio.gather(*(replica.stop() for replica in self.replicas.values()))
 
     # -- transitions ---------------------------------------------------------------------------------------------------
-    def _begin(self, replica: Replica, transition: str, steps: Coroutine[Any, Any, None]
+    def _begin(self, replica: ManagedReplica, transition: str, steps: Coroutine[Any, Any, None]
                ) -> asyncio.Task[Exception | None]:
         """Run a transition in its own task (M2), whose result is the exception that the steps raised, if any."""
         self.replicas[replica.tablet_id], replica.transition = replica, transition
@@ -214,7 +214,7 @@ class TabletManager:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def _transit(self, replica: Replica, steps: Coroutine[Any, Any, None]) -> Exception | None:
+    async def _transit(self, replica: ManagedReplica, steps: Coroutine[Any, Any, None]) -> Exception | None:
         failure: BaseException | None = None
         try:
             await steps
@@ -242,7 +242,7 @@ class TabletManager:
         if self._is_closing:
             raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.SERVICE_UNAVAILABLE, "the server is stopping")
 
-    async def _empty(self, replica: Replica, state: str, check: Callable[[], None], *,
+    async def _empty(self, replica: ManagedReplica, state: str, check: Callable[[], None], *,
                      frees_space: bool = False) -> None:
         """Stop the replica and remove its data, unless `check` raises (M3)."""
         was_running = replica.tablet is not None
@@ -277,7 +277,8 @@ class TabletManager:
         replica = self._new_replica(tablet_id, Stored(superblock))
         await _outcome(self._begin(replica, "creating tablet", self._create(replica, superblock, config)))
 
-    async def _create(self, replica: Replica, superblock: pb.TabletSuperBlockPB, config: pb.RaftConfigPB) -> None:
+    async def _create(self, replica: ManagedReplica, superblock: pb.TabletSuperBlockPB,
+                      config: pb.RaftConfigPB) -> None:
         async with self._creating:
             try:
                 self._check_running()
@@ -365,7 +366,7 @@ class TabletManager:
             tablet.fail(error)
 
 
-def _check_term(replica: Replica, term: int) -> None:
+def _check_term(replica: ManagedReplica, term: int) -> None:
     last = replica.last
     if last is not None and last.term > term:
         raise ReplicaNewer(f"the local replica has operations of term {last.term}, which is later than the requester's "

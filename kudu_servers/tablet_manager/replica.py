@@ -88,12 +88,12 @@ class Host:
         return await asyncio.get_running_loop().run_in_executor(self.executor, function, *arguments)
 
 
-class Replica:
+class ManagedReplica:
     """One replica. `tablet` is set while it runs, `stored` is its metadata as last read from disk, and `transition`
     names the transition in progress."""
 
     def __init__(self, host: Host, tablet_id: str, stored: Stored,
-                 on_failure: Callable[[Replica, BaseException], None]) -> None:
+                 on_failure: Callable[[ManagedReplica, BaseException], None]) -> None:
         self.tablet_id, self.stored = tablet_id, stored
         self.state, self.text = State.INITIALIZED, "Waiting to be opened"
         self.tablet: ReplicatedTablet | None = None

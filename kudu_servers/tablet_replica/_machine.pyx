@@ -123,7 +123,7 @@ cdef class MachineBase:
         cdef bint was_alone = self.is_stopped
         self.applied, self.is_stopped = applied.last, applied.stopped
         self.clean.applied(self.applied, applied.ordered)
-        for term, first, responses in applied.answers:
+        for term, first, responses in applied.replies:
             self.member.deliver_results(term, first, responses)
         self.port.commits_queued()
         self.proposer.applied(self.applied)

@@ -191,7 +191,7 @@ cdef class ProposerBase:
         """Make the checks that do not depend on the tablet's rows."""
         propagated = write.propagated_timestamp
         if propagated:
-            if not self.clock.believes(propagated):
+            if not self.clock.is_plausible(propagated):
                 raise responses.too_far_ahead()
             self.clock.observe(propagated)
         if write.has_transaction:

@@ -20,7 +20,7 @@ from kudu_servers.tablet_replica._proposer import Stages
 from kudu_servers.tablet_replica.clean_time import CleanTime
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.common.opid import OpId
-from kudu_storage.tablet.writes.sole_leader import WEIGH_EVERY_BYTES
+from kudu_storage.tablet.writes.sole_leader import REPORT_EVERY_BYTES
 from kudu_storage.tablet_replica_files import Applied
 from kudu_storage.tablet_replica_files.store import ReplicaStore
 
@@ -46,17 +46,17 @@ class Host(Protocol):
 
 
 class TabletMachine(MachineBase):
-    """Implements replica.ports.StateMachine. `weigh` reports the tablet's memory use to the scheduler, and may block.
+    """Implements replica.ports.StateMachine. `report_usage` gives the scheduler the memory use, and may block.
     """
 
-    def __init__(self, shared: Shared, store: ReplicaStore, host: Host, weigh: Callable[[], None]) -> None:
+    def __init__(self, shared: Shared, store: ReplicaStore, host: Host, report_usage: Callable[[], None]) -> None:
         super().__init__(shared, store, host, CleanTime(store.clean_at_start), Stages(store.tablet_id, shared.loop))
         self._store = store
         self.recovered_index = store.log.last.index     # the last operation found at bootstrap that was not replaced
         self.memory_wait_count = 0
         self._stalled_at, self._stalled_since = (0, 0), 0.0     # a term's first index and the applied one; since when
         self._unpaced_index = 0         # the first index of a term whose backlog no longer waits for flushes
-        self._report_usage = weigh
+        self._report_usage = report_usage
         self._report_at_bytes = REPORT_EVERY_BYTES_MIN
 
     def abort(self, first: OpId, last: OpId) -> None:
@@ -88,7 +88,7 @@ class TabletMachine(MachineBase):
     def _report_memory(self) -> None:
         """Report the tablet's memory use. Runs in the apply pool."""
         step = max(self._shared.scheduler.share_bytes // REPORTS_PER_SHARE, REPORT_EVERY_BYTES_MIN)
-        self._report_at_bytes = self._applier.applied_bytes + min(step, WEIGH_EVERY_BYTES)
+        self._report_at_bytes = self._applier.applied_bytes + min(step, REPORT_EVERY_BYTES)
         self._report_usage()
 
     def _apply_alone(self) -> list[Applied]:

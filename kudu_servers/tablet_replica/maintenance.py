@@ -47,9 +47,9 @@ class ReplicaMaintenance(MaintainedTablet):
         with self._counting:
             return dict(self._running), {kind: durations.copy() for kind, durations in self._durations.items()}
 
-    def weigh(self) -> None:
+    def report_usage(self) -> None:
         """Report the sizes of the unflushed rows and the log to the scheduler, so that a flush begins in time."""
-        self._scheduler.weighed(self, self._store.rows.memory_bytes, self._log.bytes_from([0])[0])
+        self._scheduler.report_usage(self, self._store.rows.memory_bytes, self._log.bytes_from([0])[0])
 
     def facts(self) -> TabletFacts | None:
         if self._store.kept.peers_need <= self._store.rows.applied_index:

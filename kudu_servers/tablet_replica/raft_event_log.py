@@ -52,8 +52,8 @@ class RaftEventLog:
 
     def health_changed(self, state: State) -> None:
         peers = {} if state.leadership is None else state.leadership.progress
-        failed = {name: peer.told_health for name, peer in peers.items()
-                  if peer.told_health in (Health.FAILED, Health.FAILED_UNRECOVERABLE)}
+        failed = {name: peer.reported_health for name, peer in peers.items()
+                  if peer.reported_health in (Health.FAILED, Health.FAILED_UNRECOVERABLE)}
         for name, health in failed.items():
             if name not in self._failed_peers:
                 self._info(f"reporting peer {_peer_text(name, state)} as {health.name}, so that the master can evict "

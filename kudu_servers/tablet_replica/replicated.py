@@ -80,7 +80,7 @@ class ReplicatedTablet:
         in_loop = shared.loop.call_soon_threadsafe
         self._maintenance = ReplicaMaintenance(store, shared.scheduler, partial(in_loop, self.update_log_retention),
                               lambda error: in_loop(self.fail, error))
-        self._machine = TabletMachine(shared, store, self, self._maintenance.weigh)
+        self._machine = TabletMachine(shared, store, self, self._maintenance.report_usage)
         self._transport = shared.endpoint.transport(self.tablet_id)
         self._events = _Events(self)
         self.member = Member(

@@ -78,7 +78,7 @@ class ChangeService:
 
     async def _last_changes_until(self, tablets: Sequence[ReplicatedTablet | None], since: int, until: int,
                                   wait_s: float) -> list[int]:
-        if not any(tablets) or not self._clock.believes(until):     # without a tablet, no token was checked
+        if not any(tablets) or not self._clock.is_plausible(until):  # without a tablet, no token was checked
             return [_UNKNOWN] * len(tablets)
         self._clock.observe(until)
         self._clock.timestamp()         # the safe time that a leader now declares is then after `until`

@@ -22,7 +22,7 @@ from kudu_servers.pages.tablet_entities import TabletEntities
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_servers.tserver.heartbeats import Heartbeater
 from kudu_servers.tserver.scans import ScanService
-from kudu_servers.tserver.scans.scanners import FINISHED_SCANS_MAX, Scanner
+from kudu_servers.tserver.scans.scanners import FINISHED_SCANS_MAX, ServerScanner
 
 
 class TabletServerPages:
@@ -50,7 +50,7 @@ class TabletServerPages:
     def _scanners(self, _: Query) -> Sections:
         clock = self._site.base.loop.time
 
-        def row(scanner: Scanner) -> Row:
+        def row(scanner: ServerScanner) -> Row:
             """Describe a scanner.
 
             Its id is omitted: with the id and the user name, any caller could continue the scan.

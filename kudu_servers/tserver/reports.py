@@ -16,7 +16,7 @@ from consensus.transport.codes import AppStatus
 from consensus.transport.configs import state_to
 from kudu_servers.base.generic import printable
 from kudu_servers.tablet_manager.manager import TabletManager
-from kudu_servers.tablet_manager.replica import Replica, State
+from kudu_servers.tablet_manager.replica import ManagedReplica, State
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound, Unsupported
 from kudu_storage.protos import pb
@@ -85,7 +85,7 @@ class Reports:
             elif replica.stored.is_replica:
                 self._report(replica, report.updated_tablets.add(tablet_id=tablet_id.encode(), state=replica.state))
 
-    def _report(self, replica: Replica, reported: pb.ReportedTabletPB) -> None:
+    def _report(self, replica: ManagedReplica, reported: pb.ReportedTabletPB) -> None:
         superblock, status, consensus = replica.superblock, replica.status(), replica.stored.consensus
         if superblock is not None:
             reported.tablet_data_state = superblock.tablet_data_state

@@ -100,7 +100,7 @@ async def checksum_tables(cluster: Cluster, survey: Survey, settings: ChecksumSe
             statuses.INVALID_ARGUMENT, f"tablet server {strange[1].uuid} hosting a replica of tablet {strange[0].id} "
                                        "not found in list of tablet servers")
         return result
-    if settings.use_snapshot and not any(server.has_told_replicas for server in survey.tablet_servers.values()):
+    if settings.use_snapshot and not any(server.has_listed_replicas for server in survey.tablet_servers.values()):
         result.trouble = Trouble(statuses.SERVICE_UNAVAILABLE, "no tablet servers are available")
         return result
     summing = _Summing(cluster, survey, settings, Progress(sum(len(tablet.replicas) for _, tablet in work)))
@@ -185,7 +185,7 @@ class _Summing:
         if not self._settings.use_snapshot or self._settings.snapshot is not None:
             return self._settings.snapshot, None
         for server in servers:
-            if server.has_told_replicas:
+            if server.has_listed_replicas:
                 try:
                     return await self._server(server).timestamp(), None
                 except ClusterError:
@@ -224,13 +224,13 @@ class _Summing:
             new.authz_token.CopyFrom(table.authz_token)
         scanner_id, calls = b"", 0
         while True:
-            told: pb.ChecksumResponsePB = await single.call(TABLET_SERVER, "Checksum", request)
-            self._progress.rows += told.rows_checksummed
-            self._progress.bytes_from_disk += (told.resource_metrics.cfile_cache_miss_bytes
-                                               + told.resource_metrics.cfile_cache_hit_bytes)
-            if not told.has_more_results:
-                return int(told.checksum)
-            scanner_id, calls = told.scanner_id or scanner_id, calls + 1
+            response: pb.ChecksumResponsePB = await single.call(TABLET_SERVER, "Checksum", request)
+            self._progress.rows += response.rows_checksummed
+            self._progress.bytes_from_disk += (response.resource_metrics.cfile_cache_miss_bytes
+                                               + response.resource_metrics.cfile_cache_hit_bytes)
+            if not response.has_more_results:
+                return int(response.checksum)
+            scanner_id, calls = response.scanner_id or scanner_id, calls + 1
             request = pb.ChecksumRequestPB(call_seq_id=calls)
             request.continue_request.scanner_id = scanner_id
-            request.continue_request.previous_checksum = told.checksum
+            request.continue_request.previous_checksum = response.checksum

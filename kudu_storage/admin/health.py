@@ -81,7 +81,7 @@ class SurveyedServer:
     flags: dict[str, list[Flag]] = field(default_factory=dict)              # by category
     consensus: dict[str, pb.ConsensusStatePB] = field(default_factory=dict)     # by tablet
     # These fields apply only to tablet servers.
-    has_told_replicas: bool = False
+    has_listed_replicas: bool = False
     replicas: dict[str, pb.TabletStatusPB] = field(default_factory=dict)    # by tablet
     quiescing: Quiescing | None = None
     # The least and the most by which its hybrid clock can be ahead of the surveying process's monotonic clock.
@@ -286,20 +286,20 @@ def compare_clocks(servers: Sequence[SurveyedServer]) -> Trouble | None:
 
 
 # -- masters among themselves ------------------------------------------------------------------------------------------
-def members_of(told: pb.ConsensusStatePB) -> Members:
+def members_of(cstate: pb.ConsensusStatePB) -> Members:
     """Return a replica's active configuration: the pending one if there is one, otherwise the committed one."""
-    is_pending = told.HasField("pending_config")
-    config = told.pending_config if is_pending else told.committed_config
+    is_pending = cstate.HasField("pending_config")
+    config = cstate.pending_config if is_pending else cstate.committed_config
     uuids = [(peer.permanent_uuid.decode(), peer.member_type == _NON_VOTER) for peer in config.peers]
-    return Members("PENDING" if is_pending else "COMMITTED", told.current_term,
+    return Members("PENDING" if is_pending else "COMMITTED", cstate.current_term,
                    config.opid_index if config.HasField("opid_index") else None,
-                   told.leader_uuid or None, frozenset(uuid for uuid, is_other in uuids if not is_other),
+                   cstate.leader_uuid or None, frozenset(uuid for uuid, is_other in uuids if not is_other),
                    frozenset(uuid for uuid, is_other in uuids if is_other))
 
 
 def _compare_masters(report: Report) -> Trouble | None:
     masters = report.survey.masters
-    found = {master.uuid: members_of(told) for master in masters for told in master.consensus.values()}
+    found = {master.uuid: members_of(cstate) for master in masters for cstate in master.consensus.values()}
     report.master_members = dict(sorted(found.items()))
     report.masters_disagree = len(found) < len(masters)
     if not found:
@@ -405,13 +405,13 @@ def judge_tablet(tablet: PlacedTablet, table: SurveyedTable,
 
 
 def _judge_replica(tablet_id: str, replica: PlacedReplica, server: SurveyedServer | None) -> ReplicaReport:
-    if server is None or not server.has_told_replicas:
+    if server is None or not server.has_listed_replicas:
         return ReplicaReport(replica.uuid, None if server is None else server.address, False, replica.is_leader,
                              replica.is_voter)
-    status, told = server.replicas.get(tablet_id), server.consensus.get(tablet_id)
+    status, cstate = server.replicas.get(tablet_id), server.consensus.get(tablet_id)
     return ReplicaReport(replica.uuid, server.address, True, replica.is_leader, replica.is_voter,
                          _UNKNOWN_STATE if status is None else status.state, status,
-                         None if told is None else members_of(told))
+                         None if cstate is None else members_of(cstate))
 
 
 def _verdict(replicas: Sequence[ReplicaReport], members: Members, num_replicas: int) -> tuple[TabletHealth, str]:

@@ -48,9 +48,9 @@ def value_of(column: ColumnSchema, given: Any) -> Any:
     try:
         found = _value_of(column, given)
     except (ValueError, InvalidOperation) as error:
-        raise _misfit(column, given, f" ({error})" if isinstance(error, ValueError) else "") from None
+        raise _wrong_value_error(column, given, f" ({error})" if isinstance(error, ValueError) else "") from None
     if found is None:
-        raise _misfit(column, given)
+        raise _wrong_value_error(column, given)
     return found
 
 
@@ -59,7 +59,7 @@ def cells_of(columns: Sequence[ColumnSchema], given: Sequence[Any]) -> list[byte
     return [cell_of(column, value_of(column, one)) for column, one in zip(columns, given, strict=True)]
 
 
-def _misfit(column: ColumnSchema, given: Any, why: str = "") -> InvalidArgument:
+def _wrong_value_error(column: ColumnSchema, given: Any, why: str = "") -> InvalidArgument:
     shown = json.dumps(given, default=str, ensure_ascii=False)
     return InvalidArgument(f"unable to parse value for column '{column.name}' of type {column.type.name}: "
                            f"{word_of(given)}, {shown:.100}{why}")

@@ -139,11 +139,11 @@ class MasterGroup:
     async def _state(self, address: Address, uuid: str = "") -> pb.ConsensusStatePB:
         """Return the consensus state of the master at this address, which must have `uuid` if that is given."""
         server = self._single(address)
-        told = await server.consensus(uuid or (await server.status()).node_instance.permanent_uuid.decode(),
-                                      [CATALOG])
-        if not told.tablets:
+        response = await server.consensus(uuid or (await server.status()).node_instance.permanent_uuid.decode(),
+                                          [CATALOG])
+        if not response.tablets:
             raise statuses.cluster_error(statuses.ILLEGAL_STATE, f"the server at {address} has no running catalog")
-        state: pb.ConsensusStatePB = told.tablets[0].cstate
+        state: pb.ConsensusStatePB = response.tablets[0].cstate
         return state
 
     async def _state_or_error(self, address: Address, uuid: str = "") -> pb.ConsensusStatePB | ClusterError:

@@ -128,15 +128,15 @@ class Membership:
 
     async def _config(self, leader: PlacedReplica) -> tuple[pb.ConsensusStatePB, dict[str, Any]]:
         """Fetch the leader's ConsensusStatePB, and return it with its committed peers by uuid."""
-        told = await SingleServer(self._cluster.servers, leader.address, self._timeout_s).consensus(
+        response = await SingleServer(self._cluster.servers, leader.address, self._timeout_s).consensus(
             leader.uuid, [self._id])
-        if not told.tablets:
+        if not response.tablets:
             raise statuses.cluster_error(statuses.NOT_FOUND, f"tablet not found:: {self._id}")
-        if told.replica_management_info.replacement_scheme != _PREPARE_REPLACEMENT:
+        if response.replica_management_info.replacement_scheme != _PREPARE_REPLACEMENT:
             raise statuses.cluster_error(
                 statuses.NOT_SUPPORTED, "the cluster evicts replicas before it replaces them "
                 "(--raft_prepare_replacement_before_eviction=false)", advice="add_replica, ksck, then remove_replica")
-        state = told.tablets[0].cstate
+        state = response.tablets[0].cstate
         return state, {peer.permanent_uuid.decode(): peer for peer in state.committed_config.peers}
 
     async def begin_move(self, source: str, target: str) -> None:

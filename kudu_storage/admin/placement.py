@@ -47,8 +47,8 @@ class PlacedTablet:
 async def tablets_of(masters: Masters, table_id: str, deadline: Deadline) -> list[PlacedTablet]:
     """Fetch the locations of all tablets of a table, in partition order."""
     found: dict[str, PlacedTablet] = {}
-    async for told in location_pages(masters, table_id, deadline, replica_type_filter=_ANY_REPLICA):
-        for tablet in _placed(told):
+    async for response in location_pages(masters, table_id, deadline, replica_type_filter=_ANY_REPLICA):
+        for tablet in _placed(response):
             found.setdefault(tablet.id, tablet)
     return list(found.values())
 
@@ -57,20 +57,20 @@ async def tablet_of(masters: Masters, tablet_id: str, deadline: Deadline) -> Pla
     """Fetch the locations of one tablet. Raises KuduNotFound."""
     request = pb.GetTabletLocationsRequestPB(tablet_ids=[tablet_id.encode()], intern_ts_infos_in_response=True,
                                              replica_type_filter=_ANY_REPLICA)
-    told: pb.GetTabletLocationsResponsePB = await masters.call("GetTabletLocations", request, deadline)
-    found = next((tablet for tablet in _placed(told) if tablet.id == tablet_id), None)
+    response: pb.GetTabletLocationsResponsePB = await masters.call("GetTabletLocations", request, deadline)
+    found = next((tablet for tablet in _placed(response) if tablet.id == tablet_id), None)
     if found is None:
-        if told.errors:
-            raise statuses.error_of(told.errors[0].status)
+        if response.errors:
+            raise statuses.error_of(response.errors[0].status)
         raise statuses.cluster_error(statuses.NOT_FOUND, f"tablet {tablet_id} was not found")
     return found
 
 
-def _placed(told: pb.GetTableLocationsResponsePB | pb.GetTabletLocationsResponsePB) -> list[PlacedTablet]:
+def _placed(response: pb.GetTableLocationsResponsePB | pb.GetTabletLocationsResponsePB) -> list[PlacedTablet]:
     """Convert a response's tablet_locations and ts_infos to tablets."""
     return [PlacedTablet(location.tablet_id.decode(), Partition.from_pb(location.partition), tuple(
-        _replica(told.ts_infos[replica.ts_info_idx], replica.role) for replica in location.interned_replicas))
-        for location in told.tablet_locations]
+        _replica(response.ts_infos[replica.ts_info_idx], replica.role) for replica in location.interned_replicas))
+        for location in response.tablet_locations]
 
 
 def _replica(server: pb.TSInfoPB, role: int) -> PlacedReplica:

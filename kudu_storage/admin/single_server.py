@@ -45,8 +45,8 @@ class SingleServer:
 
     async def status(self) -> pb.ServerStatusPB:
         """Return the server's UUID, addresses and version."""
-        told: pb.GetStatusResponsePB = await self.call(GENERIC, "GetStatus")
-        return told.status
+        response: pb.GetStatusResponsePB = await self.call(GENERIC, "GetStatus")
+        return response.status
 
     async def timestamp(self) -> int:
         """Return the time of the server's hybrid clock."""
@@ -59,8 +59,8 @@ class SingleServer:
         Servers older than 1.14 ignore these filters, so they are applied here again.
         """
         request = pb.GetFlagsRequestPB(all_flags=all_flags, flags=names, tags=tags)
-        told: pb.GetFlagsResponsePB = await self.call(GENERIC, "GetFlags", request)
-        return [flag for flag in told.flags
+        response: pb.GetFlagsResponsePB = await self.call(GENERIC, "GetFlags", request)
+        return [flag for flag in response.flags
                 if (not names or flag.name in names) and (not tags or set(tags) & set(flag.tags))]
 
     async def set_flag(self, name: str, value: str, *, force: bool = False, check_consistency: bool = True) -> str:
@@ -70,35 +70,36 @@ class SingleServer:
         """
         request = pb.SetFlagRequestPB(
             flag=name, value=value, force=force, run_consistency_check=check_consistency)
-        told: pb.SetFlagResponsePB = await self.call(GENERIC, "SetFlag", request)
-        if told.result == _FLAG_SET:
-            return "" if "\n" in value else str(told.msg).partition("\n")[2].strip()
-        code = enum_name("kudu.server.SetFlagResponsePB.Code", told.result)
-        said = told.msg if told.result == _FLAG_NOT_SAFE else f"{code}: {told.msg}" if told.msg else code
+        response: pb.SetFlagResponsePB = await self.call(GENERIC, "SetFlag", request)
+        if response.result == _FLAG_SET:
+            return "" if "\n" in value else str(response.msg).partition("\n")[2].strip()
+        code = enum_name("kudu.server.SetFlagResponsePB.Code", response.result)
+        said = response.msg if response.result == _FLAG_NOT_SAFE else f"{code}: {response.msg}" \
+            if response.msg else code
         advice = "get_flags --all_flags lists the flags"
-        if told.result == _FLAG_NOT_SAFE:       # servers of version 0.2 refuse some flags even by force
+        if response.result == _FLAG_NOT_SAFE:   # servers of version 0.2 refuse some flags even by force
             advice = "restart the server with this flag" if force else "--force, to change the flag at runtime anyway"
         raise statuses.cluster_error(statuses.REMOTE_ERROR, f"{name}={value}: {said}", advice=advice)
 
     async def quiescing(self, *, change_to: bool | None = None) -> pb.QuiesceTabletServerResponsePB:
         """Return the quiescing state, after starting or stopping to quiesce if `change_to` is given."""
         request = pb.QuiesceTabletServerRequestPB(return_stats=True, quiesce=change_to)
-        told: pb.QuiesceTabletServerResponsePB = await self.call(
+        response: pb.QuiesceTabletServerResponsePB = await self.call(
             TABLET_SERVER_ADMIN, "Quiesce", request, flags=(_QUIESCING,))
-        return told
+        return response
 
     async def replicas(self) -> list[pb.TabletStatusPB]:
         """Return the status of each replica."""
         request = pb.ListTabletsRequestPB(need_schema_info=False)
-        told: pb.ListTabletsResponsePB = await self.call(TABLET_SERVER, "ListTablets", request)
-        return [one.tablet_status for one in told.status_and_schema]
+        response: pb.ListTabletsResponsePB = await self.call(TABLET_SERVER, "ListTablets", request)
+        return [one.tablet_status for one in response.status_and_schema]
 
     async def consensus(self, uuid: str, tablet_ids: Sequence[str] = ()) -> pb.GetConsensusStateResponsePB:
         """Return the consensus state of these tablets, or of all tablets on the server."""
         request = pb.GetConsensusStateRequestPB(
             dest_uuid=uuid.encode(), tablet_ids=[tablet.encode() for tablet in tablet_ids])
-        told: pb.GetConsensusStateResponsePB = await self.call(CONSENSUS, "GetConsensusState", request)
-        return told
+        response: pb.GetConsensusStateResponsePB = await self.call(CONSENSUS, "GetConsensusState", request)
+        return response
 
 
 def failure(error: RpcError, method: str = "") -> ClusterError:

@@ -92,11 +92,12 @@ async def survey_tablet(cluster: Cluster, tablet_id: str, settings: SurveySettin
     """Check one tablet by asking only its servers. Raises ClusterError if the master fails or does not know it."""
     masters, deadline, asking = cluster.masters, Deadline(settings.timeout_s), _Asking(cluster, settings)
     placed = await tablet_of(masters, tablet_id, deadline)
-    told: pb.ListTabletServersResponsePB = await masters.call(
+    response: pb.ListTabletServersResponsePB = await masters.call(
         "ListTabletServers", pb.ListTabletServersRequestPB(), deadline)
     uuids = {replica.uuid for replica in placed.replicas}
     servers = {server.uuid: server for server in await asking.each(
-        [entry for entry in told.servers if entry.instance_id.permanent_uuid.decode() in uuids], asking.tablet_server)}
+        [entry for entry in response.servers if entry.instance_id.permanent_uuid.decode() in uuids],
+        asking.tablet_server)}
     name = next((server.replicas[tablet_id].table_name for server in servers.values() if tablet_id in server.replicas),
                 None)
     table = None if name is None else await asking.table(name)
@@ -117,11 +118,11 @@ class _Asking:
             async with self._turns:
                 return await ask(item)
 
-        answers = await asyncio.gather(*map(one, items), return_exceptions=True)
-        for answer in answers:
-            if isinstance(answer, BaseException):
-                raise answer
-        return [answer for answer in answers if not isinstance(answer, BaseException)]
+        results = await asyncio.gather(*map(one, items), return_exceptions=True)
+        for result in results:
+            if isinstance(result, BaseException):
+                raise result
+        return [result for result in results if not isinstance(result, BaseException)]
 
     def _single(self, address: Address) -> SingleServer:
         return SingleServer(self._cluster.servers, address, self._settings.timeout_s)
@@ -134,8 +135,8 @@ class _Asking:
             status = await server.status()
             found.uuid = status.node_instance.permanent_uuid.decode()
             found.version = status.version_info.version_string
-            told = await server.consensus(found.uuid)
-            found.consensus = {one.tablet_id.decode(): one.cstate for one in told.tablets}
+            response = await server.consensus(found.uuid)
+            found.consensus = {one.tablet_id.decode(): one.cstate for one in response.tablets}
         except ClusterError as error:
             _note_trouble(found, error)
         await self._ask_flags(server, found)
@@ -143,8 +144,8 @@ class _Asking:
 
     async def tablet_server(self, entry: pb.ListTabletServersResponsePB.Entry) -> SurveyedServer:
         """Survey one of the tablet servers that the master listed."""
-        told = entry.registration.rpc_addresses[0]
-        address = Address(told.host, told.port)
+        response = entry.registration.rpc_addresses[0]
+        address = Address(response.host, response.port)
         found = SurveyedServer(entry.instance_id.permanent_uuid.decode(), str(address), entry.location)
         server = self._single(address)
         try:
@@ -168,18 +169,18 @@ class _Asking:
             found.quiescing = await _quiescing(server)
         found.clock_offset_us = await _clock_offset_us(server)
         found.replicas = {replica.tablet_id: replica for replica in replicas}
-        found.has_told_replicas = True
+        found.has_listed_replicas = True
         if self._settings.check_consensus:
-            told = await _within("could not fetch all consensus info", server.consensus(found.uuid))
-            found.consensus = {one.tablet_id.decode(): one.cstate for one in told.tablets}
+            response = await _within("could not fetch all consensus info", server.consensus(found.uuid))
+            found.consensus = {one.tablet_id.decode(): one.cstate for one in response.tablets}
 
     async def _ask_flags(self, server: SingleServer, found: SurveyedServer) -> None:
         if found.version is None:       # it did not respond to GetStatus
             return
         for category in {UNUSUAL, *self._settings.categories}:
             with suppress(ClusterError):        # the report counts those that did not tell
-                told = await server.flags(names=_NAMES[category], tags=_TAGS[category])
-                found.flags[category] = [Flag(flag.name, flag.value, ",".join(flag.tags)) for flag in told]
+                response = await server.flags(names=_NAMES[category], tags=_TAGS[category])
+                found.flags[category] = [Flag(flag.name, flag.value, ",".join(flag.tags)) for flag in response]
 
     # -- tables --------------------------------------------------------------------------------------------------------
     async def all_tables(self, found: Survey) -> None:
@@ -191,15 +192,15 @@ class _Asking:
                      for table in await self._cluster.catalog.tables(deadline, soft_deleted=soft)}
         listed = [(name, table_id) for table_id, name in all_names.items() if settings.takes_table(name)]
         found.has_more = len(listed) < len(all_names)
-        told: pb.ListTabletServersResponsePB = await masters.call(
+        response: pb.ListTabletServersResponsePB = await masters.call(
             "ListTabletServers", pb.ListTabletServersRequestPB(include_states=True), deadline)
         found.states = dict(sorted(
             (entry.instance_id.permanent_uuid.decode(), enum_name("kudu.master.TServerStatePB", entry.state))
-            for entry in told.servers if entry.HasField("state") and entry.state != _NO_STATE))
+            for entry in response.servers if entry.HasField("state") and entry.state != _NO_STATE))
         found.system_tables = [table for table in await self.each([_TRANSACTIONS], self.table) if table is not None]
         found.tables = [table for table in await self.each(listed, lambda one: self.table(*one)) if table is not None]
         found.has_more |= self._has_more_tablets
-        servers = await self.each([entry for entry in told.servers if entry.HasField("registration")],
+        servers = await self.each([entry for entry in response.servers if entry.HasField("registration")],
                                   self.tablet_server)
         found.tablet_servers = {server.uuid: server for server in sorted(servers, key=lambda server: server.uuid)}
 
@@ -209,14 +210,14 @@ class _Asking:
         request = pb.GetTableSchemaRequestPB(
             table={"table_name": name} if table_id is None else {"table_id": table_id.encode()})
         try:
-            told: pb.GetTableSchemaResponsePB = await masters.call("GetTableSchema", request, deadline)
-            tablets = await tablets_of(masters, told.table_id.decode(), deadline)
+            response: pb.GetTableSchemaResponsePB = await masters.call("GetTableSchema", request, deadline)
+            tablets = await tablets_of(masters, response.table_id.decode(), deadline)
         except KuduNotFound:
             return None
         wanted = [tablet for tablet in tablets if self._settings.takes_tablet(tablet.id)]
         self._has_more_tablets |= len(wanted) < len(tablets)
-        return SurveyedTable(told.table_id.decode(), name, told.num_replicas, wanted, told.schema.columns,
-                             told.authz_token if told.HasField("authz_token") else None)
+        return SurveyedTable(response.table_id.decode(), name, response.num_replicas, wanted, response.schema.columns,
+                             response.authz_token if response.HasField("authz_token") else None)
 
 
 async def _within(what: str, asked: Awaitable[_Result]) -> _Result:
@@ -230,10 +231,10 @@ async def _within(what: str, asked: Awaitable[_Result]) -> _Result:
 async def _quiescing(server: SingleServer) -> Quiescing | None:
     """Fetch the server's quiescing state, or return None if the request fails."""
     try:
-        told = await server.quiescing()
+        response = await server.quiescing()
     except ClusterError:
         return None
-    return Quiescing(told.is_quiescing, told.num_leaders, told.num_active_scanners)
+    return Quiescing(response.is_quiescing, response.num_leaders, response.num_active_scanners)
 
 
 async def _clock_offset_us(server: SingleServer) -> tuple[int, int] | None:

@@ -46,18 +46,18 @@ class TableDescription:
 
 def read_table(text: str) -> TableDescription:
     """Parse a description. Raises ClusterError for invalid JSON, and InvalidArgument with the path of a wrong field."""
-    told = _Object(read_json(text, code=statuses.INVALID_ARGUMENT), "")
-    name = told.text("table_name")
+    fields = _Object(read_json(text, code=statuses.INVALID_ARGUMENT), "")
+    name = fields.text("table_name")
     if not name:
         raise InvalidArgument("Missing table name", advice='"table_name": "..."')
-    schema = told.one("schema", _schema_of)
+    schema = fields.one("schema", _schema_of)
     if schema is None:
         raise InvalidArgument("schema: the table has no columns", advice='"schema": {"columns": [...]}')
-    partitions = told.one("partition", lambda given: _partitions_of(given, schema)) or Partitions(range_columns=())
+    partitions = fields.one("partition", lambda given: _partitions_of(given, schema)) or Partitions(range_columns=())
     found = TableDescription(
-        name, schema, partitions, told.number("num_replicas"), told.text("owner"), told.text("comment"),
-        told.one("extra_configs", lambda given: given.texts_by_name("configs")), told.text("dimension_label"))
-    told.require_no_more()
+        name, schema, partitions, fields.number("num_replicas"), fields.text("owner"), fields.text("comment"),
+        fields.one("extra_configs", lambda given: given.texts_by_name("configs")), fields.text("dimension_label"))
+    fields.require_no_more()
     return found
 
 
@@ -196,9 +196,9 @@ def _level_of(given: _Object) -> HashLevel:
 
 def hash_levels(text: str) -> tuple[HashLevel, ...]:
     """Parse `{"hash_schema": [{"columns": ["c0"], "num_buckets": 5}]}`. Raises the errors of read_table()."""
-    told = _Object(read_json(text, code=statuses.INVALID_ARGUMENT), "")
-    levels = tuple(told.many("hash_schema", _level_of))
-    told.require_no_more()
+    fields = _Object(read_json(text, code=statuses.INVALID_ARGUMENT), "")
+    levels = tuple(fields.many("hash_schema", _level_of))
+    fields.require_no_more()
     return levels
 
 

@@ -141,8 +141,8 @@ class TableReading:
 
 async def rows_expected(cluster: Cluster, reading: TableReading, deadline: Deadline) -> int | None:
     """Return the table's approximate row count, or None if the master does not know it. Raises ClusterError."""
-    told = await cluster.catalog.statistics(reading.table.id, deadline)
-    return told.live_row_count if told.HasField("live_row_count") else None
+    response = await cluster.catalog.statistics(reading.table.id, deadline)
+    return response.live_row_count if response.HasField("live_row_count") else None
 
 
 async def reading_of(cluster: Cluster, table: TableInfo, wanted: Wanted, timeout_s: float) -> TableReading:

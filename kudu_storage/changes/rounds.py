@@ -77,8 +77,8 @@ class Rounds:
         self.is_pinned = self._is_resumed = bool(position.until)
         self.has_ended = False
         self.follows = follow
-        self._schema = position.schema      # as the consumer was last told
-        # A consumer that stopped within a round may have applied any schema change, so it is told the schema again.
+        self._schema = position.schema      # as last announced to the consumer
+        # A consumer that stopped within a round may have applied any schema change, so it gets the schema again.
         self._table_name = None if self._is_resumed else position.table_name
 
     @property
@@ -90,9 +90,9 @@ class Rounds:
     def is_current(self, layout: Layout) -> bool:
         """Return whether the table has the name, schema and tablets of the last checkpoint."""
         position = self.position
-        return layout.tablets == position.tablets and self._is_told(layout)
+        return layout.tablets == position.tablets and self._is_announced(layout)
 
-    def _is_told(self, layout: Layout) -> bool:
+    def _is_announced(self, layout: Layout) -> bool:
         return layout.table_name == self._table_name and layout.schema == self._schema
 
     def begin(self, until: int, layout: Layout) -> Round:
@@ -107,7 +107,7 @@ class Rounds:
         dropped = {bounds for one, bounds in known.items() if is_all_dropped or one not in layout.tablets}
         read = {one: bounds for one, bounds in layout.tablets.items() if one in known}
         by_diff = {one: bounds for one, bounds in read.items() if one in position.tablets and bounds not in dropped}
-        if not self._is_told(layout):
+        if not self._is_announced(layout):
             self._queue(SchemaChanged(layout.schema, self._schema, layout.table_name))
             self._schema, self._table_name = layout.schema, layout.table_name
         for bounds in sorted(dropped):

@@ -192,11 +192,11 @@ def dump_tree(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_meta
         _print_tree(out, "|-", root)
 
 
-def _print_tree(out: Any, prefix: str, folder: Path) -> None:
-    for name in sorted(os.listdir(folder)):
-        if (folder / name).is_dir():
+def _print_tree(out: Any, prefix: str, directory: Path) -> None:
+    for name in sorted(os.listdir(directory)):
+        if (directory / name).is_dir():
             out.write(f"{prefix}{name}/\n")
-            _print_tree(out, prefix + "---", folder / name)
+            _print_tree(out, prefix + "---", directory / name)
         else:
             out.write(f"{prefix}{name}\n")
 

@@ -139,14 +139,14 @@ def wals(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str,
     from kudu_storage.wal.tools.log_dump import dump_log
 
     files = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir).tablet(tablet)
-    folder = files.wal_dir
+    path = files.wal_dir
     if files.recovery_dir is not None:
-        other = "it is printed instead" if not folder.is_dir() else "to print it too, use `wal dump` on its segments"
+        other = "it is printed instead" if not path.is_dir() else "to print it too, use `wal dump` on its segments"
         click.echo(f"{files.recovery_dir}: this recovery directory holds the old WAL of an unfinished bootstrap; "
                    f"{other}",
                    err=True)
-        folder = folder if folder.is_dir() else files.recovery_dir
-    problems = dump_log(folder, sys.stdout, print_entries=print_entries, print_meta=print_meta,
+        path = path if path.is_dir() else files.recovery_dir
+    problems = dump_log(path, sys.stdout, print_entries=print_entries, print_meta=print_meta,
                         truncate_data=truncate_data)
     for problem in problems:
         click.echo(str(problem), err=True)

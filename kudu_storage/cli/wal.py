@@ -50,7 +50,7 @@ class _LogPath(click.Path):
 
 
 _EXISTING = _LogPath()
-_FOLDER = _LogPath(file_okay=False)
+_DIRECTORY = _LogPath(file_okay=False)
 _FILE = _LogPath(dir_okay=False)
 _REPORT = click.option("--report", type=click.Choice(["text", "json"]), default="text", show_default=True,
                        help="Format of the report on standard output.")
@@ -114,10 +114,10 @@ def stat(path: str, report: str) -> None:
 
     result = run(path)
     click.echo(json.dumps(result.to_json()) if report == "json" else "\n".join(result.lines()))
-    damaged = [segment for segment in result.segments if segment.status in ("corrupt", "unreadable")]
-    for segment in damaged:
+    corrupt = [segment for segment in result.segments if segment.status in ("corrupt", "unreadable")]
+    for segment in corrupt:
         click.echo(segment_line(segment), err=True)
-    sys.exit(1 if damaged else 0)
+    sys.exit(1 if corrupt else 0)
 
 
 @wal.command()
@@ -216,7 +216,7 @@ def tail_lines(new: NewBatches) -> Iterator[str]:
 
 
 @wal.command()
-@click.argument("directory", metavar="DIR", type=_FOLDER)
+@click.argument("directory", metavar="DIR", type=_DIRECTORY)
 @click.option("--out", type=click.Path(file_okay=False), required=True, help="New or empty directory for the copy.")
 @_REPORT
 def repair(directory: str, out: str, report: str) -> None:

@@ -46,7 +46,7 @@ class Connected(Protocol):
 
 
 class _Stream:
-    """The batches of one frame that were sent. All but `told` and `report` runs on the cluster's event loop."""
+    """The batches of one frame that were sent. All but `progress_text` and `report` runs on the event loop."""
 
     def __init__(self, cluster: Cluster, table: TableInfo, kind: int, timeout_s: float, error_limit: int) -> None:
         self._cluster, self._table, self._kind = cluster, table, kind
@@ -63,12 +63,12 @@ class _Stream:
         """Send a batch, and return when another may be sent."""
         self._sent.add(asyncio.get_running_loop().create_task(self._write(batch)))
         while len(self._sent) >= IN_FLIGHT_MAX:
-            await self._answer(asyncio.FIRST_COMPLETED)
+            await self._await_responses(asyncio.FIRST_COMPLETED)
 
     async def finish(self) -> None:
         """Wait for the responses to all batches."""
         while self._sent:
-            await self._answer(asyncio.ALL_COMPLETED)
+            await self._await_responses(asyncio.ALL_COMPLETED)
 
     async def end(self) -> None:
         """Stop waiting for responses."""
@@ -85,7 +85,7 @@ class _Stream:
         return batch, await self._cluster.writer.write_in_order(self._table, batch, Deadline(self._timeout_s),
                                                                self._order)
 
-    async def _answer(self, until: str) -> None:
+    async def _await_responses(self, until: str) -> None:
         done, _ = await asyncio.wait(self._sent, return_when=until)
         self._sent -= done
         for task in done:
@@ -101,7 +101,7 @@ class _Stream:
             for lost in written.lost:
                 self.lost = lost.error
 
-    def told(self) -> str:
+    def progress_text(self) -> str:
         refused = f", {self.refused} were rejected" if self.refused else ""
         return f"{self.written} rows are written{refused}"
 
@@ -109,10 +109,10 @@ class _Stream:
         """Raises what ended the stream early: `failure`, of the frame, or an error of the cluster."""
         if failure is not None:
             if isinstance(failure, KuduStorageError):
-                failure.intact = self.told()
+                failure.intact = self.progress_text()
             raise failure
         if self.lost is not None:
-            self.lost.intact = self.told()
+            self.lost.intact = self.progress_text()
             raise self.lost
         return WriteReport(self.written, self.refused, tuple(self.errors))
 

@@ -178,8 +178,8 @@ def _put_tablet(tablet: Tablet, message: pb.TabletMetadataPB) -> None:
     message.partition.partition_key_start = tablet.partition.start
     message.partition.partition_key_end = tablet.partition.end
     for number, server in enumerate(tablet.replicas):
-        told = message.tablet_servers.add(uuid=server.uuid.encode(), location=server.location)
-        told.rpc_addresses.add(host=server.address.host, port=server.address.port)
+        entry = message.tablet_servers.add(uuid=server.uuid.encode(), location=server.location)
+        entry.rpc_addresses.add(host=server.address.host, port=server.address.port)
         is_leader = tablet.leader is not None and tablet.leader.uuid == server.uuid
         message.replicas.add(ts_idx=number, role=_LEADER if is_leader else _FOLLOWER)
     message.ttl_millis = 300_000

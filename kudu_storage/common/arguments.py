@@ -60,7 +60,7 @@ def path(value: Any, what: str = "a path") -> str:
     return found
 
 
-def folder(value: Any, rule: str) -> str:
+def directory(value: Any, rule: str) -> str:
     """Return a directory's absolute path. `rule` says what the argument must be. Raises WrongType, InvalidArgument."""
     try:
         found = os.fsdecode(value)

@@ -42,10 +42,10 @@ cdef class HybridClock:
     Its owners, and what they use it for:
 
     tablet server   One for all its tablets, with `elapsed_us`. It observes the last timestamp of each log that it
-                    opens. A request with a propagated timestamp is refused unless the clock believes() that, and is
+                    opens. A request with a propagated timestamp is refused unless is_plausible() accepts it, and is
                     served after observe(). Responses carry `latest`.
     client          One for all its sessions. It observes the timestamp of each response, and sends `latest` with the next
-                    request, so that it reads what it wrote at any server. timestamp() and believes() are not for
+                    request, so that it reads what it wrote at any server. timestamp() and is_plausible() are not for
                     clients: their machines' clocks say nothing about a cluster.
     embedded tablet One each: what one tablet's log says of the time is no other tablet's business.
 
@@ -84,7 +84,7 @@ cdef class HybridClock:
         ahead of the machine's clock. A timestamp that other machines would not accept does not count.
         """
         bound = self._bound_before_restart
-        if self.believes(bound):
+        if self.is_plausible(bound):
             self.observe(bound)
         if 0 < (self._latest >> LOGICAL_BITS) - self._wall_us() <= AHEAD_US_MAX:
             return self._latest
@@ -172,7 +172,7 @@ cdef class HybridClock:
             self.observe(timestamp)
         return True
 
-    def believes(self, timestamp):
+    def is_plausible(self, timestamp):
         """Whether a working clock can have given another process's timestamp (H2). This clock stays as it is."""
         latest = self._latest
         if timestamp <= latest:

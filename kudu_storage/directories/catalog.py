@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
-from kudu_storage.directories.replicas import ReplaySettings, Replica, open_best
+from kudu_storage.directories.replicas import ReplaySettings, ReplicaOnDisk, open_best
 from kudu_storage.directories.tables import CatalogTable
 from kudu_storage.embedded_tablet.view import FixedRows
 from kudu_storage.errors import BadFormat, InvalidArgument
@@ -21,7 +21,7 @@ _TABLE_ENTRY, _TABLET_ENTRY = 1, 2
 _NOT_RESERVED: Final = (1 << 32) - 1        # soft_deleted_reserved_seconds of a table that was recalled
 
 
-def read_catalog(replicas: Sequence[Replica], settings: ReplaySettings) -> dict[str, CatalogTable]:
+def read_catalog(replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) -> dict[str, CatalogTable]:
     """Return the tables by id, dropped ones included, from the best of the catalog's replicas.
 
     Raises InvalidArgument if the replicas belong to different clusters, and the errors of reading one.

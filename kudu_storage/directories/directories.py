@@ -22,7 +22,13 @@ from kudu_storage.common.limits import BLOCK_CACHE_BYTES
 from kudu_storage.common.listing import UnlistedInClass, unlisted
 from kudu_storage.common.majority import is_majority
 from kudu_storage.directories.catalog import read_catalog
-from kudu_storage.directories.replicas import ReplaySettings, Replica, find_replicas, metadata_stamp, replica_stamp
+from kudu_storage.directories.replicas import (
+    ReplaySettings,
+    ReplicaOnDisk,
+    find_replicas,
+    metadata_stamp,
+    replica_stamp,
+)
 from kudu_storage.directories.scan_source import CurrentSource, LazyTablet, TableSource, missing_text
 from kudu_storage.directories.servers import Server, find_servers
 from kudu_storage.directories.table import DirectoryTable
@@ -137,8 +143,8 @@ class _Tables:
         self._servers, self._settings = servers, settings
         self.pid = os.getpid()
         self._metadata_stamp = metadata_stamp(servers)
-        self._replicas: dict[str, list[Replica]] = defaultdict(list)        # by table id
-        ready: dict[str, list[Replica]] = defaultdict(list)                 # by tablet id
+        self._replicas: dict[str, list[ReplicaOnDisk]] = defaultdict(list)  # by table id
+        ready: dict[str, list[ReplicaOnDisk]] = defaultdict(list)           # by tablet id
         for replica in find_replicas(servers):
             if replica.superblock.tablet_id != CATALOG_TABLET:
                 self._replicas[replica.superblock.table_id].append(replica)

@@ -34,7 +34,7 @@ _MTIME_RESOLUTION_NS: Final = 20_000_000     # two ticks of the slowest kernel c
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Replica:
+class ReplicaOnDisk:
     """A replica on a server. It may be a tombstone or an incomplete copy."""
 
     server: Server
@@ -79,12 +79,12 @@ class LogEnd:
     voters: frozenset[str]
 
 
-def find_replicas(servers: Mapping[Server, SharedBlocks]) -> Iterator[Replica]:
+def find_replicas(servers: Mapping[Server, SharedBlocks]) -> Iterator[ReplicaOnDisk]:
     """Yield the replicas on these servers. One whose superblock cannot be read is left out with a warning."""
     for server, blocks in servers.items():
         for path in superblocks_in(server.roots.metadata_root):
             try:
-                yield Replica(server, read_superblock(path), blocks)
+                yield ReplicaOnDisk(server, read_superblock(path), blocks)
             except NotFound:
                 continue        # its running server has just deleted it
             except KuduStorageError as error:
@@ -98,7 +98,7 @@ def metadata_stamp(servers: Iterable[Server]) -> object:
     return [_stamp(server.roots.metadata_root / TABLET_META) for server in servers]
 
 
-def replica_stamp(replicas: Iterable[Replica]) -> object:
+def replica_stamp(replicas: Iterable[ReplicaOnDisk]) -> object:
     """Return a value that changes when one of these replicas' logs or superblocks is written."""
     stamps = []
     for replica in replicas:
@@ -127,10 +127,10 @@ def committed_index(end: LogEnd, ends: Iterable[LogEnd]) -> int:
     return end.last.index if is_majority(len(holders), len(end.voters)) else end.commit_index
 
 
-def open_best(replicas: Sequence[Replica], settings: ReplaySettings) -> FixedRows:
+def open_best(replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) -> FixedRows:
     """Replay the best of a tablet's ready replicas (B1). If none can be opened, raises the first error."""
-    failures: dict[Replica, KuduStorageError] = {}
-    ends: dict[Replica, LogEnd] = {}
+    failures: dict[ReplicaOnDisk, KuduStorageError] = {}
+    ends: dict[ReplicaOnDisk, LogEnd] = {}
     for replica in replicas if len(replicas) > 1 else ():
         with _noting_failure(replica, failures):
             ends[replica] = _log_end(replica)
@@ -149,7 +149,7 @@ def open_best(replicas: Sequence[Replica], settings: ReplaySettings) -> FixedRow
 
 
 @contextlib.contextmanager
-def _noting_failure(replica: Replica, failures: dict[Replica, KuduStorageError]) -> Iterator[None]:
+def _noting_failure(replica: ReplicaOnDisk, failures: dict[ReplicaOnDisk, KuduStorageError]) -> Iterator[None]:
     try:
         yield
     except KuduStorageError as error:
@@ -158,7 +158,7 @@ def _noting_failure(replica: Replica, failures: dict[Replica, KuduStorageError])
         failures[replica] = error
 
 
-def _log_end(replica: Replica) -> LogEnd:
+def _log_end(replica: ReplicaOnDisk) -> LogEnd:
     """Read the last segments of a replica's log, back to an operation that has a COMMIT."""
     files = replica.server.roots.tablet(replica.superblock.tablet_id)
     consensus = replica.consensus()

@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.directories.replicas import ReplaySettings, Replica, open_best, replica_stamp
+from kudu_storage.directories.replicas import ReplaySettings, ReplicaOnDisk, open_best, replica_stamp
 from kudu_storage.directories.tables import Part, TableLayout
 from kudu_storage.embedded_tablet.view import FixedRows
 from kudu_storage.errors import KuduStorageError, NotFound, ViewOutdated
@@ -39,7 +39,7 @@ _THREADS_MAX: Final = 8
 class LazyTablet:
     """The ready replicas of a tablet, and the rows of the best one once they are needed (S1)."""
 
-    def __init__(self, replicas: Sequence[Replica], settings: ReplaySettings) -> None:
+    def __init__(self, replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) -> None:
         self.replicas = replicas
         self._settings = settings
         self._lock = threading.Lock()

@@ -126,10 +126,11 @@ def _write_consensus_metadata(roots: ServerRoots, tablet_id: str, uuid: str, dis
 
 def _begin_log(roots: ServerRoots, tablet_id: str, schema: Schema, compression: str, disk: Disk) -> None:
     first = OpId(FIRST_TERM, 1)
-    folder: Path = roots.wal_root / WALS / tablet_id
-    disk.make_dir(str(folder))
-    disk.sync_dir(str(folder.parent))
-    with Log.open(folder, create=True, tablet_id=tablet_id, schema=schema, compression=compression, disk=disk) as log:
+    directory: Path = roots.wal_root / WALS / tablet_id
+    disk.make_dir(str(directory))
+    disk.sync_dir(str(directory.parent))
+    with Log.open(directory, create=True, tablet_id=tablet_id, schema=schema, compression=compression,
+                  disk=disk) as log:
         log.append_replicate(no_op(first, from_micros(time.time_ns() // 1000)))
         log.append_commit(no_op_commit(first)).wait()
 

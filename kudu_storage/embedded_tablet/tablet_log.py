@@ -36,7 +36,7 @@ class TabletLog:
     def __init__(self, log: Log, cmeta_path: Path, server_uuid: str, lock: Closable | None = None,
                  disk: Disk | None = None) -> None:
         self.log = log
-        log.writer.follows_tokens = True        # a write's sender is told by the write's own token
+        log.writer.follows_tokens = True        # a write's sender is notified by the write's own token
         self._cmeta_path = cmeta_path
         self._uuid = server_uuid
         self._lock = lock

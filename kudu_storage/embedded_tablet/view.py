@@ -86,10 +86,10 @@ def _find(roots: ServerRoots, tablet_id: str) -> tuple[TabletFiles, _Found]:
     files = roots.tablet(tablet_id)
     log = files.log_dir
     try:
-        folder = None if log is None else (str(log), log.stat().st_ino)
+        directory = None if log is None else (str(log), log.stat().st_ino)
     except OSError:
-        folder = None
-    return files, _Found(_identity(files.superblock_path), folder)
+        directory = None
+    return files, _Found(_identity(files.superblock_path), directory)
 
 
 class _Replaced(Exception):

@@ -92,14 +92,14 @@ def _clear(root: Path, disk: Disk) -> None:
 
 
 @contextlib.contextmanager
-def _alone_below(folder: Path) -> Iterator[None]:
+def _alone_below(directory: Path) -> Iterator[None]:
     """Wait for and exclude other threads and processes that format there: one that failed would remove the other's
     files.
     """
     try:
-        lock = LockFile(str(folder), os.O_RDONLY)
+        lock = LockFile(str(directory), os.O_RDONLY)
     except OSError as error:
-        raise DiskError(f"cannot create directories here: {error.strerror}", path=str(folder)) from error
+        raise DiskError(f"cannot create directories here: {error.strerror}", path=str(directory)) from error
     with lock:
         fcntl.flock(lock.fd, fcntl.LOCK_EX)
         yield
@@ -110,12 +110,12 @@ class _Made:
 
     def __init__(self, disk: Disk) -> None:
         self.disk = disk
-        self._folders: list[str] = []
+        self._directories: list[str] = []
 
-    def folder(self, path: Path) -> None:
+    def directory(self, path: Path) -> None:
         if not path.is_dir():
             self.disk.make_dir(str(path))
-            self._folders.append(str(path))
+            self._directories.append(str(path))
 
     def undo(self, roots: ServerRoots) -> None:
         """Remove what would obstruct another attempt, as far as the disk allows."""
@@ -124,16 +124,16 @@ class _Made:
         for file in files:
             with contextlib.suppress(KuduStorageError):
                 self.disk.unlink(str(file))
-        for folder in [*(str(root / DATA) for root in roots.data_roots), *reversed(self._folders)]:
+        for directory in [*(str(root / DATA) for root in roots.data_roots), *reversed(self._directories)]:
             with contextlib.suppress(OSError):
-                os.rmdir(folder)
+                os.rmdir(directory)
 
 
 def _format_roots(roots: ServerRoots, instance: Instance, block_manager: str, made: _Made) -> None:
     for root in all_roots(roots):
-        made.folder(root)
-    for folder in (roots.wal_root / WALS, roots.metadata_root / TABLET_META, roots.metadata_root / CONSENSUS_META):
-        made.folder(folder)
+        made.directory(root)
+    for directory in (roots.wal_root / WALS, roots.metadata_root / TABLET_META, roots.metadata_root / CONSENSUS_META):
+        made.directory(directory)
     create_directories(roots.data_roots, [uuid4().hex for _ in roots.data_roots], block_manager, made.disk)
     for root in all_roots(roots):
         made.disk.sync_dir(str(root))

@@ -20,12 +20,12 @@ def check_completeness(read: ReadReplica) -> None:
     report = read.report
     if read.superblock is None and _is_of_no_table(read):
         report.problems[:] = [p for p in report.problems if p.kind != "missing_metadata"]
-        folder = read.log.segments[0].path.rpartition("/")[0]
+        directory = read.log.segments[0].path.rpartition("/")[0]
         report.problems.append(Problem(
             "no_table", None, None,
             "the log does not belong to a table: it holds a program's own operations, written by kudu_storage.Log or "
             "consensus.RaftReplica",
-            f"kudu-storage wal stat|verify|export {folder} to inspect the log"))
+            f"kudu-storage wal stat|verify|export {directory} to inspect the log"))
         return
     orphan_alter = read.replayer.orphan_alter
     if orphan_alter is not None and lacks_an_alter(read):

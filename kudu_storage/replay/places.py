@@ -73,11 +73,11 @@ def _uuids_at(root: Path) -> tuple[str, ...]:
         directories.close()
 
 
-def _subdirectories(folder: Path) -> Iterator[Path]:
+def _subdirectories(directory: Path) -> Iterator[Path]:
     try:
-        names = sorted(os.listdir(folder))
+        names = sorted(os.listdir(directory))
     except OSError:
         return
     for name in names:
-        if (folder / name).is_dir():
-            yield folder / name
+        if (directory / name).is_dir():
+            yield directory / name

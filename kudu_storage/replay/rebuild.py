@@ -184,8 +184,9 @@ def _server_of(files: TabletFiles, consensus: ConsensusMetadata, found: str | No
     return uuid
 
 
-def _copy(folder: str) -> str:
-    return f"restore the replica's file in {folder} from a backup, or copy another replica's file and change its uuid"
+def _copy(directory: str) -> str:
+    return (f"restore the replica's file in {directory} from a backup, "
+            "or copy another replica's file and change its uuid")
 
 
 # -- where it goes -----------------------------------------------------------------------------------------------------
@@ -202,9 +203,9 @@ def _roots(out: str | os.PathLike[str], source: _Source, disk: Disk) -> ServerRo
     if there != source.uuid:
         raise InvalidArgument(f"the file system belongs to server {there}, but the replica belongs to {source.uuid}",
                               path=str(roots.wal_root), advice="an empty directory")
-    for folder in (roots.metadata_root / TABLET_META, roots.metadata_root / CONSENSUS_META, roots.wal_root / WALS):
-        if (folder / tablet_id).exists():
-            raise InvalidArgument("the directory already holds files of this tablet", path=str(folder / tablet_id),
+    for directory in (roots.metadata_root / TABLET_META, roots.metadata_root / CONSENSUS_META, roots.wal_root / WALS):
+        if (directory / tablet_id).exists():
+            raise InvalidArgument("the directory already holds files of this tablet", path=str(directory / tablet_id),
                                   advice="an empty directory")
     return roots
 
@@ -222,11 +223,11 @@ def _undone_on_failure(roots: ServerRoots, tablet_id: str) -> Iterator[None]:
 
 
 def _remove_superblock(roots: ServerRoots, tablet_id: str) -> None:
-    folder = roots.metadata_root / TABLET_META
+    directory = roots.metadata_root / TABLET_META
     with contextlib.suppress(OSError):
-        os.unlink(folder / tablet_id)
+        os.unlink(directory / tablet_id)
     with contextlib.suppress(KuduStorageError):
-        Disk().sync_dir(str(folder))
+        Disk().sync_dir(str(directory))
 
 
 # -- writing -----------------------------------------------------------------------------------------------------------
@@ -266,11 +267,11 @@ def _first_rowset_id(source: _Source, recovered: RecoveredRows) -> int:
 def _begin_log(roots: ServerRoots, source: _Source, recovered: RecoveredRows, disk: Disk) -> OpId:
     """Create the new replica's log (B3), which is empty if nothing was applied. Returns the last applied OpId."""
     tablet_id, first = source.superblock.tablet_id, recovered.applied
-    folder = roots.wal_root / WALS / tablet_id
-    disk.make_dir(str(folder))
-    disk.sync_dir(str(folder.parent))
+    directory = roots.wal_root / WALS / tablet_id
+    disk.make_dir(str(directory))
+    disk.sync_dir(str(directory.parent))
     begin = None if first is None else OpId(0, first.index - 1)
-    with Log.open(folder, create=True, tablet_id=tablet_id, schema=recovered.layout.schema,
+    with Log.open(directory, create=True, tablet_id=tablet_id, schema=recovered.layout.schema,
                   schema_version=recovered.schema_version, begin=begin, disk=disk) as log:
         if first is None:
             return OpId(0, 0)

@@ -172,12 +172,12 @@ def _key_text(schema: Schema, key: bytes) -> str:
 
 
 # -- the log -----------------------------------------------------------------------------------------------------------
-def _read_log(folder: Path | None, problems: list[Problem]) -> tuple[list[StoreUse], InFlight | None, VerifyReport]:
+def _read_log(directory: Path | None, problems: list[Problem]) -> tuple[list[StoreUse], InFlight | None, VerifyReport]:
     anchors = StoreAnchors()
-    if folder is None:
+    if directory is None:
         problems.append(Problem("no_log", None, None, "the replica has no log segments", "another replica"))
         return [], None, VerifyReport((), ())
-    report = verify(folder, each=anchors.add)
+    report = verify(directory, each=anchors.add)
     problems += report.problems
     return anchors.stores, anchors.in_flight, report
 

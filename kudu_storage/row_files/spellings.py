@@ -58,8 +58,8 @@ class Spelling:
     @property
     def is_open(self) -> bool:
         """Whether later rows may resolve an ambiguity that earlier ones left."""
-        return any(any(sign in self.seen for sign in questions) and not any(sign in self.seen for sign in answers)
-                   for questions, answers in _QUESTIONS)
+        return any(any(sign in self.seen for sign in questions) and not any(sign in self.seen for sign in deciding)
+                   for questions, deciding in _QUESTIONS)
 
     def add(self, signs: int, line: int, text: bytes) -> None:
         for name, bit in SIGNS.items():

@@ -66,7 +66,7 @@ class TextSource:
             if left_out:
                 piece, left_out = piece[left_out:], 0
             if self.encoding == ASCII and not piece.isascii():
-                self.encoding = self._told(piece, at_bytes, reading)
+                self.encoding = self._detect_encoding(piece, at_bytes, reading)
             if self.encoding in (ASCII, UTF_8):
                 yield piece                 # the reader of rows looks whether it is UTF-8: it knows the line
             else:
@@ -88,7 +88,7 @@ class TextSource:
                                advice="another value for the option encoding") from None
 
     # -- which encoding --------------------------------------------------------------------------------------------
-    def _told(self, piece: bytes, at_bytes: int, reading: Pass | None) -> str:
+    def _detect_encoding(self, piece: bytes, at_bytes: int, reading: Pass | None) -> str:
         """Detect the encoding from the first non-ASCII piece, and from the rest of the file if that is not UTF-8."""
         if _is_utf8(piece):
             return UTF_8                    # the row reader reports invalid bytes in it, with their line

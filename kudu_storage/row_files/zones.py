@@ -20,7 +20,7 @@ _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _LONG_AGO: Final = -1 << 62
 
 
-class Piece(NamedTuple):
+class ZoneInterval(NamedTuple):
     """An interval that starts at this local time, in seconds since 1970 as the local clocks show it."""
 
     first_s: int
@@ -29,16 +29,16 @@ class Piece(NamedTuple):
 
 
 @cache
-def local_time(name: str) -> tuple[Piece, ...]:
+def local_time(name: str) -> tuple[ZoneInterval, ...]:
     """Return a zone's intervals, or none for UTC. Raises InvalidArgument for an unknown zone."""
     zone = zone_named(name)
     if isinstance(zone, int):
-        return (Piece(_LONG_AGO, zone, ""),) if zone else ()
+        return (ZoneInterval(_LONG_AGO, zone, ""),) if zone else ()
     before = _offset(zone, _FIRST)
-    pieces = [Piece(_LONG_AGO, before, "")]
+    pieces = [ZoneInterval(_LONG_AGO, before, "")]
     for change_s, after in _changes(zone):
         first, end = sorted((change_s + before, change_s + after))
-        pieces += [Piece(first, 0, "skipped" if after > before else "twice"), Piece(end, after, "")]
+        pieces += [ZoneInterval(first, 0, "skipped" if after > before else "twice"), ZoneInterval(end, after, "")]
         before = after
     return tuple(pieces)
 

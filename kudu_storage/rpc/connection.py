@@ -345,8 +345,8 @@ class ClientConnection(Calling):
         if call is None:
             return      # cancelled by the `on_done` of one that expired with it
         self._remove(call)
-        self._tell(call, CallTimeout(f"{call.method} on {self.peer_text}: timed out waiting for the "
-                                     "response", maybe_sent=call.started))
+        self._complete(call, CallTimeout(f"{call.method} on {self.peer_text}: timed out waiting for the "
+                                         "response", maybe_sent=call.started))
 
     # -- what the link tells -------------------------------------------------------------------------------------------
     def _take_frame(self) -> bool:
@@ -355,24 +355,24 @@ class ClientConnection(Calling):
         if frame is None:
             return False
         if self.state is State.OPEN or self.state is State.CLOSING:
-            self._answer(frame)
+            self._on_response(frame)
         elif self.state is State.NEGOTIATING and self._negotiation is not None:
             self._negotiate(self._negotiation, self._negotiation.receive(frame))
         else:
             return False
         return True
 
-    def _answer(self, frame: Frame) -> None:
+    def _on_response(self, frame: Frame) -> None:
         response = parse_response(frame)
         call = self._calls.get(response.call_id)
         if call is None or not response.is_error:
-            self._answered(response.call_id, Reply(response.message, response.sidecars))
+            self._on_outcome(response.call_id, Reply(response.message, response.sidecars))
             return
         error = remote_error(response.message, f"{call.method} on {self.peer_text}")
         if is_fatal(error.code) and self.state is State.OPEN:
             self.state = State.CLOSING      # this side closes once the other RPCs have their responses
             self.error = ConnectionLost(f"{self.peer_text} reported a fatal error: {error.detail}")
-        self._answered(call.call_id, error)
+        self._on_outcome(call.call_id, error)
 
     def drained(self) -> None:
         """Called by the link when it can accept more bytes."""
@@ -459,7 +459,7 @@ class ClientConnection(Calling):
                 self._loop.call_exception_handler({"message": f"unexpected error while closing the RPC connection to "
                                                               f"{self.peer_text}", "exception": failed})
         for call in calls.values():
-            self._tell(call, self._loss_of(call))
+            self._complete(call, self._loss_of(call))
 
     def _loss_of(self, call: Call) -> RpcError:
         if isinstance(self.error, NegotiationFailed):

@@ -2,8 +2,8 @@
 
     proxy = Proxy(connection, "kudu.server.GenericService")
     status = await proxy.call("GetStatus", timeout_s=5)
-    answer = await proxy.call("Scan", request, CallOptions(timeout_s=30, required_flags=(1,)))
-    answer.message.data.num_rows, answer.sidecars[0]
+    reply = await proxy.call("Scan", request, CallOptions(timeout_s=30, required_flags=(1,)))
+    reply.message.data.num_rows, reply.sidecars[0]
 
 May not touch: files.
 """

@@ -247,7 +247,7 @@ class ServerConnection(Serving):
                         f"Invalid argument: call on service {request.service} received at {self.peer_text} with an "
                         f"invalid method name: {request.method}")
 
-    def _answer_when_done(self, request: Request, result: Answer | Awaitable[Answer]) -> None:
+    def _respond_when_done(self, request: Request, result: Answer | Awaitable[Answer]) -> None:
         if isinstance(result, asyncio.Future):      # a task for it would cost more than the rest of the call
             result.add_done_callback(partial(self._settled, request))
         elif inspect.isawaitable(result):
@@ -273,7 +273,7 @@ class ServerConnection(Serving):
 
     async def _wait_for(self, waiting: Awaitable[Answer], request: Request) -> None:
         try:
-            answer = await waiting
+            response = await waiting
         except asyncio.CancelledError:
             if not request.answered:
                 self.refuse(request, RpcCode.ERROR_UNAVAILABLE, "Service unavailable: the RPC was cancelled")
@@ -281,7 +281,7 @@ class ServerConnection(Serving):
         except Exception as error:
             self.refuse_for(request, error)
             return
-        self.answer(request, answer)
+        self.answer(request, response)
 
     def refuse_for(self, request: Request, error: Exception) -> None:
         """Send the error response for a handler's exception."""
@@ -291,11 +291,11 @@ class ServerConnection(Serving):
         if isinstance(error, KuduStorageError) and not isinstance(error, InternalError):
             self.refuse(request, RpcCode.ERROR_APPLICATION, str(error))
             return
-        self._tell_of_bug(request, error)
+        self._report_bug(request, error)
         if not request.answered:
             self.refuse(request, RpcCode.ERROR_APPLICATION, "Runtime error: the handler failed; see the server's log")
 
-    def _tell_of_bug(self, request: Request | Requests, error: Exception) -> None:
+    def _report_bug(self, request: Request | Requests, error: Exception) -> None:
         self._loop.call_exception_handler({"message": "unexpected error in the RPC handler of "
                                            f"{request!r}", "exception": error})
 

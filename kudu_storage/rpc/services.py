@@ -166,7 +166,7 @@ def with_messages(request_type: Any, handle: Callable[[Any, Request], Any]) -> H
     """Make a handler from a function that takes a parsed message and the `Request`, and returns a message."""
 
     def handler(request: Request) -> Answer:
-        answer: bytes = handle(parse_message(request_type, request), request).SerializeToString()
-        return answer
+        response: bytes = handle(parse_message(request_type, request), request).SerializeToString()
+        return response
 
     return handler

@@ -155,7 +155,7 @@ class TlsLink:
             below.notify_below = _BATCH_BYTES // 2
         elif self._closing:
             self._end()
-        self._tell_of_room()
+        self._notify_writable()
 
     def _gather(self) -> list[Buffer]:
         """The next buffers to encrypt, about a batch of them. A frame that is larger goes on next time."""
@@ -193,7 +193,7 @@ class TlsLink:
     def drained(self) -> None:
         self._flush()
 
-    def _tell_of_room(self) -> None:
+    def _notify_writable(self) -> None:
         if self._notify_below < 0:
             return
         if self.queued_bytes <= self._notify_below:

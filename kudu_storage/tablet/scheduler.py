@@ -9,7 +9,7 @@ S3  An action that fails or finds nothing to do backs off: one second at first, 
 S4  unregister() returns once no action of the tablet runs, and stop() once none runs at all. Call them without holding
     a lock that facts() or run() takes.
 S5  Tablets are held weakly, so one that was not closed can still be garbage collected.
-S6  A tablet's memory is counted whenever it reports it (weighed()) or its statistics are collected. At the budget,
+S6  A tablet's memory is counted whenever it reports it (report_usage()) or its statistics are collected. At the budget,
     writers wait until flushes free memory or a flush of their tablet fails. A server instead holds or rejects their
     RPCs, and derives the budget from the memory of its process at each count (follow()).
 S7  A forked child has neither threads nor tablets: whatever was opened before the fork belongs to the parent.
@@ -232,7 +232,7 @@ class Scheduler:
         """The highest memory use ever counted."""
         return self._memory.peak_bytes
 
-    def weighed(self, tablet: Maintained, memory_bytes: int, log_bytes: int) -> None:
+    def report_usage(self, tablet: Maintained, memory_bytes: int, log_bytes: int) -> None:
         """Report a tablet's memory and log size. If that calls for a flush, it starts at once instead of after the
         interval.
         """
@@ -243,7 +243,7 @@ class Scheduler:
             if member is None:
                 return
             self._record_size(member, memory_bytes, log_bytes)
-            member.due, member.has_told = min(member.due, self._clock.now()), True
+            member.due, member.has_reported = min(member.due, self._clock.now()), True
             used = self._count_memory(counted)
             if memory_bytes >= bounds.flush_bytes or log_bytes >= bounds.log_bytes_max or used.is_short:
                 self._wake()
@@ -378,7 +378,7 @@ class Scheduler:
                              is_scanning=self._scan_bursts.is_going_on(now))
         with self._condition:
             for member in tablets:
-                rests = chosen is None and not member.has_told and not unwanted.kinds
+                rests = chosen is None and not member.has_reported and not unwanted.kinds
                 member.due = now + self._rest_s(member, known.get(member), now) if rests else now
             if chosen is None or self._stopped or not self._has(chosen[0]):
                 return None
@@ -396,7 +396,7 @@ class Scheduler:
             tablets = {}
             withheld: dict[RegisteredTablet, Withheld] = {}
             for member in self._to_ask(now):
-                member.has_told = False
+                member.has_reported = False
                 tablet = member.tablet()
                 if tablet is None or (member.facts_failure is not None and member.facts_failure.until > now):
                     continue

@@ -318,15 +318,15 @@ def remove_log(wal_dir: str, disk: Disk) -> None:
     """Durably remove a log and its recovery directory, which would be taken for the log if it reappeared. Raises
     DiskError.
     """
-    for folder in (wal_dir, wal_dir + RECOVERY_SUFFIX):
-        if not os.path.isdir(folder):
+    for directory in (wal_dir, wal_dir + RECOVERY_SUFFIX):
+        if not os.path.isdir(directory):
             continue
-        for name in os.listdir(folder):
-            disk.unlink(os.path.join(folder, name))
+        for name in os.listdir(directory):
+            disk.unlink(os.path.join(directory, name))
         try:
-            os.rmdir(folder)
+            os.rmdir(directory)
         except OSError as error:
-            raise DiskError(f"cannot remove the old log: {error.strerror}", path=folder) from error
+            raise DiskError(f"cannot remove the old log: {error.strerror}", path=directory) from error
     disk.sync_dir(os.path.dirname(wal_dir))
 
 

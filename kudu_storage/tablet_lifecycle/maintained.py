@@ -29,7 +29,7 @@ from kudu_storage.tablet.maintenance.operations import Done, Maintenance
 from kudu_storage.tablet.maintenance.plans import Plan, plan_of
 from kudu_storage.tablet.maintenance.policies import Action, Policy, possible_actions
 from kudu_storage.tablet.scheduler import Scheduler
-from kudu_storage.tablet.stores.ports import LogKeeper
+from kudu_storage.tablet.stores.ports import LogOwner
 from kudu_storage.tablet.stores.view import View
 from kudu_storage.wal.log import Log
 
@@ -41,7 +41,7 @@ class MaintainedTablet:
     anchors.
     """
 
-    def __init__(self, leader: LogKeeper, log: Log, maintenance: Maintenance, *,
+    def __init__(self, leader: LogOwner, log: Log, maintenance: Maintenance, *,
                  clock: Callable[[], float] = time.time) -> None:
         self.tablet_id = leader.rows.tablet_id
         self._leader = leader
@@ -112,7 +112,7 @@ class MaintainedTablet:
             return self._maintenance.merge(action.rowset_ids) is not None
         steps: dict[str, Callable[[int], Done | None]] = {
             "flush_deltas": self._maintenance.flush_deltas, "minor_delta": self._maintenance.compact_redos,
-            "major_delta": self._maintenance.compact_columns, "undo_gc": self._maintenance.forget_undos,
+            "major_delta": self._maintenance.compact_columns, "undo_gc": self._maintenance.delete_ancient_undos,
             "rowset_gc": self._maintenance.forget_rowset}
         return _each(steps[action.kind], action.rowset_ids)
 
@@ -125,10 +125,10 @@ class SchedulerBudget:
         self._scheduler = scheduler
         self._tablet = weakref.ref(tablet)
 
-    def weighed(self, memory_bytes: int, log_bytes: int) -> None:
+    def report_usage(self, memory_bytes: int, log_bytes: int) -> None:
         tablet = self._tablet()
         if tablet is not None:
-            self._scheduler.weighed(tablet, memory_bytes, log_bytes)
+            self._scheduler.report_usage(tablet, memory_bytes, log_bytes)
 
     @property
     def has_room(self) -> bool:

@@ -33,9 +33,9 @@ class ReadTimes:
     A server keeps such a file for its clock, with another `name`, a smaller `ahead` and no `sync`.
     """
 
-    def __init__(self, folder: str, disk: Disk | None = None, *, name: str = FILE, ahead: int = AHEAD,
+    def __init__(self, directory: str, disk: Disk | None = None, *, name: str = FILE, ahead: int = AHEAD,
                  sync: bool = True) -> None:
-        self._path = os.path.join(folder, name)
+        self._path = os.path.join(directory, name)
         self._ahead, self._sync = ahead, sync
         self._disk = Disk() if disk is None else disk
         self._lock = StepLock("recording a read timestamp")

@@ -33,7 +33,7 @@ _KINDS: Final[dict[str, AnchorKind]] = {PEERS_OWNER: "reader", SCHEMA_OWNER: "op
 
 
 class KeptLog:
-    """Implements tablet.ports.LogKeeper. `alterations` lists (index, schema version) of the schema changes in the log.
+    """Implements tablet.ports.LogOwner. `alterations` lists (index, schema version) of the schema changes in the log.
     """
 
     def __init__(self, log: Log, rows: TabletRows, results: WriteResults, alterations: Iterable[tuple[int, int]], *,

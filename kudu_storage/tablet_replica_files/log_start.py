@@ -18,20 +18,20 @@ from kudu_storage.wal.reader import list_segments
 FILE: Final = ".kudu-storage.log-start"
 
 
-def write_log_start(log_folder: str, sequence: int, disk: Disk) -> None:
+def write_log_start(log_directory: str, sequence: int, disk: Disk) -> None:
     """Durably record the first segment to retain. Raises DiskError or a subclass."""
-    write_single(os.path.join(log_folder, FILE), pb.LogStartPB(sequence=sequence), disk=disk)
+    write_single(os.path.join(log_directory, FILE), pb.LogStartPB(sequence=sequence), disk=disk)
 
 
-def finish_collection(log_folder: str, disk: Disk) -> None:
+def finish_collection(log_directory: str, disk: Disk) -> None:
     """Finish an interrupted log GC, before the log is opened. Raises CorruptionError, DiskError."""
     try:
-        start = read_single(os.path.join(log_folder, FILE), pb.LogStartPB)
+        start = read_single(os.path.join(log_directory, FILE), pb.LogStartPB)
     except NotFound:
         return
-    paths = {segment.sequence: segment.path for segment in list_segments(log_folder) if segment.sequence is not None}
+    paths = {segment.sequence: segment.path for segment in list_segments(log_directory) if segment.sequence is not None}
     if start.sequence in paths:     # else it was finished long ago, or the log is corrupt and must stay as it is
         for sequence in sorted(paths):
             if sequence < start.sequence:
-                disk.sync_dir(log_folder)       # the file and each removal are durable before the next
+                disk.sync_dir(log_directory)    # the file and each removal are durable before the next
                 disk.unlink(paths[sequence])

@@ -59,30 +59,30 @@ class RecoveredReplica:
 def prepare_log_directory(files: TabletFiles, superblock: Superblock, consensus: ConsensusMetadata, disk: Disk) -> None:
     """Ensure that the tablet's log directory exists and holds its complete log. Raises MissingSegment (O2), DiskError.
     """
-    folder = files.wal_dir
-    recovery = folder.with_name(folder.name + RECOVERY_SUFFIX)
+    directory = files.wal_dir
+    recovery = directory.with_name(directory.name + RECOVERY_SUFFIX)
     if recovery.is_dir():       # a Kudu server was stopped while it copied the log from there
         try:
-            if folder.exists():
-                shutil.rmtree(folder)
+            if directory.exists():
+                shutil.rmtree(directory)
         except OSError as error:
             raise DiskError(f"cannot remove an incomplete copy of the log: {error.strerror}",
-                            path=str(folder)) from error
-        disk.rename(str(recovery), str(folder))
-        disk.sync_dir(str(folder.parent))
-    is_there = folder.is_dir()
-    if is_there and list_segments(folder):
-        finish_collection(str(folder), disk)
+                            path=str(directory)) from error
+        disk.rename(str(recovery), str(directory))
+        disk.sync_dir(str(directory.parent))
+    is_there = directory.is_dir()
+    if is_there and list_segments(directory):
+        finish_collection(str(directory), disk)
         return
-    had_segments = is_there and any(folder.glob("index.*"))
+    had_segments = is_there and any(directory.glob("index.*"))
     if had_segments or is_flushed(superblock) or consensus.message.committed_config.opid_index > 0 \
             or (consensus.current_term and not is_there):
         raise MissingSegment("tablet bootstrap failed: the replica has taken part in consensus, but its WAL is "
-                             "missing", path=str(folder),
+                             "missing", path=str(directory),
                              advice="replace this replica with a tablet copy from a healthy one")
     if not is_there:
-        disk.make_dir(str(folder))
-        disk.sync_dir(str(folder.parent))
+        disk.make_dir(str(directory))
+        disk.sync_dir(str(directory.parent))
 
 
 def recover_replica(files: TabletFiles, superblock: Superblock, metadata: TabletMetadata, log: Log,
@@ -90,15 +90,15 @@ def recover_replica(files: TabletFiles, superblock: Superblock, metadata: Tablet
                     clock: Callable[[], int]) -> RecoveredReplica:
     """Replay the log into the replica's rows. Raises CorruptionError, Unsupported, DiskError, NoSuchBlock, NoSpace."""
     results = read_results(log.path)
-    scan, answers = LogScan(), ResultScan(results)
+    scan, result_scan = LogScan(), ResultScan(results)
 
     def observe(chunk: BatchChunk) -> None:
         scan.add(chunk)
-        answers.add(chunk)
+        result_scan.add(chunk)
 
     def log_commit(message: bytes) -> None:
         commits.append(entry_bytes(COMMIT, message))
-        answers.add_batch(commits[-1])
+        result_scan.add_batch(commits[-1])
 
     is_new = not log.last.index and not is_flushed(superblock)
     recovered = no_rows(superblock) if is_new else recover_rows(files, blocks, cache, observe,
@@ -121,7 +121,7 @@ def recover_replica(files: TabletFiles, superblock: Superblock, metadata: Tablet
         with contextlib.suppress(NoSpace):
             metadata.commit(SuperblockChange(auto_counter=rows.auto_counter))
     clean_time = recovered.clean_timestamp + 1 if recovered.clean_timestamp else 0
-    return RecoveredReplica(rows, scan, results, _alterations(answers, metadata), version, lost_until, clean_time)
+    return RecoveredReplica(rows, scan, results, _alterations(result_scan, metadata), version, lost_until, clean_time)
 
 
 def _with_request(operation: PendingOperation, log: Log) -> PendingOperation:
@@ -138,13 +138,13 @@ def _with_request(operation: PendingOperation, log: Log) -> PendingOperation:
     raise InternalError(f"operation {index} was replayed, but is not in the log")
 
 
-def _alterations(answers: ResultScan, metadata: TabletMetadata) -> list[tuple[int, int]]:
+def _alterations(result_scan: ResultScan, metadata: TabletMetadata) -> list[tuple[int, int]]:
     """Return the (index, schema version) of each schema change in the log, and apply those that the superblock lacks.
 
     After a tablet copy, the superblock may be older than the log.
     """
     found = []
-    for index, data in sorted(answers.alterations):
+    for index, data in sorted(result_scan.alterations):
         request = pb.AlterSchemaRequestPB.FromString(data)
         if request.schema_version > metadata.message.schema_version:
             metadata.commit(SuperblockChange(schema=SchemaChange.of_request(request)))

@@ -22,11 +22,11 @@ _TYPE: Final = "kudu_storage.WriteResultsPB"
 _log = logging.getLogger(logger_name(__name__))
 
 
-def read_results(log_folder: str) -> WriteResults:
+def read_results(log_directory: str) -> WriteResults:
     """Load the result tracker from its file. Raises CorruptionError, DiskError."""
     results = WriteResults()
     try:
-        message = read_single(os.path.join(log_folder, FILE), pb.WriteResultsPB)
+        message = read_single(os.path.join(log_directory, FILE), pb.WriteResultsPB)
     except NotFound:
         return results
     for client in message.clients:
@@ -46,12 +46,12 @@ def results_bytes(results: WriteResults) -> bytes | None:
         return None
 
 
-def write_results(log_folder: str, data: bytes | None, disk: Disk | None) -> None:
+def write_results(log_directory: str, data: bytes | None, disk: Disk | None) -> None:
     """Durably write the file, unless the disk is full, which must not prevent log GC. Raises DiskError."""
     if data is None:
         return
     try:
-        replace_file(os.path.join(log_folder, FILE), data, disk=disk)
+        replace_file(os.path.join(log_directory, FILE), data, disk=disk)
     except OSError as error:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise

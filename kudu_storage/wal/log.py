@@ -67,26 +67,26 @@ _T = TypeVar("_T")
 class Log(ReadableLog, LogAppender):
     """A write-ahead log in Kudu's format, stored in one directory. Open or create one with `Log.open()`."""
 
-    def __init__(self, folder: LogDirectory, options: LogOptions, header: SegmentHeader, recovered: Recovered,
+    def __init__(self, directory: LogDirectory, options: LogOptions, header: SegmentHeader, recovered: Recovered,
                  writer: LogWriter) -> None:
-        self._path = folder.path
+        self._path = directory.path
         self._pid = os.getpid()
         self._writer = writer
-        self._folder = folder
-        self._disk = folder.disk
+        self._directory = directory
+        self._disk = directory.disk
         self._options = options
         self._header = header
         self._recovered = recovered
         self._mutex = threading.RLock()         # guards the list of segments, collection and truncation
-        self._reading = LogReading(folder.path, writer, self._mutex, header.tablet_id)
+        self._reading = LogReading(directory.path, writer, self._mutex, header.tablet_id)
         self._closed_segments = ClosedSegments(recovered, self._reading)
         self._find = self._reading.find                 # of closed segments, those that were asked before
         self.anchors = AnchorRegistry(floor=self.first_index)
-        self._collector = Collector(self.anchors, options.retention, self._reading, folder.disk)
+        self._collector = Collector(self.anchors, options.retention, self._reading, directory.disk)
         self._awaiting = Awaiting(writer)
         self._closed = False
         self._changing = False                          # under the mutex: its holder changes the files
-        self._finalizer = Finalizer(self, _close_quietly, writer, folder)
+        self._finalizer = Finalizer(self, _close_quietly, writer, directory)
 
     # -- opening -------------------------------------------------------------------------------------------------------
     @classmethod
@@ -141,20 +141,20 @@ class Log(ReadableLog, LogAppender):
         given_schema = schema_fields(schema or OPAQUE_SCHEMA, schema_version)
         disk = Disk() if disk is None else disk
         ensure_directory(place, create, disk)
-        folder: LogDirectory | None = None
+        directory: LogDirectory | None = None
         try:
             with uninterrupted:
-                folder = LogDirectory(place, create, disk)
+                directory = LogDirectory(place, create, disk)
             recovered = recover(place, disk, tablet_id=tablet_id.encode() if tablet_id else None)
             recovered = _begun_behind(begin, place, recovered)
             header = SegmentHeader(
                 recovered.tablet_id or (tablet_id or secrets.token_hex(16)).encode(), options.codec,
                 recovered.schema if schema is None and recovered.schema is not None else given_schema)
-            writer = _make_writer(folder, options, header, recovered, Truncations())
-            return cls(folder, options, header, recovered, writer)
+            writer = _make_writer(directory, options, header, recovered, Truncations())
+            return cls(directory, options, header, recovered, writer)
         except BaseException:
-            if folder is not None:
-                folder.close()
+            if directory is not None:
+                directory.close()
             raise
 
     def refresh(self) -> None:
@@ -186,7 +186,7 @@ class Log(ReadableLog, LogAppender):
                 finally:
                     self._reading.close()
                     self._awaiting.close()
-                    self._folder.close()
+                    self._directory.close()
 
     def _note_exception(self) -> None:
         _log_loss(self._writer)
@@ -246,7 +246,7 @@ class Log(ReadableLog, LogAppender):
             WaitTimeout, LogPoisoned, LogClosed: The wait timed out, or the log cannot be used.
         """
         self._writer.flush(timeout)
-        self._writer.tell_loss()
+        self._writer.raise_if_lost()
 
     def sync(self) -> None:
         """Sync all acknowledged entries to disk, whatever the log's durability mode.
@@ -509,20 +509,20 @@ class Log(ReadableLog, LogAppender):
 
     def _replace_writer(self) -> None:
         end = dataclasses.replace(self._recovered, last_timestamp=int(self._writer.last_timestamp))
-        writer = _make_writer(self._folder, self._options, self._header, end, self._reading.truncations,
+        writer = _make_writer(self._directory, self._options, self._header, end, self._reading.truncations,
                               int(self._writer.term))
         writer.follows_tokens = self._writer.follows_tokens
         self._awaiting.serve(writer)        # before another thread can await one of its tokens
         self._finalizer.detach()
         self._writer = self._reading.writer = writer
-        self._finalizer = Finalizer(self, _close_quietly, writer, self._folder)
+        self._finalizer = Finalizer(self, _close_quietly, writer, self._directory)
 
     def _require_directory(self) -> None:
         """Raise LogPoisoned if the directory is gone or is now another log's (wal/core.K8).
 
         Called before files are removed, truncated or synced by name.
         """
-        if not self._folder.is_own:
+        if not self._directory.is_own:
             self._writer.poison(errno.ESTALE)
             raise self._writer.poisoned()
 
@@ -568,18 +568,18 @@ def _begun_behind(begin: OpId | None, path: str, recovered: Recovered) -> Recove
     return recovered
 
 
-def _make_writer(folder: LogDirectory, options: LogOptions, header: SegmentHeader, recovered: Recovered,
+def _make_writer(directory: LogDirectory, options: LogOptions, header: SegmentHeader, recovered: Recovered,
                  truncations: Truncations, term: int = 1) -> LogWriter:
     """Return a writer that continues the recovered log in a new segment."""
     before, after = header.parts()
     last = recovered.last
     writer = LogWriter(
-        folder.path, header_before=before, header_after=after, codec=options.codec, durability=options.durability,
+        directory.path, header_before=before, header_after=after, codec=options.codec, durability=options.durability,
         interval_s=options.interval_s, segment_bytes=options.segment_bytes, queued_bytes_max=options.queued_bytes_max,
         cache_bytes_max=options.cache_bytes_max, sequence=recovered.sequence, term=max(last.term, term),
-        last_term=last.term, next_index=last.index + 1, last_timestamp=recovered.last_timestamp, lock=folder.identity,
-        truncations=truncations, disk=folder.disk)
-    writer.folder_lock = folder.lock
+        last_term=last.term, next_index=last.index + 1, last_timestamp=recovered.last_timestamp,
+        lock=directory.identity, truncations=truncations, disk=directory.disk)
+    writer.directory_lock = directory.lock
     return writer
 
 
@@ -587,30 +587,30 @@ def _close_writer(writer: LogWriter) -> None:
     try:
         writer.close()
     except (NoSpace, OutOfMemory):
-        writer.tell_loss()      # entries may have been lost before these, and that error names the first gap
+        writer.raise_if_lost()  # entries may have been lost before these, and that error names the first gap
         raise
-    writer.tell_loss()
+    writer.raise_if_lost()
 
 
 def _log_loss(writer: LogWriter) -> None:
     """Log a warning about lost entries, for callers that cannot raise or are already handling an exception."""
     try:
-        writer.tell_loss()
+        writer.raise_if_lost()
     except (NoSpace, OutOfMemory) as error:
         import logging  # a program with only a log does not pay for it at its start
 
         logging.getLogger(__name__).warning("%s", error)
 
 
-def _close_quietly(writer: LogWriter, folder: LogDirectory) -> None:
+def _close_quietly(writer: LogWriter, directory: LogDirectory) -> None:
     """Close a log that was left open, at interpreter exit or when it is garbage collected."""
     with uninterrupted:
         try:
             writer.close()
         except KuduStorageError:
-            pass        # callers that waited for these entries were told
+            pass        # callers that waited for these entries were notified
         finally:
             _log_loss(writer)
             if writer.waiters is not None:
                 writer.waiters.close()
-            folder.close()
+            directory.close()

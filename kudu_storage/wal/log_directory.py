@@ -50,58 +50,58 @@ class LogDirectory:
 
 def directory_path(path: str | os.PathLike[str]) -> str:
     """Return a log directory's absolute path. Raises InvalidArgument for an invalid path."""
-    folder = arguments.folder(path, "the log's path must be a string or a path-like object")
-    if len(os.fsencode(folder)) > _PATH_BYTES_MAX:
-        raise InvalidArgument(f"a path of {len(folder)} characters is too long", advice="a shorter path")
-    return folder
+    directory = arguments.directory(path, "the log's path must be a string or a path-like object")
+    if len(os.fsencode(directory)) > _PATH_BYTES_MAX:
+        raise InvalidArgument(f"a path of {len(directory)} characters is too long", advice="a shorter path")
+    return directory
 
 
-def ensure_directory(folder: str, create: bool, disk: Disk) -> None:
+def ensure_directory(directory: str, create: bool, disk: Disk) -> None:
     """Durably create the directory if it is missing. Raises NotFound (without `create`), InvalidArgument (a file),
     DiskError.
     """
-    if os.path.isdir(folder):
+    if os.path.isdir(directory):
         return
-    if os.path.exists(folder):
-        raise InvalidArgument("the path is a file, but a log is a directory", path=folder)
+    if os.path.exists(directory):
+        raise InvalidArgument("the path is a file, but a log is a directory", path=directory)
     if not create:
-        raise NotFound("the directory does not exist", path=folder, advice="create=True to create it")
+        raise NotFound("the directory does not exist", path=directory, advice="create=True to create it")
     missing = []
-    parent = folder
+    parent = directory
     while not os.path.isdir(parent):
         missing.append(parent)
         parent = os.path.dirname(parent)
     try:
-        os.makedirs(folder, exist_ok=True)
+        os.makedirs(directory, exist_ok=True)
     except OSError as error:
-        raise DiskError(f"cannot create the log's directory: {error.strerror}", path=folder) from error
+        raise DiskError(f"cannot create the log's directory: {error.strerror}", path=directory) from error
     for made in reversed(missing):
         disk.sync_dir(os.path.dirname(made))
 
 
-def _lock(folder: str, create: bool, disk: Disk) -> LockFile:
+def _lock(directory: str, create: bool, disk: Disk) -> LockFile:
     """Lock the directory against other writers, in this process and in others.
 
     The lock file is never removed: it marks a log even without segments (nothing appended yet, or all truncated).
     """
-    name = os.path.join(folder, LOCK_NAME)
+    name = os.path.join(directory, LOCK_NAME)
     try:
         there = os.path.exists(name)
-        if not there and not create and not list_segments(folder):
-            raise no_log(folder, "create=True to create a log")
+        if not there and not create and not list_segments(directory):
+            raise no_log(directory, "create=True to create a log")
         lock = LockFile(name, os.O_RDWR if there else os.O_RDWR | os.O_CREAT)
     except OSError as error:
         if isinstance(error, NotFound):
             raise
-        raise DiskError(f"cannot open the log's directory for writing: {error.strerror}", path=folder) from error
+        raise DiskError(f"cannot open the log's directory for writing: {error.strerror}", path=directory) from error
     try:
         fcntl.flock(lock.fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         if not there:
-            disk.sync_dir(folder)
+            disk.sync_dir(directory)
     except BaseException as error:
         lock.close()
         if isinstance(error, BlockingIOError):
-            raise LogLocked("the log is open for writing elsewhere", path=folder,
+            raise LogLocked("the log is open for writing elsewhere", path=directory,
                             advice="close the other writer, or read the log with kudu-storage wal") from error
         raise
     return lock

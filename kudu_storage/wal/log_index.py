@@ -184,16 +184,16 @@ def rebuild(directory: str | os.PathLike[str], segments: Iterable[Segment]) -> i
     Raises CorruptionError, InvalidArgument (segments out of order), NotFound or DiskError, and then the old chunks
     stay. After a DiskError some new chunks may be in place; each is either correct or absent.
     """
-    folder = os.fspath(directory)
-    _remove_leftovers(folder)
-    chunks = _NewChunks(folder)
+    path = os.fspath(directory)
+    _remove_leftovers(path)
+    chunks = _NewChunks(path)
     try:
         _index_segments(segments, chunks)
         chunks.put_in_place()
     except OSError as error:
         if isinstance(error, DiskError | NotFound):
             raise
-        raise _disk_error("cannot rebuild the log index", error, folder) from error
+        raise _disk_error("cannot rebuild the log index", error, path) from error
     finally:
         chunks.discard()
     return chunks.live.count
@@ -206,16 +206,16 @@ def refresh(directory: str | os.PathLike[str], segments: Iterable[Segment]) -> i
     sync every slot; a lost one is merely missing. On return there are no slots for operations that these segments
     replace, or above their last operation. Segments without operations change nothing. Raises as rebuild().
     """
-    folder = os.fspath(directory)
-    chunks = _ChunksInPlace(folder)
+    path = os.fspath(directory)
+    chunks = _ChunksInPlace(path)
     try:
         _index_segments(segments, chunks)
         if chunks.live.end:
-            clear_above(folder, chunks.live.end - 1)
+            clear_above(path, chunks.live.end - 1)
     except OSError as error:
         if isinstance(error, DiskError | NotFound):
             raise
-        raise _disk_error("cannot bring the log index up to date", error, folder) from error
+        raise _disk_error("cannot bring the log index up to date", error, path) from error
     finally:
         chunks.close()
     return chunks.live.count
@@ -285,9 +285,9 @@ class _Live:
 class _Chunks:
     """Chunks that are being written. Only one is open at a time, because a log fills them in order."""
 
-    def __init__(self, folder: str) -> None:
+    def __init__(self, directory: str) -> None:
         self.live = _Live()
-        self._folder = folder
+        self._directory = directory
         self._current: tuple[int, int] | None = None    # (chunk, descriptor)
 
     def put(self, first: int, slots: memoryview) -> None:
@@ -326,10 +326,10 @@ class _ChunksInPlace(_Chunks):
     def _cut(self, first: int) -> None:
         self.live.cut(first)
         self.close()
-        clear_above(self._folder, first - 1)
+        clear_above(self._directory, first - 1)
 
     def _open_file(self, chunk: int) -> int:
-        path = os.path.join(self._folder, chunk_name(chunk))
+        path = os.path.join(self._directory, chunk_name(chunk))
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
         try:
             os.ftruncate(descriptor, CHUNK_BYTES)
@@ -342,8 +342,8 @@ class _ChunksInPlace(_Chunks):
 class _NewChunks(_Chunks):
     """Chunks that are built under temporary names. Each file ends at its last slot until it is renamed into place."""
 
-    def __init__(self, folder: str) -> None:
-        super().__init__(folder)
+    def __init__(self, directory: str) -> None:
+        super().__init__(directory)
         self._paths: dict[int, str] = {}            # chunk -> temporary file
 
     def put_in_place(self) -> None:
@@ -353,13 +353,13 @@ class _NewChunks(_Chunks):
             with _opened(self._paths[chunk]) as descriptor:
                 os.ftruncate(descriptor, CHUNK_BYTES)
                 os.fsync(descriptor)
-        unneeded = [chunk for chunk in list_chunks(self._folder) if chunk not in self._paths]
+        unneeded = [chunk for chunk in list_chunks(self._directory) if chunk not in self._paths]
         for chunk in sorted(self._paths):
-            os.rename(self._paths[chunk], os.path.join(self._folder, chunk_name(chunk)))
+            os.rename(self._paths[chunk], os.path.join(self._directory, chunk_name(chunk)))
             del self._paths[chunk]
         for chunk in unneeded:
-            os.unlink(os.path.join(self._folder, chunk_name(chunk)))
-        sync_directory(self._folder)
+            os.unlink(os.path.join(self._directory, chunk_name(chunk)))
+        sync_directory(self._directory)
 
     def discard(self) -> None:
         """Remove what was not put in place."""
@@ -381,7 +381,8 @@ class _NewChunks(_Chunks):
     def _open_file(self, chunk: int) -> int:
         if chunk in self._paths:
             return os.open(self._paths[chunk], os.O_RDWR | os.O_CLOEXEC)
-        descriptor, self._paths[chunk] = tempfile.mkstemp(prefix=chunk_name(chunk) + _TEMPORARY_INFIX, dir=self._folder)
+        descriptor, self._paths[chunk] = tempfile.mkstemp(prefix=chunk_name(chunk) + _TEMPORARY_INFIX,
+                                                          dir=self._directory)
         return descriptor
 
 
@@ -409,13 +410,13 @@ def clear_above(directory: str | os.PathLike[str], index: int, disk: Disk | None
     """
     if index < 0:
         raise InvalidArgument(f"an operation index must not be negative, got {index}")
-    folder, first = os.fspath(directory), index + 1
-    chunks, disk = list_chunks(folder), Disk() if disk is None else disk
+    path, first = os.fspath(directory), index + 1
+    chunks, disk = list_chunks(path), Disk() if disk is None else disk
     for chunk in reversed([c for c in chunks if c > chunk_of(first)]):
-        disk.unlink(os.path.join(folder, chunk_name(chunk)))
+        disk.unlink(os.path.join(path, chunk_name(chunk)))
     if chunk_of(first) in chunks:
-        _clear_chunk_from(os.path.join(folder, chunk_name(chunk_of(first))), slot_offset(first), disk)
-    disk.sync_dir(folder)
+        _clear_chunk_from(os.path.join(path, chunk_name(chunk_of(first))), slot_offset(first), disk)
+    disk.sync_dir(path)
 
 
 def _clear_chunk_from(path: str, offset: int, disk: Disk) -> None:
@@ -435,11 +436,11 @@ def remove_below(directory: str | os.PathLike[str], first_kept_index: int, disk:
 
     The removal is not synced, because a chunk that reappears after a crash is harmless. Raises NotFound, DiskError.
     """
-    folder = os.fspath(directory)
-    names = [chunk_name(chunk) for chunk in list_chunks(folder) if chunk < chunk_of(first_kept_index)]
+    path = os.fspath(directory)
+    names = [chunk_name(chunk) for chunk in list_chunks(path) if chunk < chunk_of(first_kept_index)]
     disk = Disk() if disk is None else disk
     for name in names:
-        disk.unlink(os.path.join(folder, name))
+        disk.unlink(os.path.join(path, name))
     return names
 
 
@@ -453,21 +454,21 @@ def _opened(path: str) -> Iterator[int]:
         os.close(descriptor)
 
 
-def _names(folder: str) -> list[str]:
+def _names(directory: str) -> list[str]:
     try:
-        return os.listdir(folder)
+        return os.listdir(directory)
     except (FileNotFoundError, NotADirectoryError) as error:
-        raise NotFound("the log directory does not exist", path=folder) from error
+        raise NotFound("the log directory does not exist", path=directory) from error
     except OSError as error:
-        raise _disk_error("cannot list the log directory", error, folder) from error
+        raise _disk_error("cannot list the log directory", error, directory) from error
 
 
-def _remove_leftovers(folder: str) -> None:
+def _remove_leftovers(directory: str) -> None:
     """Remove the temporary chunks of a rebuild that a crash interrupted."""
-    for name in _names(folder):
+    for name in _names(directory):
         if name.startswith("index.") and _TEMPORARY_INFIX in name:
             with contextlib.suppress(OSError):
-                os.unlink(os.path.join(folder, name))
+                os.unlink(os.path.join(directory, name))
 
 
 def _disk_error(what: str, error: OSError, path: str) -> DiskError:

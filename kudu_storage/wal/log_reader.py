@@ -34,7 +34,7 @@ from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.retention import SegmentFacts
 
 CHUNK_BYTES: Final = 1 << 18
-# The first read behind a place that the dense index told: a caller that asks for one operation wants little.
+# The first read behind a place that the dense index gave: a caller that asks for one operation wants little.
 FIRST_CHUNK_BYTES: Final = 1 << 16
 PLACES_MAX: Final = 4 << 20     # operations of one segment
 
@@ -347,7 +347,7 @@ class Source:
         """
         segment = self._place.segment if self._place is not None else None
         self.close()
-        self._asked = -1            # a caller that asks again is told again
+        self._asked = -1            # a caller that asks again gets the error again
         last = f"operation {index}" if found == index + 1 else f"operations {index} to {found - 1}"
         return MissingOperations(
             f"{last} {'is' if found == index + 1 else 'are'} missing from the log, before operation {found}",

@@ -87,10 +87,10 @@ def _mark(fd: int, end_offset: int) -> bytes:
 class _View(LogReading):
     """The log at one moment. Immutable, apart from what it caches about the files."""
 
-    def __init__(self, folder: str, found: Found) -> None:
+    def __init__(self, directory: str, found: Found) -> None:
         writer: Any = _NoWriter()
         newest = (found.segments or found.empty)[-1:]
-        super().__init__(folder, writer, threading.RLock(), newest[0].header.tablet_id if newest else b"")
+        super().__init__(directory, writer, threading.RLock(), newest[0].header.tablet_id if newest else b"")
         self.last = found.last_operation()[0]
         ends = {scanned.segment.sequence: scanned.end_offset for scanned in found.unclosed}
         self._known = {s.sequence: _Known(s, ends.get(s.sequence, s.end_offset)) for s in found.segments}
@@ -133,21 +133,21 @@ class _View(LogReading):
         return NotYetWritten(f"segment {sequence} was truncated after this read-only view was taken", **place)
 
 
-def _take(folder: str, tablet_id: bytes | None) -> _View:
+def _take(directory: str, tablet_id: bytes | None) -> _View:
     tries = 0
     while True:
         tries += 1
         try:
-            with surveyed(folder, tablet_id) as found:
-                if not found.segments and not is_log(folder):
-                    raise no_log(folder)
-                return _View(folder, found)
+            with surveyed(directory, tablet_id) as found:
+                if not found.segments and not is_log(directory):
+                    raise no_log(directory)
+                return _View(directory, found)
         except (CorruptionError, OSError) as error:
-            if isinstance(error, CorruptionError | FileNotFoundError) and tries < _TRIES and os.path.isdir(folder):
+            if isinstance(error, CorruptionError | FileNotFoundError) and tries < _TRIES and os.path.isdir(directory):
                 continue
             if not isinstance(error, OSError) or isinstance(error, KuduStorageError):
                 raise
-            failed = DiskError(f"cannot read the log: {error.strerror}", path=error.filename or folder)
+            failed = DiskError(f"cannot read the log: {error.strerror}", path=error.filename or directory)
             failed.errno = error.errno
             raise failed from error
 
@@ -155,17 +155,17 @@ def _take(folder: str, tablet_id: bytes | None) -> _View:
 class LogView(ReadableLog):
     """A log as it was when it was last opened or refreshed. It is thread-safe."""
 
-    def __init__(self, folder: str, tablet_id: bytes | None) -> None:
-        if os.path.exists(folder) and not os.path.isdir(folder):
-            raise InvalidArgument("the path is a file, but a log is a directory", path=folder)
-        if not os.path.isdir(folder) or not is_log(folder):
-            raise no_log(folder)
-        self._path = folder
+    def __init__(self, directory: str, tablet_id: bytes | None) -> None:
+        if os.path.exists(directory) and not os.path.isdir(directory):
+            raise InvalidArgument("the path is a file, but a log is a directory", path=directory)
+        if not os.path.isdir(directory) or not is_log(directory):
+            raise no_log(directory)
+        self._path = directory
         self._pid = os.getpid()
         self._tablet_id = tablet_id
         self._closed = False
         self.anchors = AnchorRegistry()         # of nothing: a view keeps no segment
-        self._now = _take(folder, tablet_id)
+        self._now = _take(directory, tablet_id)
 
     def refresh(self) -> None:
         """Update the view to include later appends. Existing iterators keep their old view.

@@ -153,11 +153,11 @@ async def written(writer: LogWriter, index: int, timeout: float | None) -> bool:
     loop = asyncio.get_running_loop()
     fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
     try:
-        if not writer.tell_written(fd, index):
-            told: asyncio.Future[None] = loop.create_future()
-            loop.add_reader(fd, _notify, told)
+        if not writer.notify_written(fd, index):
+            signalled: asyncio.Future[None] = loop.create_future()
+            loop.add_reader(fd, _notify, signalled)
             try:
-                await asyncio.wait_for(told, timeout)
+                await asyncio.wait_for(signalled, timeout)
             except TimeoutError:
                 return False
             finally:
@@ -169,9 +169,9 @@ async def written(writer: LogWriter, index: int, timeout: float | None) -> bool:
     return True
 
 
-def _notify(told: asyncio.Future[None]) -> None:
-    if not told.done():
-        told.set_result(None)
+def _notify(signalled: asyncio.Future[None]) -> None:
+    if not signalled.done():
+        signalled.set_result(None)
 
 
 async def aside(function: Callable[[], _T], executor: Executor | None = None) -> _T:

@@ -13,7 +13,7 @@ from kudu_storage.wal.reader import is_segment_name
 LOCK_NAME: Final = ".kudu-storage.lock"
 # Logs lie at most so far below a server's root or an application's directory, and a search from / must end soon.
 _DEPTH_MAX: Final = 4
-_FOLDERS_MAX: Final = 2000
+_DIRECTORIES_MAX: Final = 2000
 _NAMED_MAX: Final = 3
 
 
@@ -52,14 +52,14 @@ def _what_is_there(path: str, above: str) -> str:
     return f"the directory holds {shown}" + (f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else "")
 
 
-def _logs_below(folder: str) -> Iterator[str]:
+def _logs_below(directory: str) -> Iterator[str]:
     """Yield the log directories below a directory, breadth first."""
-    level, seen = [folder], 0
+    level, seen = [directory], 0
     for _ in range(_DEPTH_MAX + 1):
         below: list[str] = []
         for place in level:
             seen += 1
-            if seen > _FOLDERS_MAX:
+            if seen > _DIRECTORIES_MAX:
                 return
             try:
                 with os.scandir(place) as entries:
@@ -69,7 +69,7 @@ def _logs_below(folder: str) -> Iterator[str]:
             if _holds_log([name for name, _ in found]):
                 yield place
             else:
-                below += (os.path.join(place, name) for name, is_folder in found if is_folder)
+                below += (os.path.join(place, name) for name, is_directory in found if is_directory)
         level = below
 
 

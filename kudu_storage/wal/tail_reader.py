@@ -64,7 +64,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         self._truncations = log._reading.check_follows(self._index, self._truncations)
         if self._index > log._writer.written_index:
             return False
-        log._require_open()                     # closed with entries that this follower has not seen: it is told
+        log._require_open()                     # closed with entries that this follower has not seen: it is notified
         return True
 
     def _entries(self, log: Log, max_bytes: int | None = None) -> Iterator[Entry]:

@@ -1,4 +1,4 @@
-"""Counts of what the crash and fault tests went through, and folders in memory."""
+"""Counts of what the crash and fault tests went through, and directories in memory."""
 from __future__ import annotations
 
 import tempfile

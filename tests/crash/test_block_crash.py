@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 from support.effort import one_in, some, tries
 from support.files.block_store import BlockScript, data_roots, goes_on, judge
-from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
+from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.fs.blocks import open_block_manager
@@ -72,8 +72,8 @@ def full_run(script: BlockScript) -> None:
 RUNS = {"creating": creating_run, "deleting": deleting_run, "rewriting": rewriting_run}
 
 
-def files_below(folder: Path) -> dict[str, bytes]:
-    return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+def files_below(directory: Path) -> dict[str, bytes]:
+    return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
 def crash_everywhere(script: BlockScript, start: dict[str, bytes], counts: Counts, states_per_call: int,
@@ -111,7 +111,7 @@ def crash_everywhere(script: BlockScript, start: dict[str, bytes], counts: Count
                 error.add_note(f"crash behind call {made} ({last}), {fate}")
                 raise
 
-        each_state(CrashedFolder(script.root / "data", calls[:made], start), fates(made, states_per_call), check)
+        each_state(CrashedDirectory(script.root / "data", calls[:made], start), fates(made, states_per_call), check)
 
 
 @pytest.mark.parametrize("kind", ["log", "file"])
@@ -145,7 +145,7 @@ def test_a_crash_while_repairing_loses_nothing(tmp_path: Path, counts: Counts) -
         fate = list(fates(made, 6))[made // 3 % 10]
         state = tmp_path / f"state{made}"
         (state / "data").mkdir(parents=True)
-        CrashedFolder(root / "data", calls[:made], start).materialise(fate, state / "data")
+        CrashedDirectory(root / "data", calls[:made], start).materialise(fate, state / "data")
         left = files_below(state / "data")
         second = RecordingDisk()
         open_block_manager([state], options=script.options, disk=second).close()
@@ -163,5 +163,5 @@ def test_a_crash_while_repairing_loses_nothing(tmp_path: Path, counts: Counts) -
                         goes_on(manager, promise)
                 finally:
                     shutil.rmtree(root)
-            each_state(CrashedFolder(state / "data", second.calls()[:again], left), fates(made + again, 2), check)
+            each_state(CrashedDirectory(state / "data", second.calls()[:again], left), fates(made + again, 2), check)
         shutil.rmtree(state)

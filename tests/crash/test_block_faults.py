@@ -119,9 +119,9 @@ class Trial:
                 assert block.read() == content(block_id, size)
 
 
-def attempts_of_a_good_run(folder: Path, kind: str) -> dict[str, int]:
+def attempts_of_a_good_run(directory: Path, kind: str) -> dict[str, int]:
     disk = RecordingDisk()
-    trial = Trial(data_roots(folder, kind)[0], disk)
+    trial = Trial(data_roots(directory, kind)[0], disk)
     trial.run()
     assert trial.failures == []
     trial.judge()

@@ -1,6 +1,6 @@
 """A power cut after each file call of a server that formats its directories."""
 import pytest
-from support.files.crash_disk import CrashedFolder, each_state, fates
+from support.files.crash_disk import CrashedDirectory, each_state, fates
 
 from kudu_servers.base.directories import open_directories
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -27,7 +27,7 @@ def test_a_server_starts_after_a_crash_in_its_first_format(tmp_path):
             assert all((path / root / "instance").exists() for root in ("wal", "a", "b"))
 
     for count in range(len(calls) + 1):
-        each_state(CrashedFolder(tmp_path, calls[:count]), fates(count, 0), check)
+        each_state(CrashedDirectory(tmp_path, calls[:count]), fates(count, 0), check)
 
 
 @pytest.mark.parametrize("name", ["wals/tablet", "tablet-meta/tablet", "data/container.data", "other/file", "data"])

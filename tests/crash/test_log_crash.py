@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from support.effort import tries
-from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
+from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 from support.wal.log_history import LogScript, Moment, check_reopens, scripted
 
 from kudu_storage import Log
@@ -95,9 +95,9 @@ RUNS = {"busy": busy_run, "cutting": cutting_run, "full": full_run}
 
 def crash_everywhere(script: LogScript, counts: Counts, states_per_call: int, start: dict[str, bytes] | None = None,
                      *, may_refuse: bool = False, **reopen: Any) -> None:
-    """Every crash point, several fates each. The same folder with the same promises is opened once.
+    """Every crash point, several fates each. The same directory with the same promises is opened once.
 
-    may_refuse: when not all that was written is there, the log may also be refused as damaged.
+    may_refuse: when not all that was written is there, the log may also be refused as corrupt.
     """
     seen: set[tuple[bytes, Moment]] = set()
     calls = script.disk.calls()
@@ -128,7 +128,7 @@ def crash_everywhere(script: LogScript, counts: Counts, states_per_call: int, st
         def describe(made: int, fate: Fate) -> str:
             return f"crash behind call {made} ({calls[made - 1][:6] if made else 'none'}), {fate}"
 
-        each_state(CrashedFolder(script.path, calls[:made], start), fates(made, states_per_call), check)
+        each_state(CrashedDirectory(script.path, calls[:made], start), fates(made, states_per_call), check)
 
 
 @pytest.mark.parametrize("codec", ["none", "lz4", "zlib"])
@@ -180,7 +180,7 @@ def test_opening_syncs_what_a_log_without_syncs_left(tmp_path: Path, counts: Cou
     calls = script.disk.calls()
     for made in range(opened, len(calls) + 1):
         moment = script.at(made)
-        each_state(CrashedFolder(script.path, calls[:made]), fates(made, 8),
+        each_state(CrashedDirectory(script.path, calls[:made]), fates(made, 8),
                    lambda path, digest, fate, moment=moment: check_reopens(path, moment))  # type: ignore[misc]
         counts.tried += 12
 
@@ -200,7 +200,7 @@ def test_a_crash_during_recovery_loses_nothing(seed: int, tmp_path: Path, counts
         def check(path: Path, digest: bytes, fate: Fate, moment: Moment = moment) -> None:
             crash_again(path, moment, counts, options)
 
-        each_state(CrashedFolder(script.path, calls[:made]), iter([fate]), check)
+        each_state(CrashedDirectory(script.path, calls[:made]), iter([fate]), check)
 
 
 def crash_again(path: Path, moment: Moment, counts: Counts, options: dict[str, Any]) -> None:
@@ -242,4 +242,4 @@ def test_a_crash_during_a_split_group_commit_leaves_a_prefix_of_its_entries(code
                 found = list(log.payloads())
             assert len(found) >= expected and found == payloads[:len(found)], (made, fate)
 
-        each_state(CrashedFolder(tmp_path / "log", calls[:made]), fates(made, 12), check)
+        each_state(CrashedDirectory(tmp_path / "log", calls[:made]), fates(made, 12), check)

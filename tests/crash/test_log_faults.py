@@ -446,7 +446,7 @@ def test_an_interval_log_acknowledges_nothing_behind_its_last_sync_once_a_sync_f
 def test_a_follower_wakes_when_the_log_is_closed_or_truncated(how: str, tmp_path: Path) -> None:
     log = Log.open(tmp_path, create=True)
     seen: list[bytes] = []
-    told: list[type[BaseException] | None] = []
+    reported: list[type[BaseException] | None] = []
     first = threading.Event()
 
     def follow() -> None:
@@ -454,9 +454,9 @@ def test_a_follower_wakes_when_the_log_is_closed_or_truncated(how: str, tmp_path
             for entry in log.tail(1):
                 seen.append(bytes(entry.payload))
                 first.set()
-            told.append(None)
+            reported.append(None)
         except NotYetWritten as error:
-            told.append(type(error))
+            reported.append(type(error))
 
     follower = threading.Thread(target=follow, daemon=True)
     follower.start()
@@ -470,4 +470,4 @@ def test_a_follower_wakes_when_the_log_is_closed_or_truncated(how: str, tmp_path
     follower.join(WAIT_S)
     assert not follower.is_alive()
     assert seen == [b"one"]
-    assert told == [None if how == "closed" else NotYetWritten]
+    assert reported == [None if how == "closed" else NotYetWritten]

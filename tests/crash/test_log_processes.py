@@ -1,5 +1,5 @@
-"""What other processes see and do: SIGKILL, the order of system calls, forks, second openers; and folders that are not
-as they should be."""
+"""What other processes see and do: SIGKILL, the order of system calls, forks, second openers; and directories that are
+not as they should be."""
 from __future__ import annotations
 
 import os
@@ -53,7 +53,7 @@ def command(*arguments: str) -> subprocess.CompletedProcess[str]:
 def test_sigkill_at_any_moment_loses_nothing_acknowledged(tmp_path: Path) -> None:
     """One log, killed ten times; each round finds what all rounds before were told."""
     rng = random.Random(7)
-    path, told = tmp_path / "log", {}
+    path, reported = tmp_path / "log", {}
     for number in range(10):
         child = subprocess.Popen([sys.executable, "-c", APPENDER, str(path)], stdout=subprocess.PIPE)
         assert child.stdout is not None
@@ -66,12 +66,12 @@ def test_sigkill_at_any_moment_loses_nothing_acknowledged(tmp_path: Path) -> Non
         for line in lines:
             if line.endswith(b"\n"):
                 index, task, step = map(int, line.split())
-                assert index not in told, "an index was given out twice"
-                told[index] = b"%d-%d." % (task, step) * (1 + step % 40)
+                assert index not in reported, "an index was given out twice"
+                reported[index] = b"%d-%d." % (task, step) * (1 + step % 40)
         with Log.open(path) as log:
             kept = contents(log)
             assert [e.index for e in log.read()] == list(range(1, len(kept) + 1))
-        assert {index: kept[index - 1] for index in told if index <= len(kept)} == told, f"round {number}"
+        assert {index: kept[index - 1] for index in reported if index <= len(kept)} == reported, f"round {number}"
     verified = command("wal", "verify", str(path))
     assert verified.returncode == 0 and "0 problems" in verified.stdout, verified.stdout + verified.stderr
 
@@ -101,30 +101,30 @@ def test_the_kernel_is_asked_to_sync_between_each_write_and_its_acknowledgement(
 def acknowledgements_behind_syncs(trace: str) -> int:
     """Counts them; fails at one that comes while bytes or names of a segment are not synced."""
     segments: set[str] = set()
-    folders: set[str] = set()
+    directories: set[str] = set()
     unsynced: set[str] = set()
     written = count = 0
     for line in trace.splitlines():
         call = re.sub(r"^\d+\s+", "", line)
         if match := re.match(r'openat\(.*"([^"]*)".*\) = (\d+)', call):
-            (folders if "O_DIRECTORY" in call else segments).discard(match[2])
+            (directories if "O_DIRECTORY" in call else segments).discard(match[2])
             if "newsegment" in match[1]:
                 segments.add(match[2])
             elif "O_DIRECTORY" in call:
-                folders.add(match[2])
+                directories.add(match[2])
         elif match := re.match(r"pwritev?(?:64)?\((\d+),.*\) = (\d+)", call):
             if match[1] in segments:
                 unsynced.add(match[1])
                 written += 1
         elif match := re.match(r"f(?:data)?sync\((\d+)\) += 0", call):
             unsynced.discard(match[1])
-            if match[1] in folders:
+            if match[1] in directories:
                 unsynced.discard("names")
         elif call.startswith("rename(") and "newsegment" in call:
             unsynced.add("names")
         elif match := re.match(r"close\((\d+)\)", call):
             segments.discard(match[1])
-            folders.discard(match[1])
+            directories.discard(match[1])
         elif 'write(1, "acknowledged' in call:
             assert written, "acknowledged before anything was written"
             assert not unsynced, f"acknowledged before a sync: {call}"
@@ -138,15 +138,15 @@ def test_a_forked_child_gets_an_error_and_the_parent_continues(tmp_path: Path) -
     log.append(b"queued")
     child = os.fork()
     if child == 0:
-        told = 0
+        reported = 0
         for attempt in (lambda: log.append(b"child"), token.wait, log.flush, log.read, log.stats, lambda: log.last,
                         lambda: log.truncate_after(0), log.gc, lambda: token.done):
             try:
                 attempt()
             except LogClosed:
-                told += 1
+                reported += 1
         log.close()
-        os._exit(told)
+        os._exit(reported)
     _, status = os.waitpid(child, 0)
     assert os.waitstatus_to_exitcode(status) == 9
     with pytest.raises(LogLocked):
@@ -175,7 +175,7 @@ def test_a_second_opener_is_refused_here_and_elsewhere(tmp_path: Path) -> None:
 def test_a_directory_without_permission_is_a_disk_error(mode: int) -> None:
     """In a child without root's rights, because root may write anywhere."""
     with tempfile.TemporaryDirectory() as top:
-        os.chmod(top, 0o755)            # pytest's own folders are closed to others altogether
+        os.chmod(top, 0o755)            # pytest's own directories are closed to others altogether
         path = Path(top, "log")
         with Log.open(path, create=True) as log:
             log.append(b"kept").wait()

@@ -1,4 +1,4 @@
-"""What opening makes of tails and damage: cut only what a crash can have left, refuse the rest and change nothing."""
+"""What opening makes of tails and corruption: cut only what a crash can leave, refuse the rest, change nothing."""
 from __future__ import annotations
 
 import os
@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
+from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -17,7 +17,7 @@ from kudu_storage.wal.tools.verify import verify
 
 
 def killed(path: Path, groups: list[list[bytes]], **options: object) -> Path:
-    """A log's folder as SIGKILL leaves it, groups acknowledged one by one. Returns the last segment."""
+    """A log's directory as SIGKILL leaves it, groups acknowledged one by one. Returns the last segment."""
     with Log.open(path / "alive", create=True, compression="none", **options) as log:  # type: ignore[arg-type]
         for group in groups:
             log.append_many(group).wait(timeout=60)
@@ -187,11 +187,11 @@ def test_a_crash_while_truncating_a_torn_tail_causes_no_corruption(tmp_path: Pat
     Log.open(segment.parent, disk=disk).close()
     for made in range(len(disk) + 1):
         chosen = [fate for seed in range(8) for fate in fates(seed, 8)]
-        each_state(CrashedFolder(segment.parent, disk.calls()[:made], start), iter(chosen), require_kept)
+        each_state(CrashedDirectory(segment.parent, disk.calls()[:made], start), iter(chosen), require_kept)
 
 
 def test_writes_after_a_recovered_segment_survive_wherever_its_footer_fell(tmp_path: Path) -> None:
-    """It is not the last one any more: half a footer at its end would be damage."""
+    """It is not the last one any more: half a footer at its end would be corruption."""
     def require_both(path: Path, digest: bytes, fate: Fate) -> None:
         with Log.open(path) as log:
             assert [payload[:3] for payload in contents(log)] == [b"old", b"new"], fate
@@ -205,7 +205,7 @@ def test_writes_after_a_recovered_segment_survive_wherever_its_footer_fell(tmp_p
             log.append(b"new").wait()
             calls = disk.calls()
         split += end // 512 < (segment.stat().st_size - 1) // 512
-        each_state(CrashedFolder(segment.parent, calls, start), fates(size, 8), require_both)
+        each_state(CrashedDirectory(segment.parent, calls, start), fates(size, 8), require_both)
     assert split > 5, "no footer lay in two sectors"
 
 

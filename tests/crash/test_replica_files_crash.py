@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from support.effort import some
 from support.files.copies import filled, rows_checksum
-from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
+from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 
 from kudu_servers.tablet_manager.files import ReplicaFiles, Stored
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -48,7 +48,7 @@ def outcomes(root: Path, step: Callable[[ReplicaFiles], object], judge: Callable
 
     for made in (0, *some(range(len(calls)), 12), len(calls)):
         latest.clear()
-        each_state(CrashedFolder(root, calls[:made], start), fates(made, 1), check)
+        each_state(CrashedDirectory(root, calls[:made], start), fates(made, 1), check)
     return set(judged.values()), latest
 
 

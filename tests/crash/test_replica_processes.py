@@ -1,13 +1,12 @@
 """Replicas as processes over loopback: killed, stopped and started again, nothing that was acknowledged is lost."""
 from __future__ import annotations
 
-import pytest
-
 import asyncio
 import signal
 from pathlib import Path
 from typing import Any
 
+import pytest
 from support.replicas.replica_process import RemoteError, ReplicaProcess, free_addresses
 
 pytestmark = pytest.mark.real_time
@@ -16,8 +15,8 @@ DEADLINE_S = 60.0
 
 
 class Processes:
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.folder = directory
         self.peers = free_addresses("abc")
         self.up: dict[str, ReplicaProcess] = {}
         self.acknowledged: list[str] = []

@@ -1,6 +1,7 @@
 """A power cut behind each file call of a follower that applies late, changes its schema, flushes and collects its log.
 
-Its leader then sends again what the log has lost. It must end with the rows and the answers of a replica without a cut.
+Its leader then sends again what the log has lost. It must end with the rows and the responses of a replica without a
+cut.
 """
 from __future__ import annotations
 
@@ -10,7 +11,7 @@ from dataclasses import replace
 
 import pytest
 from support.effort import some
-from support.files.crash_disk import Call, CrashedFolder, Fate, each_state, fates
+from support.files.crash_disk import Call, CrashedDirectory, Fate, each_state, fates
 from support.replicas.tablet_group import lay_out, rows_of
 from support.tablet.write_requests import SCHEMA, TABLET, alter_request, request_id, wider, write_request
 
@@ -69,10 +70,10 @@ def flush_and_collect(store):
 
 
 def outcome(store):
-    answers = [message_class("kudu.tserver.WriteResponsePB").FromString(store.results.find(b"c", index))
-               for index in range(1, COUNT + 1) if index not in SCHEMAS]
+    responses = [message_class("kudu.tserver.WriteResponsePB").FromString(store.results.find(b"c", index))
+                 for index in range(1, COUNT + 1) if index not in SCHEMAS]
     return (rows_of(store.rows), store.rows.schema, store.sizes()[1],
-            [[error.row_index for error in answer.per_row_errors] for answer in answers])
+            [[error.row_index for error in response.per_row_errors] for response in responses])
 
 
 @pytest.mark.parametrize("durability", ["os", "fsync"])
@@ -108,7 +109,7 @@ def test_a_follower_catches_up_after_a_power_loss(tmp_path, durability):
 
     removals = [at for at, call in enumerate(map(Call._make, calls)) if call.kind == "unlink" and b"wal-" in call.data]
     for made in removals:
-        each_state(CrashedFolder(tmp_path, calls[:made], start), iter([Fate("new", "kept")]), check)
+        each_state(CrashedDirectory(tmp_path, calls[:made], start), iter([Fate("new", "kept")]), check)
     for made in some(range(len(calls)), 6):
         # Segments that were never synced may come back with gaps, and then the replica fails and is copied.
-        each_state(CrashedFolder(tmp_path, calls[:made], start), fates(made, int(durability == "fsync")), check)
+        each_state(CrashedDirectory(tmp_path, calls[:made], start), fates(made, int(durability == "fsync")), check)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from support.effort import one_in, some
 from support.files.block_store import TINY
-from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
+from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 from support.models import delta_twin as twin
 from support.tablet import delta_rows
 from support.tablet.mini_tablet import DATA_UUID, MiniTablet, Rows, expected_rows, random_write, read_rowset
@@ -55,8 +55,8 @@ def prepared(tmp_path: Path, disk: Disk, kind: str = "log") -> MiniTablet:
     return MiniTablet(root, disk=disk, options=TINY, laid_out=True, target_bytes=3000)
 
 
-def files_below(folder: Path) -> dict[str, bytes]:
-    return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+def files_below(directory: Path) -> dict[str, bytes]:
+    return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
 State = list[list[tuple[int, bool, twin.Cells]]]
@@ -110,7 +110,7 @@ def test_a_power_cut_leaves_the_old_state_or_the_new_one(kind: str, tmp_path: Pa
                 error.add_note(f"power cut behind call {made} ({calls[made - 1][:6]}), {fate}, state {done}")
                 raise
 
-        each_state(CrashedFolder(tablet.folder, calls[:made], start), fates(made, 4), check)
+        each_state(CrashedDirectory(tablet.folder, calls[:made], start), fates(made, 4), check)
 
 
 def judge(path: Path, times: list[int], allowed: list[State]) -> None:
@@ -149,20 +149,20 @@ def test_a_step_without_space_fails_and_leaks_nothing_and_the_next_one_works(ste
     for call in ("write", "sync", "rename", "open", "truncate", "allocate", "sync_dir"):
         # The file store makes the same few calls for each block.
         for attempt in (1, 2, *one_in(4 if kind == "file" else 1, range(3, 1000), (step, call))):
-            folder = tmp_path / f"{call}{attempt}"
-            folder.mkdir()
-            if not fails_once(step, kind, call, attempt, folder, counts):
-                shutil.rmtree(folder)
+            directory = tmp_path / f"{call}{attempt}"
+            directory.mkdir()
+            if not fails_once(step, kind, call, attempt, directory, counts):
+                shutil.rmtree(directory)
                 break
-            shutil.rmtree(folder)
+            shutil.rmtree(directory)
         else:
             pytest.fail(f"{step} makes more calls of {call} than were tried")
 
 
-def fails_once(step: str, kind: str, call: str, attempt: int, folder: Path, counts: Counts) -> bool:
+def fails_once(step: str, kind: str, call: str, attempt: int, directory: Path, counts: Counts) -> bool:
     """The attempt-th call of a kind within a step fails. False: there are not as many."""
     disk = RecordingDisk()
-    tablet = prepared(folder, disk, kind)
+    tablet = prepared(directory, disk, kind)
     rng = random.Random(step)
     ready_for(step, tablet, rng)
     tablet.metadata.delete_orphans()

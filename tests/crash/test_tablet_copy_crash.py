@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 from support.effort import some
 from support.files.copies import filled, rows_checksum
-from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
+from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.tablet_files import block, segment
@@ -107,7 +107,7 @@ def test_a_power_cut_leaves_no_replica_or_the_whole_one(original: Original, tmp_
 
     for made in (*some(range(first_call, len(calls)), 20), len(calls)):
         try:
-            each_state(CrashedFolder(root, calls[:made]), fates(made, 2), check)
+            each_state(CrashedDirectory(root, calls[:made]), fates(made, 2), check)
         except BaseException as error:
             error.add_note(f"power cut behind call {made} ({calls[made - 1][:6]})")
             raise

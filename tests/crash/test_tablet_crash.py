@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from support.effort import some
-from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
+from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 from support.models.tablet_model import Model, Operation, model_schema, random_operation, write_batch
 
 from kudu_storage import Tablet
@@ -77,7 +77,7 @@ def test_flushed_rows_survive_a_crash_at_any_call(seed: int, tmp_path: Path, cou
                 error.add_note(f"crash behind call {made} ({calls[made - 1][:6] if made else 'none'}), {fate}")
                 raise
 
-        each_state(CrashedFolder(life.root, calls[:made]), fates(made, 2), check)
+        each_state(CrashedDirectory(life.root, calls[:made]), fates(made, 2), check)
 
 
 def check_opens(path: Path, allowed: list[list[tuple[Any, ...]] | None]) -> None:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from support.effort import some
-from support.files.crash_disk import CrashedFolder, Fate, each_state, fates
+from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 from support.models.tablet_model import Model, check_rows, model_schema, random_operation, write_batch
 
 from kudu_storage import Tablet
@@ -54,7 +54,7 @@ STEPS: dict[str, Callable[[Tablet], object]] = {
 
 
 def place_in(root: Path, data_dirs: int) -> dict[str, Any]:
-    """Where a tablet is: all in one folder, or its log there and its blocks in so many folders beside."""
+    """Where a tablet is: all in one directory, or its log there and its blocks in so many directories beside."""
     if not data_dirs:
         return {"path": root}
     return {"path": root / "log", "fs_data_dirs": [root / f"disk{number}" for number in range(data_dirs)]}
@@ -152,7 +152,7 @@ def test_flushed_rows_survive_a_power_loss_during_flushes_and_compactions(script
                 error.add_note(f"power cut behind call {made} ({calls[made - 1][:6]}), {fate}")
                 raise
 
-        each_state(CrashedFolder(life.root, calls[:made]), fates(made, 2), check)
+        each_state(CrashedDirectory(life.root, calls[:made]), fates(made, 2), check)
 
 
 def check_opens(place: dict[str, Any], allowed: list[Rows]) -> None:
@@ -205,7 +205,7 @@ def test_no_superblock_names_a_store_as_flushed_before_its_last_commit_is_durabl
 
     renamed = max(i for i in range(first_call, len(calls)) if calls[i][0] == "rename")      # the new superblock's
     for made in (renamed + 1, renamed + 2):
-        each_state(CrashedFolder(root, calls[:made]), fates(made, 4), check)
+        each_state(CrashedDirectory(root, calls[:made]), fates(made, 4), check)
     assert judged
 
 
@@ -219,11 +219,11 @@ def test_a_step_without_space_leaves_the_tablet_as_it_was_and_the_next_one_works
             shutil.rmtree(tmp_path / f"{call}{attempt}")
 
 
-def fails_once(step: str, call: str, attempt: int, folder: Path, counts: Counts) -> bool:
+def fails_once(step: str, call: str, attempt: int, directory: Path, counts: Counts) -> bool:
     """The attempt-th call of a kind within a step fails, while writers rest. False: there are not as many."""
     disk = RecordingDisk()
     rng, model = random.Random(step), Model()
-    tablet = Tablet.create(folder, model_schema(), disk=disk, **OPTIONS)
+    tablet = Tablet.create(directory, model_schema(), disk=disk, **OPTIONS)
     for name in ("flush", "flush", "deltas", "deltas"):
         write_batch(tablet, model, [random_operation(rng) for _ in range(30)])
         STEPS[name](tablet)
@@ -251,7 +251,7 @@ def fails_once(step: str, call: str, attempt: int, folder: Path, counts: Counts)
             tablet.close()
         except KuduStorageError:        # the log's own call failed: a COMMIT that nobody waited for
             assert failed is not None or was_refused(disk, call)
-        with Tablet.open(folder, **OPTIONS) as reopened:
+        with Tablet.open(directory, **OPTIONS) as reopened:
             rows = reopened.scanner().ordered().open().read_all_tuples()
             [found] = [one for one in allowed if one.sorted() == rows]
             check_rows(reopened, found)

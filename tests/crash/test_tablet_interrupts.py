@@ -102,7 +102,7 @@ WRITES = ("flush of a session", "synchronous writes", "writes in the background"
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
+def directory() -> Iterator[Path]:
     """In memory where that is possible: there are many small tablets."""
     made = tempfile.mkdtemp(dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None)
     yield Path(made)
@@ -123,16 +123,16 @@ def check(path: Path, case: Case, where: str) -> None:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_ctrl_c_at_any_line_leaves_the_tablet_intact(name: str, folder: Path) -> None:
+def test_ctrl_c_at_any_line_leaves_the_tablet_intact(name: str, directory: Path) -> None:
     case = CASES[name]
-    with Tablet.create(folder / "prepared", schema(), **OPTIONS) as tablet:
+    with Tablet.create(directory / "prepared", schema(), **OPTIONS) as tablet:
         case.prepare(tablet)
-    shutil.copytree(folder / "prepared", folder / "counted")
-    with Tablet.open(folder / "counted", **OPTIONS) as tablet:
+    shutil.copytree(directory / "prepared", directory / "counted")
+    with Tablet.open(directory / "counted", **OPTIONS) as tablet:
         count = line_count(lambda: case.call(tablet))
     for at in lines(count, name):
-        path = folder / str(at)
-        shutil.copytree(folder / "prepared", path)
+        path = directory / str(at)
+        shutil.copytree(directory / "prepared", path)
         tablet = Tablet.open(path, **OPTIONS)
         where = f"line {at} of {count}, {interrupted(partial(case.call, tablet), at).where}"
         try:
@@ -163,17 +163,17 @@ def ends() -> Iterator[None]:
 
 @pytest.mark.parametrize("caller", ["signal handler", "finalizer"])
 @pytest.mark.parametrize("name", CASES)
-def test_reentrant_calls_from_any_line_do_not_hang(name: str, caller: str, folder: Path,
+def test_reentrant_calls_from_any_line_do_not_hang(name: str, caller: str, directory: Path,
                                                    capfd: pytest.CaptureFixture[str]) -> None:
     case = CASES[name]
-    with Tablet.create(folder / "prepared", schema(), **OPTIONS) as tablet:
+    with Tablet.create(directory / "prepared", schema(), **OPTIONS) as tablet:
         case.prepare(tablet)
-    shutil.copytree(folder / "prepared", folder / "counted")
-    with Tablet.open(folder / "counted", **OPTIONS) as tablet:
+    shutil.copytree(directory / "prepared", directory / "counted")
+    with Tablet.open(directory / "counted", **OPTIONS) as tablet:
         count = line_count(lambda: case.call(tablet))
     for number, at in enumerate(lines(count, f"{name} {caller}")):
-        path = folder / str(at)
-        shutil.copytree(folder / "prepared", path)
+        path = directory / str(at)
+        shutil.copytree(directory / "prepared", path)
         tablet = Tablet.open(path, **OPTIONS)
         inner = (partial(insert, tablet, range(1000, 1002)), tablet.flush, tablet.close)[number % 3]
         said: list[str] = []
@@ -203,8 +203,8 @@ def test_reentrant_calls_from_any_line_do_not_hang(name: str, caller: str, folde
         shutil.rmtree(path)
 
 
-def test_ctrl_c_at_any_line_of_open_leaves_no_lock(folder: Path) -> None:
-    path = folder / "tablet"
+def test_ctrl_c_at_any_line_of_open_leaves_no_lock(directory: Path) -> None:
+    path = directory / "tablet"
     with Tablet.create(path, schema(), **OPTIONS) as tablet:
         rowsets(tablet)
     case = Case(lambda t: None, lambda t: None, 40)
@@ -216,9 +216,9 @@ def test_ctrl_c_at_any_line_of_open_leaves_no_lock(folder: Path) -> None:
         check(path, case, f"line {at}, {where}")
 
 
-def test_ctrl_c_at_any_line_of_create_leaves_a_table_or_none(folder: Path) -> None:
-    for at in lines(line_count(lambda: Tablet.create(folder / "counted", schema(), **OPTIONS).close()), "create"):
-        path = folder / str(at)
+def test_ctrl_c_at_any_line_of_create_leaves_a_table_or_none(directory: Path) -> None:
+    for at in lines(line_count(lambda: Tablet.create(directory / "counted", schema(), **OPTIONS).close()), "create"):
+        path = directory / str(at)
         where = interrupted(lambda path=path: Tablet.create(path, schema(), **OPTIONS).close(), at).where
         with contextlib.ExitStack() as stack:
             try:

@@ -1,7 +1,7 @@
 """Hostile column files: bytes changed at random, with checksums that fit, so that every decoder sees them.
 
-A reader answers with values or with an error of the tree; anything else, and any access outside of its memory, is a bug
-(.ci/sanitize runs this on instrumented code).
+A reader responds with values or with an error of the tree; anything else, and any access outside of its memory, is a
+bug (.ci/sanitize runs this on instrumented code).
 """
 from __future__ import annotations
 
@@ -77,12 +77,12 @@ def test_changed_blocks_with_fitting_checksums_are_read_or_refused(path: str) ->
     source = random.Random(len(data))
     blocks = cfiles.all_blocks(data)
     for _ in range(TRIES):
-        damaged = bytearray(data)
+        corrupted = bytearray(data)
         offset, size = source.choice(blocks)
-        cfiles.change_bytes(source, damaged, offset, offset + size - 4)
-        struct.pack_into("<I", damaged, offset + size - 4, cfiles.crc32c(bytes(damaged[offset:offset + size - 4])))
+        cfiles.change_bytes(source, corrupted, offset, offset + size - 4)
+        struct.pack_into("<I", corrupted, offset + size - 4, cfiles.crc32c(bytes(corrupted[offset:offset + size - 4])))
         with suppress(KuduStorageError):
-            exercise(bytes(damaged))
+            exercise(bytes(corrupted))
 
 
 @pytest.mark.parametrize("null", [False, True])
@@ -99,15 +99,15 @@ def test_a_codeword_above_the_dictionary_is_an_error_in_a_scan_with_predicates(n
     other = cfiles.footer_of(fewer).dict_block_ptr
     short = fewer[other.offset:other.offset + other.size - 4]
     assert len(short) <= size and data[at:at + size] != short
-    damaged = bytearray(data[:at] + short + struct.pack("<I", cfiles.crc32c(short)))
+    corrupted = bytearray(data[:at] + short + struct.pack("<I", cfiles.crc32c(short)))
     footer.dict_block_ptr.size = len(short) + 4
     footer_bytes = footer.SerializeToString()
     rest = data[at + size + 4:len(data) - 16 - struct.unpack("<I", data[-4:])[0]]
-    damaged += b"\0" * (size - len(short)) + rest
+    corrupted += b"\0" * (size - len(short)) + rest
     tail = footer_bytes + b"kuducfl2" + struct.pack("<I", len(footer_bytes))
-    damaged += struct.pack("<I", cfiles.crc32c(tail)) + tail
-    source = cfiles.memory_source(bytes(damaged))
-    reader = CFileReader(source.fd, 0, len(damaged), owner=source.owner)
+    corrupted += struct.pack("<I", cfiles.crc32c(tail)) + tail
+    source = cfiles.memory_source(bytes(corrupted))
+    reader = CFileReader(source.fd, 0, len(corrupted), owner=source.owner)
     rows = RowSetReader(DeltaApplier(RowLayout(schema), Snapshot.everything()), [reader], 200, tests)
     with pytest.raises(BadFormat, match="outside the dictionary"):
         rows.read(0, 200, [], [])
@@ -120,11 +120,11 @@ def test_changed_footers_with_fitting_checksums_are_read_or_refused(path: str) -
     (size,) = struct.unpack("<I", data[-4:])
     start = len(data) - 12 - size
     for _ in range(TRIES * 2):
-        damaged = bytearray(data)
-        cfiles.change_bytes(source, damaged, start, len(data) - 12)
-        struct.pack_into("<I", damaged, start - 4, cfiles.crc32c(bytes(damaged[start:])))
+        corrupted = bytearray(data)
+        cfiles.change_bytes(source, corrupted, start, len(data) - 12)
+        struct.pack_into("<I", corrupted, start - 4, cfiles.crc32c(bytes(corrupted[start:])))
         with suppress(KuduStorageError):
-            exercise(bytes(damaged))
+            exercise(bytes(corrupted))
 
 
 @settings(deadline=None, max_examples=200)
@@ -163,9 +163,10 @@ def test_lengths_that_promise_gigabytes_allocate_nothing(encoding: int) -> None:
                                  encoding=encoding)
     for offset, size in cfiles.all_blocks(data):
         for at in range(offset, min(offset + size - 4, offset + 24)):
-            damaged = bytearray(data)
+            corrupted = bytearray(data)
             room = min(4, offset + size - 4 - at)
-            damaged[at:at + room] = b"\xff\xff\xff\x7f"[:room]
-            struct.pack_into("<I", damaged, offset + size - 4, cfiles.crc32c(bytes(damaged[offset:offset + size - 4])))
+            corrupted[at:at + room] = b"\xff\xff\xff\x7f"[:room]
+            struct.pack_into("<I", corrupted, offset + size - 4,
+                             cfiles.crc32c(bytes(corrupted[offset:offset + size - 4])))
             with suppress(KuduStorageError):
-                exercise(bytes(damaged))
+                exercise(bytes(corrupted))

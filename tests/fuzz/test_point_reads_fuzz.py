@@ -1,6 +1,6 @@
 """Hostile blocks in the files of a tablet, with checksums that fit: rows read and changed by key, merged, replayed.
 
-Each answers, or raises an error of the tree; anything else, and any access outside of its memory, is a bug
+Each responds, or raises an error of the tree; anything else, and any access outside of its memory, is a bug
 (.ci/sanitize runs this on instrumented code).
 """
 from __future__ import annotations
@@ -67,16 +67,16 @@ def column_files(data: bytes) -> Iterator[tuple[int, int]]:
 def with_changed_block(data: bytes, rng: random.Random) -> bytes:
     start, end = rng.choice(list(column_files(data)))
     offset, size = rng.choice(cfiles.all_blocks(data[start:end]))
-    damaged = bytearray(data)
-    cfiles.change_bytes(rng, damaged, start + offset, start + offset + size - 4)
-    checked = bytes(damaged[start + offset:start + offset + size - 4])
-    struct.pack_into("<I", damaged, start + offset + size - 4, cfiles.crc32c(checked))
-    return bytes(damaged)
+    corrupted = bytearray(data)
+    cfiles.change_bytes(rng, corrupted, start + offset, start + offset + size - 4)
+    checked = bytes(corrupted[start + offset:start + offset + size - 4])
+    struct.pack_into("<I", corrupted, start + offset + size - 4, cfiles.crc32c(checked))
+    return bytes(corrupted)
 
 
-def exercise(folder: Path, rng: random.Random) -> None:
-    """What finds the damage first says so; the others go on with what is whole."""
-    with Tablet.open(folder, **OPTIONS) as tablet:
+def exercise(directory: Path, rng: random.Random) -> None:
+    """What finds the corruption first says so; the others go on with what is whole."""
+    with Tablet.open(directory, **OPTIONS) as tablet:
         schema = tablet.schema
         for _ in range(3):                  # what is met again is read in another way
             for number in rng.sample(range(-1, KEYS + 1), 40):
@@ -91,7 +91,7 @@ def exercise(folder: Path, rng: random.Random) -> None:
             for number in rng.sample(range(KEYS), 100):
                 session.apply(session.new_upsert(row_of(schema, number, "last")))
             session.flush()
-    Tablet.open(folder, **OPTIONS).close()      # replays what was written last: its rows are found by key
+    Tablet.open(directory, **OPTIONS).close()   # replays what was written last: its rows are found by key
 
 
 @pytest.mark.parametrize("encodings", [("bitshuffle",), ("rle",), ("plain",), ("prefix",), ("dict",), ("dict", "rle")],

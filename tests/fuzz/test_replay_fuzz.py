@@ -15,9 +15,9 @@ from kudu_storage.replay import Replay, replay
 CASES = [("s14_replicate_without_commit", "t1"), ("s08_alter_schema", "t1"), ("r03_replaced_ops", "t1")]
 
 
-def try_replay(folder: Path, tablet: str) -> Replay | None:
+def try_replay(directory: Path, tablet: str) -> Replay | None:
     try:
-        return replay(folder, tablet)
+        return replay(directory, tablet)
     except KuduStorageError:
         return None
 
@@ -29,17 +29,17 @@ def texts(result: Replay) -> set[str]:
 
 
 class Target:
-    """One replica to damage, and all row states of its history."""
+    """One replica to corrupt, and all row states of its history."""
 
-    def __init__(self, case: str, server: str, folder: Path, bare: bool) -> None:
+    def __init__(self, case: str, server: str, directory: Path, bare: bool) -> None:
         source = GOLDEN / case / server
         self.tablet = sorted((source / "wals").iterdir())[0].name
         if bare:
-            folder.mkdir()
-            self.root = copy_replica(source / "wals" / self.tablet, folder / self.tablet)
+            directory.mkdir()
+            self.root = copy_replica(source / "wals" / self.tablet, directory / self.tablet)
             self.wal = self.root / "wal-000000001"
         else:
-            self.root = copy_replica(source, folder)
+            self.root = copy_replica(source, directory)
             self.wal = self.root / "wals" / self.tablet / "wal-000000001"
         whole = replay(self.root, self.tablet)
         assert whole.tablet is not None
@@ -96,9 +96,9 @@ def test_flipped_bits_in_segment_headers_give_no_wrong_row(case: str, server: st
     data = target.wal.read_bytes()
     header = 12 + int.from_bytes(data[8:12], "little")
     for place in some(range(8 * header), 300):
-        damaged = bytearray(data)
-        damaged[place // 8] ^= 1 << place % 8
-        target.wal.write_bytes(damaged)
+        corrupted = bytearray(data)
+        corrupted[place // 8] ^= 1 << place % 8
+        target.wal.write_bytes(corrupted)
         target.check()
 
 
@@ -108,9 +108,9 @@ def test_flipped_bits_and_cuts_in_entries_give_no_wrong_row(case: str, server: s
     data = target.wal.read_bytes()
     rng = random.Random(7)
     for _ in range(tries(80)):
-        damaged = bytearray(data)
-        damaged[rng.randrange(len(data))] ^= 1 << rng.randrange(8)
-        target.wal.write_bytes(damaged)
+        corrupted = bytearray(data)
+        corrupted[rng.randrange(len(data))] ^= 1 << rng.randrange(8)
+        target.wal.write_bytes(corrupted)
         target.check()
     for cut in rng.sample(range(len(data)), min(tries(40), len(data))):
         target.wal.write_bytes(data[:cut])
@@ -124,9 +124,9 @@ def test_corrupt_metadata_gives_a_problem_and_the_same_rows(kind: str, tmp_path:
     data = path.read_bytes()
     rng = random.Random(11)
     for _ in range(tries(60)):
-        damaged = bytearray(data)
-        damaged[rng.randrange(len(data))] ^= 1 << rng.randrange(8)
-        path.write_bytes(damaged)
+        corrupted = bytearray(data)
+        corrupted[rng.randrange(len(data))] ^= 1 << rng.randrange(8)
+        path.write_bytes(corrupted)
         result = try_replay(target.root, target.tablet)
         assert result is not None and result.tablet is not None
         assert texts(result) == target.final

@@ -69,7 +69,7 @@ def read(rows: TextRows, text: bytes, rng: random.Random | None = None) -> Outco
             return found, None
 
 
-def damaged(text: bytes, rng: random.Random) -> bytes:
+def corrupted(text: bytes, rng: random.Random) -> bytes:
     """One change that a careless program or hand makes."""
     at = rng.randrange(len(text) + 1)
     kind = rng.randrange(4)
@@ -98,7 +98,7 @@ def test_corrupt_text_parses_the_same_in_any_chunking(form: str, seed: int) -> N
     for _ in range(tries(150)):
         text = sample
         for _ in range(rng.randrange(1, 4)):
-            text = damaged(text, rng)
+            text = corrupted(text, rng)
         whole = read(reader(ALL_TYPES), text)
         assert read(reader(ALL_TYPES), text, rng) == whole, text
         faults += whole[1] is not None

@@ -28,8 +28,8 @@ TOKEN, JWT, WORD = b"secret-token", b"secret-jwt", b"secret-word"
 
 @pytest.fixture(scope="module")
 def authorities(tmp_path_factory: pytest.TempPathFactory) -> tuple[Authority, Authority]:
-    folder: Path = tmp_path_factory.mktemp("authorities")
-    return Authority(folder / "ours"), Authority(folder / "another")
+    directory: Path = tmp_path_factory.mktemp("authorities")
+    return Authority(directory / "ours"), Authority(directory / "another")
 
 
 def credentials_of(authority: Authority) -> Credentials:
@@ -85,7 +85,7 @@ def test_no_order_of_steps_makes_a_client_give_away_more_than_it_may(authorities
 
 def test_flipped_bits_of_a_handshake_never_make_another_server_trusted(
         authorities: tuple[Authority, Authority]) -> None:
-    """The server's certificate is of another authority, and what it says is damaged at one place."""
+    """The server's certificate is of another authority, and what it says is corrupted at one place."""
     ours, another = authorities
     held = credentials_of(ours).held
     for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
@@ -129,11 +129,11 @@ def test_corrupt_certificates_are_hashed_or_refused(authorities: tuple[Authority
             end_point_binding(good[:end])
     for seed in range(tries(2000)):
         choice = random.Random(seed)
-        damaged = bytearray(good)
+        corrupted = bytearray(good)
         for _ in range(choice.randrange(1, 4)):
-            damaged[choice.randrange(len(good))] = choice.randrange(256)
+            corrupted[choice.randrange(len(good))] = choice.randrange(256)
         with contextlib.suppress(BadFrame):
-            assert len(end_point_binding(bytes(damaged))) in (28, 32, 48, 64)
+            assert len(end_point_binding(bytes(corrupted))) in (28, 32, 48, 64)
 
 
 @given(st.binary(max_size=100))

@@ -15,14 +15,14 @@ from pathlib import Path
 import pytest
 from support.effort import bits_of
 from support.wal import wal_format as spec
-from support.wal.segments import CODEC_FOLDERS, memory_file, scan_fd, shortened
+from support.wal.segments import CODEC_DIRECTORIES, memory_file, scan_fd, shortened
 
 from kudu_storage._native.wal.entry import EntryTally, parse_batch
 from kudu_storage._native.wal.segment import SegmentScanner
 from kudu_storage.errors import BadFormat, CorruptionError, KuduStorageError
 from kudu_storage.wal.reader import open_segment
 
-CASES = [(codec, kind) for codec in CODEC_FOLDERS for kind in ("closed", "unclosed")]
+CASES = [(codec, kind) for codec in CODEC_DIRECTORIES for kind in ("closed", "unclosed")]
 # Snappy and zlib go through Python for each entry; their segments are shorter so that every bit is still affordable.
 ENTRY_BYTES = {"none": 5000, "lz4": 5000, "snappy": 3000, "zlib": 3000}
 QUIET = {"end", "zero_tail", "torn_tail"}
@@ -93,19 +93,19 @@ def test_flips_cuts_and_zeros_agree_with_the_specification(codec: str, kind: str
     data, segment, _, _ = case(codec, kind)
     rng = random.Random(f"{codec} {kind}")
     for _ in range(250):
-        damaged = bytearray(data)
+        corrupted = bytearray(data)
         begin = rng.randrange(segment.entries_offset, len(data))
         match rng.randrange(4):
             case 0:
-                damaged[begin] ^= 1 << rng.randrange(8)
+                corrupted[begin] ^= 1 << rng.randrange(8)
             case 1:
-                del damaged[begin:]
+                del corrupted[begin:]
             case 2:
                 end = min(len(data), begin + rng.randrange(1, 60))
-                damaged[begin:end] = bytes(end - begin)
+                corrupted[begin:end] = bytes(end - begin)
             case _:
-                damaged[begin:begin] = rng.randbytes(rng.randrange(1, 40))
-        blob = bytes(damaged)
+                corrupted[begin:begin] = rng.randbytes(rng.randrange(1, 40))
+        blob = bytes(corrupted)
         try:
             known = spec.parse_segment(blob)
         except CorruptionError:
@@ -143,7 +143,7 @@ def test_every_flipped_bit_of_header_and_footer_is_read_or_refused_with_a_type(t
         os.close(fd)
 
 
-@pytest.mark.parametrize("codec", CODEC_FOLDERS)
+@pytest.mark.parametrize("codec", CODEC_DIRECTORIES)
 def test_every_cut_file_opens_or_is_refused_with_a_type(tmp_path: Path, codec: str) -> None:
     data, _, truth, _ = case(codec, "closed")
     path = tmp_path / "wal-000000001"
@@ -162,13 +162,13 @@ def test_every_cut_file_opens_or_is_refused_with_a_type(tmp_path: Path, codec: s
 def test_every_flipped_bit_inside_a_batch_is_parsed_or_malformed(codec: str) -> None:
     """The parser behind the checksums: bytes that a writer with a bug could have stored."""
     for batch in case(codec, "closed")[2][:4]:
-        damaged = bytearray(batch)
+        corrupted = bytearray(batch)
         for at in range(len(batch)):
             for bit in range(8):
-                damaged[at] = batch[at] ^ (1 << bit)
+                corrupted[at] = batch[at] ^ (1 << bit)
                 with suppress(BadFormat):
-                    parse_batch(bytes(damaged))
-            damaged[at] = batch[at]
+                    parse_batch(bytes(corrupted))
+            corrupted[at] = batch[at]
 
 
 def test_random_batches_never_upset_the_tally() -> None:

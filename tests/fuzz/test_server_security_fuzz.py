@@ -1,6 +1,6 @@
-"""A secured server takes damaged negotiations, tokens and CSRs: it refuses them, or finds the true user all the same.
+"""A secured server takes corrupt negotiations, tokens and CSRs: it refuses them, or finds the true user all the same.
 
-The damage is seeded; keys and handshakes are random by nature.
+The corruption is seeded; keys and handshakes are random by nature.
 """
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from kudu_storage.rpc.negotiation import CONNECTION_HEADER, ClientNegotiation, S
 from kudu_storage.rpc.negotiation.steps import negotiate_pb
 
 
-def damaged(luck, data):
+def corrupted(luck, data):
     at = luck.randrange(len(data) or 1)
     flipped = data[:at] + bytes(byte ^ 1 << luck.randrange(8) for byte in data[at:at + 1]) + data[at + 1:]
     return luck.choice([flipped, flipped, flipped, data[:at], data[:at] + luck.randbytes(3) + data[at:]])
@@ -42,10 +42,10 @@ def in_place_of(luck, frame):
                         sasl_mechanisms=[{"mechanism": luck.choice(["PLAIN", "GSSAPI"])}])
     other = frames(encode_control(NEGOTIATE_CALL_ID, step.SerializeToString()))
     return luck.choice([other, [*other, frame], [frame, frame], frames(encode_control(CONNECTION_CONTEXT_CALL_ID, b"")),
-                        *[[Frame(frame.header, memoryview(damaged(luck, bytes(frame.main))))]] * 4])
+                        *[[Frame(frame.header, memoryview(corrupted(luck, bytes(frame.main))))]] * 4])
 
 
-def answer(machine, frame):
+def respond(machine, frame):
     said = machine.receive(frame)
     while machine.due is not None:
         if isinstance(machine.due, Work):
@@ -63,8 +63,8 @@ def negotiate_often(terms, held, user):
         try:
             for frame in waiting:
                 for sent in in_place_of(luck, frame) if luck.random() < 0.25 else [frame]:
-                    for reply in answer(server, sent):
-                        waiting += answer(client, reply)
+                    for reply in respond(server, sent):
+                        waiting += respond(client, reply)
                     assert server.user == (user if server.state is State.DONE else "")
         except RpcError:
             assert server.farewell or client.state is State.FAILED
@@ -90,7 +90,7 @@ def test_no_corrupt_token_is_accepted():
     assert tokens.user_of(good) == "alice"
     for field in ("token_data", "signature") * 300:
         signed = type(good).FromString(good.SerializeToString())
-        setattr(signed, field, damaged(luck, getattr(good, field)))
+        setattr(signed, field, corrupted(luck, getattr(good, field)))
         with pytest.raises(AuthenticationRefused):
             tokens.user_of(signed)
 
@@ -99,7 +99,7 @@ def test_a_corrupt_csr_is_refused_or_signed_for_its_sender():
     luck, server, refused = random.Random(2), opened(), 0
     for _ in range(1000):
         try:
-            signed = authority().sign(damaged(luck, server.request), server.identity, DAY)
+            signed = authority().sign(corrupted(luck, server.request), server.identity, DAY)
             assert identity_in(signed).user == server.identity.user
         except BadFormat:
             refused += 1

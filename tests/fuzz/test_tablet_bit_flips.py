@@ -1,6 +1,6 @@
-"""Damage in any file of a small tablet: found and named, or harmless. Never a row that was not, never a crash.
+"""Corruption in any file of a small tablet: found and named, or harmless. Never a row that was not, never a crash.
 
-Each damaged copy is opened (Tablet.open), read at its snapshots, written on, flushed and compacted; replayed; and given
+Each corrupt copy is opened (Tablet.open), read at its snapshots, written on, flushed and compacted; replayed; and given
 to the commands. What the rows must be is known from the tablet's own writes.
 
 At full effort (effort.py) a bit of each byte is flipped; KUDU_STORAGE_SEED says which.
@@ -36,18 +36,18 @@ MEMORY_KIB = 700 * 1024         # what the whole run may add to this process's p
 
 @pytest.fixture(scope="module")
 def peak() -> Iterator[None]:
-    """Memory stays bounded, whatever lengths a damaged file claims."""
+    """Memory stays bounded, whatever lengths a corrupt file claims."""
     before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     yield
     assert resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before < MEMORY_KIB or "LD_PRELOAD" in os.environ
 
 
 class Judge:
-    """What becomes of one damaged copy. `names`: the files that were damaged; one of them must be named."""
+    """What becomes of one corrupt copy. `names`: the files that were corrupted; one of them must be named."""
 
-    def __init__(self, sound: Sound, folder: Path) -> None:
+    def __init__(self, sound: Sound, directory: Path) -> None:
         self.sound = sound
-        self.folder = folder
+        self.folder = directory
         self.fates: Counter[str] = Counter()
 
     def judge(self, names: set[str], *, thorough: bool, tail_may_be_gone: bool = False) -> None:
@@ -110,7 +110,7 @@ class Judge:
         return fate
 
     def check_untouched(self, before: Files) -> None:
-        """What was refused can be mended: put back what was damaged, and all is there."""
+        """What was refused can be repaired: put back what was corrupted, and all is there."""
         for name in self.names:
             self.sound.files.put_back(self.folder, name)
         with Tablet.open(self.folder, **OPTIONS) as tablet:
@@ -167,13 +167,14 @@ class Judge:
 
     # -- commands ------------------------------------------------------------------------------------------------------
     def commands(self) -> None:
-        tablet, folder = self.sound.tablet_id, str(self.folder)
-        for arguments in (["local_replica", "info", tablet, folder], ["local_replica", "dump", "meta", tablet, folder],
-                          ["local_replica", "dump", "rowset", tablet, folder, "--dump_all_columns=true"],
-                          ["local_replica", "dump", "block_ids", tablet, folder],
-                          ["local_replica", "data_size", tablet, folder],
-                          ["local_replica", "export", tablet, folder, "--format", "jsonl"],
-                          ["fs", "check", folder], ["wal", "verify", f"{folder}/wals/{tablet}"]):
+        tablet, directory = self.sound.tablet_id, str(self.folder)
+        for arguments in (["local_replica", "info", tablet, directory],
+                          ["local_replica", "dump", "meta", tablet, directory],
+                          ["local_replica", "dump", "rowset", tablet, directory, "--dump_all_columns=true"],
+                          ["local_replica", "dump", "block_ids", tablet, directory],
+                          ["local_replica", "data_size", tablet, directory],
+                          ["local_replica", "export", tablet, directory, "--format", "jsonl"],
+                          ["fs", "check", directory], ["wal", "verify", f"{directory}/wals/{tablet}"]):
             result = CliRunner().invoke(command, arguments)
             error = result.exception
             if isinstance(error, InternalError) or not isinstance(error, KuduStorageError | SystemExit | None):
@@ -183,24 +184,24 @@ class Judge:
 
 # -- bits --------------------------------------------------------------------------------------------------------------
 @pytest.fixture
-def folder() -> Iterator[Path]:
+def directory() -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="flips-", dir=scratch_root()) as scratch:
         yield Path(scratch) / "t"
 
 
 @pytest.mark.usefixtures("peak")
 @pytest.mark.parametrize(("kind", "killed"), KINDS)
-def test_a_flipped_bit_is_named_or_harmless(kind: str, killed: bool, folder: Path) -> None:
+def test_a_flipped_bit_is_named_or_harmless(kind: str, killed: bool, directory: Path) -> None:
     sound = make(kind, SEED, killed=killed)
     rng = random.Random(f"{SEED} {kind} {killed}")
-    judge = Judge(sound, folder)
+    judge = Judge(sound, directory)
     chosen = bits(sound.files, rng, each_byte=EACH_BYTE)
     for number, (name, offset, bit) in enumerate(chosen if EACH_BYTE else itertools.islice(chosen, tries(1000))):
         # The files differ from run to run and few of their bits are harmless, so a search goes on until it meets one.
         if not EACH_BYTE and number >= tries(40) and judge.fates["harmless"]:
             break
-        sound.files.write(folder)
-        sound.files.put(folder, name, flipped(sound.files.content[name], offset, bit))
+        sound.files.write(directory)
+        sound.files.put(directory, name, flipped(sound.files.content[name], offset, bit))
         with noted(f"{name} offset {offset} bit {bit}"):
             judge.judge({name}, thorough=number % (64 if EACH_BYTE else 8) == 0)
     print(kind, "killed" if killed else "closed", dict(judge.fates))
@@ -214,71 +215,72 @@ def flipped(data: bytes, offset: int, bit: int) -> bytes:
 
 
 @contextlib.contextmanager
-def noted(damage: str) -> Iterator[None]:
+def noted(corruption: str) -> Iterator[None]:
     try:
         yield
     except BaseException as error:
-        error.add_note(f"{damage}, seed {SEED}")
+        error.add_note(f"{corruption}, seed {SEED}")
         raise
 
 
-# -- larger damage -----------------------------------------------------------------------------------------------------
-def cut(files: Files, folder: Path, rng: random.Random) -> set[str]:
+# -- larger corruption -------------------------------------------------------------------------------------------------
+def cut(files: Files, directory: Path, rng: random.Random) -> set[str]:
     name = rng.choice([name for name, data in files.content.items() if data])
     data = files.content[name]
-    (folder / name).write_bytes(data[:rng.randrange(min(len(data), rng.choice([len(data), len(data.rstrip(b"\0"))])))])
+    (directory / name).write_bytes(
+        data[:rng.randrange(min(len(data), rng.choice([len(data), len(data.rstrip(b"\0"))])))])
     return {name}
 
 
-def lost(files: Files, folder: Path, rng: random.Random) -> set[str]:
+def lost(files: Files, directory: Path, rng: random.Random) -> set[str]:
     name = rng.choice(list(files.content))
-    (folder / name).unlink()
+    (directory / name).unlink()
     return {name}
 
 
-def zeroed(files: Files, folder: Path, rng: random.Random) -> set[str]:
+def zeroed(files: Files, directory: Path, rng: random.Random) -> set[str]:
     name = rng.choice([name for name, data in files.content.items() if data])
     data, unit = bytearray(files.content[name]), rng.choice([512, 4096])
     at = rng.randrange(-(-len(data.rstrip(b"\0")) // unit)) * unit
     data[at:at + unit] = bytes(len(data[at:at + unit]))
-    files.put(folder, name, bytes(data))
+    files.put(directory, name, bytes(data))
     return {name}
 
 
-def swapped(files: Files, folder: Path, rng: random.Random) -> set[str]:
+def swapped(files: Files, directory: Path, rng: random.Random) -> set[str]:
     one, other = rng.sample(list(files.content), 2)
-    scratch = folder / "scratch"
-    (folder / one).rename(scratch)
-    (folder / other).rename(folder / one)
-    scratch.rename(folder / other)
+    scratch = directory / "scratch"
+    (directory / one).rename(scratch)
+    (directory / other).rename(directory / one)
+    scratch.rename(directory / other)
     return {one, other}
 
 
-def garbled(files: Files, folder: Path, rng: random.Random) -> set[str]:
+def garbled(files: Files, directory: Path, rng: random.Random) -> set[str]:
     """A run of random bytes, longer than what a checksum of 32 bits must find."""
     name = rng.choice([name for name, data in files.content.items() if data])
     data = bytearray(files.content[name])
     at = rng.randrange(len(data.rstrip(b"\0")))
     data[at:at + 40] = rng.randbytes(len(data[at:at + 40]))
-    files.put(folder, name, bytes(data))
+    files.put(directory, name, bytes(data))
     return {name}
 
 
-DAMAGE = [cut, lost, zeroed, swapped, garbled]
+CORRUPTION = [cut, lost, zeroed, swapped, garbled]
 TIMES = 120 if EACH_BYTE else tries(2)
 
 
 @pytest.mark.usefixtures("peak")
 @pytest.mark.parametrize(("kind", "killed"), KINDS)
-@pytest.mark.parametrize("damage", DAMAGE, ids=lambda damage: damage.__name__)
+@pytest.mark.parametrize("damage", CORRUPTION, ids=lambda damage: damage.__name__)
 def test_larger_corruption_is_reported_or_harmless(damage: Callable[[Files, Path, random.Random], set[str]], kind: str,
-                                                   killed: bool, folder: Path) -> None:
+                                                   killed: bool, directory: Path) -> None:
     sound = make(kind, SEED, killed=killed)
     rng = random.Random(f"{SEED} {damage.__name__} {kind} {killed}")
-    judge = Judge(sound, folder)
+    judge = Judge(sound, directory)
     for number in range(TIMES):
-        sound.files.write(folder)
-        names = damage(sound.files, folder, rng)
+        sound.files.write(directory)
+        names = damage(sound.files, directory, rng)
         with noted(f"{damage.__name__} {number}: {', '.join(sorted(names))}"):
             judge.judge(names, thorough=number % 2 == 0)
     print(damage.__name__, kind, killed, dict(judge.fates))

@@ -108,7 +108,7 @@ def test_a_source_goes_on_after_calls_of_any_bytes(tablet: Tablet) -> None:
                 return False
 
             source.spoil = note
-            with_tablet = new_target(folder / "b")
+            with_tablet = new_target(directory / "b")
             await copy_tablet(tablet.tablet_id, source.address, with_tablet, options=QUICK)
             host, _, port = source.address.partition(":")
             connection = await connect(host, int(port))
@@ -118,12 +118,12 @@ def test_a_source_goes_on_after_calls_of_any_bytes(tablet: Tablet) -> None:
                     await connection.call(Method(SERVICE, method), mutated(message, rng), timeout_s=20)
                 except RemoteError as error:
                     assert isinstance(error, RequestRefused) or 102 in error.extensions or error.retry
-            await copy_tablet(tablet.tablet_id, source.address, new_target(folder / "c"), options=QUICK)
+            await copy_tablet(tablet.tablet_id, source.address, new_target(directory / "c"), options=QUICK)
             await connection.close()
 
     import tempfile
     with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
+        directory = Path(name)
         asyncio.run(run())
 
 
@@ -196,7 +196,7 @@ def lies_of_sessions() -> Iterator[tuple[str, Change]]:
 
 
 def of(method: str, change: Callable[[bytes], bytes]) -> Callable[[str, bytes], bytes]:
-    """Changes this method's answers only."""
+    """Changes this method's responses only."""
     return lambda name, data: change(data) if name == method else data
 
 

@@ -204,15 +204,15 @@ def test_every_mutated_request_gets_a_response_and_the_connection_survives() -> 
         await transport.start(deliver)
         host, _, port = endpoint.address.rpartition(":")
         connection = await connect(host, int(port))
-        answered = refused = 0
+        responded = refused = 0
         for _ in range(150):
             for method, data in requests():
                 try:
                     await connection.call(Method(SERVICE, method), mutated(luck, data), timeout_s=20)
-                    answered += 1
+                    responded += 1
                 except RequestRefused:
                     refused += 1
-        assert answered > 200 and refused > 200
+        assert responded > 200 and refused > 200
         assert not endpoint.service.routes[TABLET].calls
         await connection.close()
         await transport.stop()

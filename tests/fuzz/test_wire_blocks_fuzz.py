@@ -1,4 +1,4 @@
-"""Answers to scans from anyone: damaged sidecars become a block of the right shape or a CorruptionError."""
+"""Responses to scans from anyone: corrupt sidecars become a block of the right shape or a CorruptionError."""
 from __future__ import annotations
 
 import random
@@ -29,7 +29,7 @@ def row_bytes() -> int:
 STRIDE = row_bytes()
 
 
-def damaged(data: bytes, rng: random.Random) -> bytes:
+def corrupted(data: bytes, rng: random.Random) -> bytes:
     """One change: a bit, a word of an interesting value, bytes more or less."""
     kind = rng.randrange(4) if data else 3
     at = rng.randrange(len(data) or 1)
@@ -80,7 +80,7 @@ def test_corrupt_rows_are_read_or_refused(seed: int, pad: bool) -> None:
     for _ in range(400):
         parts: list[Any] = [count, bytes(rows), bytes(indirect)]
         place = rng.randrange(3)
-        parts[place] = rng.choice([0, count - 1, count + 1, -1, 2**40]) if place == 0 else damaged(parts[place], rng)
+        parts[place] = rng.choice([0, count - 1, count + 1, -1, 2**40]) if place == 0 else corrupted(parts[place], rng)
         refused += read_or_refused(lambda parts=parts: decode_rowwise(ALL_TYPES, *parts, pad_unixtime=pad))
     assert refused > 100
 
@@ -97,7 +97,7 @@ def test_corrupt_columns_are_read_or_refused(seed: int) -> None:
                                              for parts in taken]
         number, place = rng.randrange(len(columns)), rng.randrange(3)
         part = columns[number][place]
-        columns[number][place] = None if part is not None and rng.random() < 0.1 else damaged(part or b"", rng)
+        columns[number][place] = None if part is not None and rng.random() < 0.1 else corrupted(part or b"", rng)
         refused += read_or_refused(lambda columns=columns: decode_columnar(ALL_TYPES, count, columns))  # type: ignore[misc]
     assert refused > 100
 

@@ -1,5 +1,5 @@
 """Column files of real Kudu: read as the real tool reads them, written again byte for byte, and refused when
-damaged."""
+corrupt."""
 from __future__ import annotations
 
 import contextlib
@@ -30,7 +30,7 @@ from kudu_storage.errors import (
 from kudu_storage.protos import message_class
 
 MANIFEST: dict[str, dict[str, Any]] = json.loads((cfiles.GOLDEN / "manifest.json").read_text())
-COLUMNS = [name for name, told in MANIFEST.items() if told["rows"]]
+COLUMNS = [name for name, reported in MANIFEST.items() if reported["rows"]]
 # Small ones of each way to store values: every bit of them is flipped.
 FLIPPED = ["bool-rle-snappy", "int64-rle-lz4-nullable", "int32-bitshuffle-none", "binary-dict-none-nullable",
            "varchar-prefix-zlib", "delta", "keyindex"]
@@ -98,16 +98,16 @@ def test_a_bloom_file_of_real_kudu_is_read() -> None:
     assert not any(bloom.probe(key + b"no such key %d" % i) for i in range(50))
 
 
-# -- damage ------------------------------------------------------------------------------------------------------------
+# -- corruption --------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("name", FLIPPED)
 def test_no_flipped_bit_gives_a_wrong_value(name: str) -> None:
     data = golden(name)
     truth = everything(data)
     for bit in range(8 * len(data)):
-        damaged = bytearray(data)
-        damaged[bit // 8] ^= 1 << bit % 8
+        corrupted = bytearray(data)
+        corrupted[bit // 8] ^= 1 << bit % 8
         try:
-            found = everything(bytes(damaged))
+            found = everything(bytes(corrupted))
         except KuduStorageError:
             continue
         assert found == truth, f"bit {bit}"
@@ -186,10 +186,10 @@ def test_corruption_without_checksums_gives_an_error_or_another_valid_value(vers
     for name in FLIPPED:
         data = cfiles.older(golden(name), version)
         for bit in range(0, 8 * len(data), 3):
-            damaged = bytearray(data)
-            damaged[bit // 8] ^= 1 << bit % 8
+            corrupted = bytearray(data)
+            corrupted[bit // 8] ^= 1 << bit % 8
             with contextlib.suppress(KuduStorageError):
-                everything(bytes(damaged))
+                everything(bytes(corrupted))
 
 
 def test_a_missing_checksum_flag_in_a_file_with_checksums_is_corruption() -> None:

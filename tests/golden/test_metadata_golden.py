@@ -21,8 +21,8 @@ from kudu_storage.fs.superblock import read_superblock
 DUMPS = sorted(path for path in METADATA.glob("*/*-meta.*"))
 ROOT = fixtures_root()
 STORED = sorted((ROOT / "kudu-fixtures").glob("*/truth/dumps/*/*/*-meta.*")) if ROOT is not None else []
-DAMAGED = {d["name"]: d for d in json.loads((REPLAY / "damaged" / "damage.json").read_text())["damages"]
-           if "/cmeta_" in f"/{d['name']}" and d["replaced"]}
+CORRUPTED = {d["name"]: d for d in json.loads((REPLAY / "damaged" / "damage.json").read_text())["damages"]
+             if "/cmeta_" in f"/{d['name']}" and d["replaced"]}
 
 
 def short_name(path: Path) -> str:
@@ -80,7 +80,7 @@ def test_command_prints_the_bytes_that_the_real_tool_prints(dump: Path) -> None:
     ("cmeta_version_bit_flip", NewerVersion)])
 def test_a_corrupt_copy_prints_nothing_as_in_kudu_and_gives_its_own_error(name: str,
                                                                           expected: type[KuduStorageError]) -> None:
-    ((file, verdict),) = DAMAGED[name]["tool"].items()
+    ((file, verdict),) = CORRUPTED[name]["tool"].items()
     out = io.StringIO()
     with pytest.raises(KuduStorageError) as caught:
         dump_container(REPLAY / "damaged" / name / file, out, dump_format="oneline")

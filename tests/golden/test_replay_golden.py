@@ -22,7 +22,7 @@ from kudu_storage.replay import replay
 REPLICAS = [*golden_replicas(), *stored_replicas()]
 WITH_LOG = [r for r in REPLICAS if r.facts["last_logged_opid"] is not None]
 WHOLE = [r for r in WITH_LOG if r.facts["log_starts_at_index"] == 1]
-DAMAGES = json.loads((GOLDEN / "damaged" / "damage.json").read_text())
+CORRUPTIONS = json.loads((GOLDEN / "damaged" / "damage.json").read_text())
 
 
 def by_name(replica: Replica) -> str:
@@ -88,44 +88,44 @@ def test_a_tombstoned_replica_has_nothing_to_give() -> None:
     assert [p.kind for p in result.report.problems] == ["tablet_not_ready", "no_log"]
 
 
-@pytest.mark.parametrize(("case", "folder", "pending", "rows", "rows_with_pending"), [
+@pytest.mark.parametrize(("case", "directory", "pending", "rows", "rows_with_pending"), [
     ("r04_uncommitted_tail", "crashed-t2", ["1.10", "1.11", "1.12", "1.13", "1.14"], 340, 345),
     ("s14_replicate_without_commit", "crashed", ["1.5"], 49, 50),
 ])
 def test_pending_operations_are_named_and_applied_only_when_asked(
-        case: str, folder: str, pending: list[str], rows: int, rows_with_pending: int) -> None:
-    without, included = (replay(GOLDEN / case / folder, include_pending=ask).report for ask in (False, True))
+        case: str, directory: str, pending: list[str], rows: int, rows_with_pending: int) -> None:
+    without, included = (replay(GOLDEN / case / directory, include_pending=ask).report for ask in (False, True))
     assert without.pending == included.pending == pending
     assert without.problems == included.problems == []
     assert (without.rows, included.rows) == (rows, rows_with_pending)
 
 
-@pytest.mark.parametrize("damage", DAMAGES["damages"], ids=lambda d: d["name"])
-def test_a_corrupt_replica_gives_what_the_server_gave_or_a_reason(damage: dict, tmp_path) -> None:
-    base = GOLDEN / DAMAGES["base_case"] / DAMAGES["base_replica"]
+@pytest.mark.parametrize("corruption", CORRUPTIONS["damages"], ids=lambda d: d["name"])
+def test_a_corrupt_replica_gives_what_the_server_gave_or_a_reason(corruption: dict, tmp_path) -> None:
+    base = GOLDEN / CORRUPTIONS["base_case"] / CORRUPTIONS["base_replica"]
     copy = copy_replica(base, tmp_path / "replica")
-    for name in damage["replaced"]:
-        (copy / name).write_bytes((GOLDEN / "damaged" / damage["name"] / name).read_bytes())
-    for name in damage["deleted"]:
+    for name in corruption["replaced"]:
+        (copy / name).write_bytes((GOLDEN / "damaged" / corruption["name"] / name).read_bytes())
+    for name in corruption["deleted"]:
         (copy / name).unlink()
-    result = replay(copy, DAMAGES["tablet_id"], include_pending=True)
-    if damage["tserver"]["tablet_state"] == "RUNNING":
-        assert result.report.rows == damage["tserver"]["rows_scanned"]
+    result = replay(copy, CORRUPTIONS["tablet_id"], include_pending=True)
+    if corruption["tserver"]["tablet_state"] == "RUNNING":
+        assert result.report.rows == corruption["tserver"]["rows_scanned"]
     else:
         assert result.report.problems
         assert all(p.kind and p.detail for p in result.report.problems)
-    lost_the_tail = result.report.rows != 170 or damage["name"] == "last_segment_missing"
+    lost_the_tail = result.report.rows != 170 or corruption["name"] == "last_segment_missing"
     assert result.tablet is not None
     if not lost_the_tail:
-        truth = truth_rows(GOLDEN / DAMAGES["base_case"] / "rows" / "c.jsonl.gz")
+        truth = truth_rows(GOLDEN / CORRUPTIONS["base_case"] / "rows" / "c.jsonl.gz")
         assert comparable(json_rows(result.tablet), set()) == comparable(truth, set())
 
 
 @pytest.mark.parametrize("name", ["first_segment_missing", "header_bad_magic"])
 def test_rows_shown_without_the_first_segment_are_true(name: str, tmp_path) -> None:
-    base = GOLDEN / DAMAGES["base_case"] / DAMAGES["base_replica"]
+    base = GOLDEN / CORRUPTIONS["base_case"] / CORRUPTIONS["base_replica"]
     copy = copy_replica(base, tmp_path / "replica")
-    first = copy / "wals" / DAMAGES["tablet_id"] / "wal-000000001"
+    first = copy / "wals" / CORRUPTIONS["tablet_id"] / "wal-000000001"
     if name == "first_segment_missing":
         first.unlink()
     else:
@@ -133,6 +133,6 @@ def test_rows_shown_without_the_first_segment_are_true(name: str, tmp_path) -> N
     result = replay(copy)
     assert result.tablet is not None
     assert "missing_operations" in [p.kind for p in result.report.problems]
-    truth = set(comparable(truth_rows(GOLDEN / DAMAGES["base_case"] / "rows" / "c.jsonl.gz"), set()))
+    truth = set(comparable(truth_rows(GOLDEN / CORRUPTIONS["base_case"] / "rows" / "c.jsonl.gz"), set()))
     shown = comparable(json_rows(result.tablet), set())
     assert shown and set(shown) <= truth

@@ -91,9 +91,9 @@ def test_our_client_says_to_the_real_server_what_the_real_tool_says(conversation
     _, frames = client_frames(conversation["client"])
     negotiation = ClientNegotiation("root")
     said = [negotiation.start()[len(CONNECTION_HEADER):]]
-    answers = FrameReader().feed(conversation["server"])
+    responses = FrameReader().feed(conversation["server"])
     while negotiation.state is not State.DONE:
-        said.append(negotiation.receive(next(answers)))
+        said.append(negotiation.receive(next(responses)))
     real = [encode_control(call_id(frame[0], "RequestHeader"), bytes(frame[1])) for frame in frames[:3]]
     assert said[1:] == real[1:]
     # The first step differs in what is offered: the tool knows TLS (features 2 and 3) whatever its flags say.

@@ -52,24 +52,24 @@ def truths() -> list[Path]:
 
 
 def replicas(truth: Path) -> Iterator[tuple[Path, dict[str, Any]]]:
-    """(segment folder, what is known of it) of every replica of a case."""
+    """(segment directory, what is known of it) of every replica of a case."""
     for table in json.loads(truth.read_text())["tables"]:
         for tablet in table["tablets"]:
             for label, known in tablet["files"].items():
-                folder = truth.parents[1] / label / "wals" / tablet["tablet_id"]
-                if folder.is_dir():
-                    yield folder, known
+                directory = truth.parents[1] / label / "wals" / tablet["tablet_id"]
+                if directory.is_dir():
+                    yield directory, known
 
 
 @pytest.mark.parametrize("truth", recorded(truths()), ids=lambda path: path.parents[1].name)
 def test_every_stored_replica_has_the_known_segments_and_operations(truth: Path) -> None:
     checked = 0
-    for folder, known in replicas(truth):
+    for directory, known in replicas(truth):
         files = {f["file"]: f for f in known["wal"] if f["file"].startswith("wal-")}
         ops: Counter[str] = Counter()
         replicates = commits = 0
         last, max_commit = None, -1
-        for file in list_segments(folder):
+        for file in list_segments(directory):
             expected = files.pop(Path(file.path).name)
             with open_segment(file.path) as segment:
                 tally = count(segment)
@@ -92,30 +92,30 @@ def test_every_stored_replica_has_the_known_segments_and_operations(truth: Path)
 
 @pytest.mark.parametrize("truth", recorded(truths()), ids=lambda path: path.parents[1].name)
 def test_no_problem_is_found_in_an_intact_log(truth: Path) -> None:
-    for folder, _ in replicas(truth):
-        report = verify(folder)
-        assert report.problems == (), folder
+    for directory, _ in replicas(truth):
+        report = verify(directory)
+        assert report.problems == (), directory
         assert {s.status for s in report.segments} <= {"ok", "zero_tail"}
 
 
-def damaged_copies() -> list[dict[str, Any]]:
+def corrupt_copies() -> list[dict[str, Any]]:
     root = fixtures_root()
     if root is None:
         return []
-    damage = json.loads((root / "kudu-fixtures" / "damaged" / "damage.json").read_text())
-    copies: list[dict[str, Any]] = next(value for value in damage.values() if isinstance(value, list))
+    corruption = json.loads((root / "kudu-fixtures" / "damaged" / "damage.json").read_text())
+    copies: list[dict[str, Any]] = next(value for value in corruption.values() if isinstance(value, list))
     return copies
 
 
-@pytest.mark.parametrize("copy", recorded(damaged_copies()), ids=lambda copy: copy["name"])
+@pytest.mark.parametrize("copy", recorded(corrupt_copies()), ids=lambda copy: copy["name"])
 def test_corrupt_segments_give_the_entry_count_and_verdict_of_the_kudu_tool(copy: dict[str, Any]) -> None:
     root = fixtures_root()
     assert root is not None
-    folder = root / "kudu-fixtures" / "damaged" / copy["name"]
+    directory = root / "kudu-fixtures" / "damaged" / copy["name"]
     for name, said in copy.get("tool", {}).items():
         if not name.startswith("wals/") or "entries_printed" not in said:
             continue
-        (report,) = verify(folder / name).segments
+        (report,) = verify(directory / name).segments
         assert report.entries == said["entries_printed"]
         if copy["name"] == "footer_magic_flipped":
             assert report.status == "corrupt" and "footer" in report.detail        # the real tool does not notice

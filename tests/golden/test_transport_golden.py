@@ -48,9 +48,9 @@ def test_there_are_calls_of_each_kind() -> None:
     for request, response in UPDATES:
         _, message, _, dest = names_in(request)
         kinds.update(run.kind for run in message.runs)
-        answer = wire.decode_update_response(response, dest, 1)
-        assert isinstance(answer, UpdateResponse)
-        errors[answer.error] += 1
+        reply = wire.decode_update_response(response, dest, 1)
+        assert isinstance(reply, UpdateResponse)
+        errors[reply.error] += 1
     assert set(kinds) == set(Kind)
     assert set(errors) == {None, UpdateError.PRECEDING_ENTRY_DIDNT_MATCH}
 
@@ -88,10 +88,10 @@ def test_operations_of_a_real_leader_keep_their_bytes(call: tuple[bytes, bytes])
 @pytest.mark.parametrize("call", UPDATES, ids=range(len(UPDATES)))
 def test_responses_of_a_real_follower_equal_ours(call: tuple[bytes, bytes]) -> None:
     names, _, _, dest = names_in(call[0])
-    answer = wire.decode_update_response(call[1], dest, 1)
-    assert isinstance(answer, UpdateResponse)
+    response = wire.decode_update_response(call[1], dest, 1)
+    assert isinstance(response, UpdateResponse)
     theirs, ours = (pb("ConsensusResponsePB", data) for data in
-                    (call[1], wire.encode_update_response(answer, names)))
+                    (call[1], wire.encode_update_response(response, names)))
     for message in (theirs, ours):
         message.ClearField("server_quiescing")
         message.status.error.status.ClearField("message")
@@ -120,9 +120,9 @@ def test_votes_of_real_replicas_are_what_ours_would_say(call: tuple[bytes, bytes
     assert isinstance(message, VoteRequest)
     again = pb("VoteRequestPB", wire.encode_vote_request(message, tablet_id, dest.decode(), names))
     assert again == pb("VoteRequestPB", call[0])
-    answer = wire.decode_vote_response(call[1], dest.decode(), message)
-    assert isinstance(answer, VoteResponse) and answer.granted
-    assert pb("VoteResponsePB", wire.encode_vote_response(answer, names)) == pb("VoteResponsePB", call[1])
+    response = wire.decode_vote_response(call[1], dest.decode(), message)
+    assert isinstance(response, VoteResponse) and response.granted
+    assert pb("VoteResponsePB", wire.encode_vote_response(response, names)) == pb("VoteResponsePB", call[1])
 
 
 def test_states_of_real_replicas_are_understood_and_said_again() -> None:

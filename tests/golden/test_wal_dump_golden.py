@@ -39,14 +39,14 @@ def test_dump_is_the_real_tools_byte_for_byte(stored: Path) -> None:
     assert out.getvalue() == (gzip.decompress(wanted) if stored.suffix == ".gz" else wanted), case
 
 
-def damages() -> list[tuple[str, str, dict[str, Any]]]:
+def corruptions() -> list[tuple[str, str, dict[str, Any]]]:
     if FIXTURES is None:
         return []
     stored = json.loads((FIXTURES / "damaged" / "damage.json").read_text())["damages"]
     return [(d["name"], file, verdict) for d in stored for file, verdict in d["tool"].items() if "/wal-" in file]
 
 
-@pytest.mark.parametrize(("name", "file", "verdict"), recorded([pytest.param(*d, id=d[0]) for d in damages()], 3))
+@pytest.mark.parametrize(("name", "file", "verdict"), recorded([pytest.param(*d, id=d[0]) for d in corruptions()], 3))
 def test_a_corrupt_segment_prints_and_fails_as_with_the_kudu_tool(name: str, file: str,
                                                                   verdict: dict[str, Any]) -> None:
     assert FIXTURES is not None

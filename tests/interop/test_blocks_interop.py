@@ -27,12 +27,12 @@ def ours(*arguments: object) -> Result:
     return CliRunner().invoke(fs, to_gnu_spelling([str(argument) for argument in arguments]))
 
 
-def place(folder: Path, data: int = 2) -> list[str]:
-    return [f"--fs_wal_dir={folder}/wal", "--fs_data_dirs=" + ",".join(f"{folder}/data{i}" for i in range(data))]
+def place(directory: Path, data: int = 2) -> list[str]:
+    return [f"--fs_wal_dir={directory}/wal", "--fs_data_dirs=" + ",".join(f"{directory}/data{i}" for i in range(data))]
 
 
-def roots_of(folder: Path, data: int = 2) -> list[Path]:
-    return [folder / f"data{number}" for number in range(data)]
+def roots_of(directory: Path, data: int = 2) -> list[Path]:
+    return [directory / f"data{number}" for number in range(data)]
 
 
 def without_order(report: str) -> list[str]:
@@ -99,8 +99,8 @@ def test_the_real_tool_repairs_what_we_wrote_and_we_go_on(kudu: oracle.KuduBinar
 def test_we_repair_as_the_real_tool_does(kudu: oracle.KuduBinaries, kind: str, tmp_path: Path) -> None:
     ours("format", *place(tmp_path), f"--block_manager={kind}")
     live = _history(roots_of(tmp_path))
-    told = ours("check", "--repair", *place(tmp_path)).stdout
-    assert f"Total orphaned blocks: {len(live)} ({len(live)} repaired)" in told
+    reported = ours("check", "--repair", *place(tmp_path)).stdout
+    assert f"Total orphaned blocks: {len(live)} ({len(live)} repaired)" in reported
     real = kudu.run("fs", "check", *place(tmp_path), f"--block_manager={kind}", check=True).stdout
     assert "Total orphaned blocks: 0 (0 repaired)" in real
 
@@ -162,13 +162,13 @@ def stopped(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     archive = None if STOPPED is None else STOPPED / f"{request.param}.tar.zst"
     if archive is None or not archive.exists():
         pytest.skip(NO_RECORDINGS)
-    folder = tmp_path_factory.mktemp(str(request.param))
-    command = ["tar", "--zstd", "-xf", str(archive), "-C", str(folder)]
+    directory = tmp_path_factory.mktemp(str(request.param))
+    command = ["tar", "--zstd", "-xf", str(archive), "-C", str(directory)]
     unpacked = subprocess.run(command, capture_output=True, check=False)
     if unpacked.returncode:
         pytest.skip(f"tar cannot unpack zstd here: {unpacked.stderr.decode()[:200]}")
     kind = "file" if "file-bm" in request.param else "log"
-    return folder, [f"--fs_wal_dir={folder}/wal", f"--fs_data_dirs={folder}/data"], kind
+    return directory, [f"--fs_wal_dir={directory}/wal", f"--fs_data_dirs={directory}/data"], kind
 
 
 def test_check_uuid_and_tree_print_as_with_the_real_tool(kudu: oracle.KuduBinaries,
@@ -183,9 +183,9 @@ def test_check_uuid_and_tree_print_as_with_the_real_tool(kudu: oracle.KuduBinari
 
 def test_live_blocks_are_those_that_the_real_tool_lists(kudu: oracle.KuduBinaries,
                                                         stopped: tuple[Path, list[str], str]) -> None:
-    folder, flags, kind = stopped
+    directory, flags, kind = stopped
     listed = kudu.run("fs", "list", *flags, f"--block_manager={kind}", "-columns=block-id", "-format=csv", check=True)
-    with open_block_manager([folder / "data"], read_only=True) as manager:
+    with open_block_manager([directory / "data"], read_only=True) as manager:
         live = manager.live_blocks()
         assert sorted(live) == sorted(map(int, listed.stdout.split())) != []
         for block_id in sorted(live)[::40]:

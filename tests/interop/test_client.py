@@ -242,14 +242,14 @@ def test_threads_that_share_a_scanner_get_each_row_once(client: kudu.Client, tab
 
 def test_a_change_whose_response_was_lost_is_reported_as_possibly_applied(client: kudu.Client, table: kudu.Table,
                                                                           monkeypatch: pytest.MonkeyPatch) -> None:
-    call, answered = Proxy.call, []
+    call, responded = Proxy.call, []
 
     async def lost_at_first(self: Proxy, method: str, *args: Any) -> Any:
-        answer = await call(self, method, *args)
-        if method == "AlterTable" and not answered:
-            answered.append(answer)
+        response = await call(self, method, *args)
+        if method == "AlterTable" and not responded:
+            responded.append(response)
             raise ConnectionLost("the master closed the connection", maybe_sent=True)
-        return answer
+        return response
 
     monkeypatch.setattr(Proxy, "call", lost_at_first)
     alterer = client.new_table_alterer(table)

@@ -58,8 +58,8 @@ def in_a_child(act: Callable[[], object]) -> str:
         finally:
             os._exit(0)
     os.close(writer)
-    with os.fdopen(reader) as told:
-        found = told.read()
+    with os.fdopen(reader) as reported:
+        found = reported.read()
     os.waitpid(pid, 0)
     return found
 

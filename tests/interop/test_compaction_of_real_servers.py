@@ -38,7 +38,7 @@ from kudu_storage.tablet.stores.metadata import SuperblockChange, TabletMetadata
 CASE = "many-rowsets-kill9"
 
 
-def told() -> dict[str, dict[int, int]]:
+def reported() -> dict[str, dict[int, int]]:
     """Checksum by tablet and snapshot, as ksck reported them."""
     shared = fixtures_root()
     path = shared / "kudu-fixtures-disk" / "manifest.json" if shared else None
@@ -51,7 +51,7 @@ def told() -> dict[str, dict[int, int]]:
     return found
 
 
-TABLETS = recorded(sorted(told()))
+TABLETS = recorded(sorted(reported()))
 
 
 @pytest.fixture(scope="module")
@@ -99,7 +99,7 @@ def sum_at(metadata: TabletMetadata, blocks: BlockManager, layout: RowLayout, at
 
 def expect_sums(server: tuple[Path, BlockManager], metadata: TabletMetadata, layout: RowLayout, tablet_id: str,
                 mark: int = 0) -> None:
-    for at, expected in told()[tablet_id].items():
+    for at, expected in reported()[tablet_id].items():
         if at >= mark:
             assert sum_at(metadata, server[1], layout, at) == expected, f"at {at}"
 
@@ -115,7 +115,7 @@ def test_merged_rowsets_keep_all_snapshots(server: tuple[Path, BlockManager], ta
     expect_sums(server, metadata, layout, tablet_id)
     merge(server[1], metadata, layout, list(metadata.message.rowsets))
     expect_sums(server, metadata, layout, tablet_id)
-    mark = sorted(told()[tablet_id])[-2]
+    mark = sorted(reported()[tablet_id])[-2]
     merge(server[1], metadata, layout, list(metadata.message.rowsets), mark)
     expect_sums(server, metadata, layout, tablet_id, mark)
     metadata.check()
@@ -149,7 +149,7 @@ def test_compacted_deltas_keep_all_snapshots(server: tuple[Path, BlockManager], 
                 metadata.commit(SuperblockChange(edit={
                     files.id: compact_columns(files, layout, known, transaction)}), transaction)
     expect_sums(server, metadata, layout, tablet_id)
-    mark = sorted(told()[tablet_id])[1]
+    mark = sorted(reported()[tablet_id])[1]
     for rowset in list(metadata.message.rowsets):
         files = RowSetFiles(server[1], rowset)
         ancient = ancient_undos(RowSetDeltas(files.id, {}, undos=tuple(map(files.facts, files.undo_ids))), mark)

@@ -21,7 +21,7 @@ OPTIONS = {"segment_size": "64KiB", "rowset_size": 6000, "maintenance": "manual"
 
 def holding_blocks(data_dirs: list[Path]) -> int:
     """How many of the directories."""
-    return sum(any(path.stat().st_size for path in (folder / "data").glob("*.data")) for folder in data_dirs)
+    return sum(any(path.stat().st_size for path in (directory / "data").glob("*.data")) for directory in data_dirs)
 
 
 def test_a_real_server_and_this_package_take_turns_on_several_directories(kudu: oracle.KuduBinaries,

@@ -83,8 +83,8 @@ def snapshots_of(shared: Path | None) -> list[tuple[str, int, int]]:
     path = shared / "kudu-fixtures-disk" / "manifest.json" if shared else None
     if path is None or not path.exists():
         return []
-    told = json.loads(path.read_text(encoding="utf-8"))["fixtures"][CASE]["snapshots"]
-    return [(tablet, int(at), total) for at, totals in told.items() for tablet, total in totals.items()]
+    reported = json.loads(path.read_text(encoding="utf-8"))["fixtures"][CASE]["snapshots"]
+    return [(tablet, int(at), total) for at, totals in reported.items() for tablet, total in totals.items()]
 
 
 def base_column(server: StoredServer, rowset: Any, column: ColumnSchema, rows: int) -> list[Any]:
@@ -139,10 +139,11 @@ def test_counted_statistics_are_those_of_the_footers(stored: StoredServer) -> No
             for undo, files in ((True, rowset.undo_deltas), (False, rowset.redo_deltas)):
                 for file in files:
                     reader = stored.column_file(file.block)
-                    told = DeltaStats.from_pb(stats_class.FromString(reader.metadata["deltafilestats"]))
+                    reported = DeltaStats.from_pb(stats_class.FromString(reader.metadata["deltafilestats"]))
                     found = DeltaRun.decode(ColumnCursor(reader).read_block(), undo=undo).stats
                     assert (found.delete_count, found.reinsert_count, found.update_counts) \
-                        == (told.delete_count, told.reinsert_count, told.update_counts)
-                    assert (found.min_timestamp, found.max_timestamp) == (told.min_timestamp, told.max_timestamp)
+                        == (reported.delete_count, reported.reinsert_count, reported.update_counts)
+                    assert (found.min_timestamp, found.max_timestamp) == (reported.min_timestamp,
+                                                                          reported.max_timestamp)
                     seen += 1
     assert seen > 100

@@ -22,17 +22,17 @@ def cases() -> list[Any]:
             for case in json.loads(manifest.read_text(encoding="utf-8"))["cases"] if case.get("data_dirs_kept")]
 
 
-@pytest.mark.parametrize(("case", "folder"), cases())
-def test_rows_and_checksums_are_those_of_the_server(case: dict[str, Any], folder: Path) -> None:
+@pytest.mark.parametrize(("case", "directory"), cases())
+def test_rows_and_checksums_are_those_of_the_server(case: dict[str, Any], directory: Path) -> None:
     found: dict[str, list[str]] = defaultdict(list)
     floats: dict[str, set[str]] = {}
     for facts in case["replicas"]:
-        root = folder / case["case"] / facts["server"]
+        root = directory / case["case"] / facts["server"]
         result = replay(root, facts["tablet"], data_dirs=[root])
         assert result.report.problems == [] and result.tablet is not None
         assert result.report.checksum == facts["ksck_checksum"]
         floats[facts["table"]] = truth.float_columns(result.tablet)
         found[facts["table"]] += truth.comparable(truth.json_rows(result.tablet), floats[facts["table"]])
     for table in case["tables"]:
-        told = truth.truth_rows(folder / table["rows_file"])
-        assert sorted(found[table["name"]]) == sorted(truth.comparable(told, floats[table["name"]]))
+        reported = truth.truth_rows(directory / table["rows_file"])
+        assert sorted(found[table["name"]]) == sorted(truth.comparable(reported, floats[table["name"]]))

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from support.real_kudu import oracle
 from support.rpc.conversation import talk
-from support.servers.master_answers import told_by
+from support.servers.master_responses import connect_response
 from support.servers.secured import SERVICE, Realm, running_realm
 from support.waiting import wait_until
 
@@ -41,7 +41,7 @@ def cluster(realm: Realm, kudu: oracle.KuduBinaries,
     with oracle.MiniCluster(kudu, tmp_path_factory.mktemp("secured"), master_flags=flags,
                             tserver_flags=flags) as cluster:
         credentials = Credentials()
-        credentials.adopt(talk(cluster.master, told_by))
+        credentials.adopt(talk(cluster.master, connect_response))
         wait_until(lambda: talk(cluster.tservers[0], credentials=credentials).authentication == "token",
                         "the tablet server to take tokens")
         yield cluster
@@ -60,13 +60,13 @@ def test_ticket_opens_each_server_of_a_secured_cluster(cluster: oracle.MiniClust
 
 def test_token_takes_the_tickets_place_for_as_long_as_it_lasts(cluster: oracle.MiniCluster, realm: Realm) -> None:
     credentials = Credentials()
-    assert credentials.adopt(talk(cluster.master, told_by))
+    assert credentials.adopt(talk(cluster.master, connect_response))
     assert "'alice'" in repr(credentials)
     realm.kdc.kdestroy()
     for server in cluster.servers:
         assert talk(server, credentials=credentials, require_authentication=True).authentication == "token"
     with pytest.raises(KerberosUnavailable):        # a new token takes a ticket
-        talk(cluster.master, told_by, credentials=credentials, show_token=False)
+        talk(cluster.master, connect_response, credentials=credentials, show_token=False)
 
 
 def test_client_writes_and_reads_with_a_ticket(cluster: oracle.MiniCluster) -> None:

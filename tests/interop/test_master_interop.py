@@ -1,4 +1,4 @@
-"""Our masters under the real tool, beside real masters, and in their folders."""
+"""Our masters under the real tool, beside real masters, and in their directories."""
 from __future__ import annotations
 
 import contextlib
@@ -74,7 +74,7 @@ def test_the_real_tool_works_on_a_cluster_of_ours(kudu: KuduBinaries, tmp_path: 
 
 
 def other_kind(server: Server) -> Server:
-    """For the same folder and address."""
+    """For the same directory and address."""
     if isinstance(server, OurServer):
         other = Server(server.binaries, f"kudu-{server.kind}", server.folder, server.flags)
     else:
@@ -97,11 +97,11 @@ def running(servers: list[Server]) -> Iterator[None]:
             server.kill()
 
 
-def our_masters(kudu: KuduBinaries, folder: Path) -> tuple[list[Server], str]:
+def our_masters(kudu: KuduBinaries, directory: Path) -> tuple[list[Server], str]:
     addresses = [reserve_address() for _ in range(3)]
     masters: list[Server] = []
     for number, address in enumerate(addresses):
-        masters.append(OurMaster(kudu, folder / f"m{number}", [
+        masters.append(OurMaster(kudu, directory / f"m{number}", [
             *QUICK, *FLUSHING, "--master_auto_join_retry_interval_secs=1", "--default_num_replicas=1",
             f"--master_addresses={','.join(addresses)}"]))
         masters[-1].address = address

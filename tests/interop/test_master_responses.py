@@ -23,7 +23,7 @@ from support.servers.master_calls import (
     rows,
     step,
 )
-from support.waiting import in_loop, until_answer
+from support.waiting import in_loop, until_result
 
 from kudu_servers.master import Master
 
@@ -40,11 +40,11 @@ def real(kudu: oracle.KuduBinaries, tmp_path_factory: pytest.TempPathFactory) ->
         yield cluster.master_address
 
 
-def text_of(answer: Any) -> str:
+def text_of(response: Any) -> str:
     """Without ids and tokens. Kudu's refusals show an empty string as a lower bound, though it is none."""
-    if hasattr(answer, "authz_token"):
-        answer.ClearField("authz_token")
-    text = str(answer.error if answer.HasField("error") else answer)
+    if hasattr(response, "authz_token"):
+        response.ClearField("authz_token")
+    text = str(response.error if response.HasField("error") else response)
     return " ".join(re.sub(r'[0-9a-f]{32}|\\n|\\"\\" <= ', "", text).replace("UNBOUNDED", "VALUES").split())
 
 
@@ -56,11 +56,11 @@ class Both:
 
     async def call(self, method: str, /, **fields: Any) -> bool:
         """Whether the real one did it."""
-        answers = [await master.call(method, **fields) for master in self.masters]
-        theirs, ours = map(text_of, answers)
+        responses = [await master.call(method, **fields) for master in self.masters]
+        theirs, ours = map(text_of, responses)
         if ours != theirs:
             self.differences.append(f"{method} {fields!s:.600}\n  Kudu: {theirs}\n  ours: {ours}")
-        return not answers[0].HasField("error")
+        return not responses[0].HasField("error")
 
     async def change(self, method: str, table_name: str, /, **fields: Any) -> bool:
         is_done = await self.call(method, **fields)
@@ -81,12 +81,13 @@ class Both:
 
 
 @contextlib.asynccontextmanager
-async def compared(real: str, folder: Path) -> AsyncIterator[Both]:
-    async with Master(*FLAGS, fs_wal_dir=folder, rpc_bind_addresses="127.0.0.1:0", webserver_enabled=False) as master:
+async def compared(real: str, directory: Path) -> AsyncIterator[Both]:
+    async with Master(*FLAGS, fs_wal_dir=directory, rpc_bind_addresses="127.0.0.1:0",
+                      webserver_enabled=False) as master:
         both = Both(real, master.address)
         for caller in both.masters:
-            await until_answer(lambda caller=caller: caller.call("ListTables"),
-                               lambda answer: not answer.HasField("error"))
+            await until_result(lambda caller=caller: caller.call("ListTables"),
+                               lambda response: not response.HasField("error"))
         yield both
         for caller in both.masters:
             await caller.channel.close()

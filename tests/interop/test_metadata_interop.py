@@ -155,12 +155,12 @@ def stopped(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     archive = None if STOPPED is None else STOPPED / f"{request.param}.tar.zst"
     if archive is None or not archive.exists():
         pytest.skip(NO_RECORDINGS)
-    folder = tmp_path_factory.mktemp(str(request.param))
-    command = ["tar", "--zstd", "-xf", str(archive), "-C", str(folder)]
+    directory = tmp_path_factory.mktemp(str(request.param))
+    command = ["tar", "--zstd", "-xf", str(archive), "-C", str(directory)]
     unpacked = subprocess.run(command, capture_output=True, check=False)
     if unpacked.returncode:
         pytest.skip(f"tar cannot unpack zstd here: {unpacked.stderr.decode()[:200]}")
-    return folder, [f"--fs_wal_dir={folder}/wal", f"--fs_data_dirs={folder}/data"]
+    return directory, [f"--fs_wal_dir={directory}/wal", f"--fs_data_dirs={directory}/data"]
 
 
 def real(kudu: oracle.KuduBinaries, *arguments: str) -> str:
@@ -187,18 +187,18 @@ def in_order(text: str) -> str:
 
 def test_list_names_the_tablets_that_the_real_tool_names(kudu: oracle.KuduBinaries,
                                                          stopped: tuple[Path, list[str]]) -> None:
-    folder, flags = stopped
+    directory, flags = stopped
     assert ours("list", *flags).splitlines() == sorted(real(kudu, "list", *flags).splitlines()) != []
-    assert ours("list", str(folder / "wal")) == ours("list", *flags)
+    assert ours("list", str(directory / "wal")) == ours("list", *flags)
 
 
 def test_metadata_segments_and_peers_print_as_with_the_real_tool(kudu: oracle.KuduBinaries,
                                                                  stopped: tuple[Path, list[str]]) -> None:
-    folder, flags = stopped
+    directory, flags = stopped
     for tablet in ours("list", *flags).split():
         assert in_order(ours("dump", "meta", tablet, *flags)) == in_order(real(kudu, "dump", "meta", tablet, *flags))
         command = ("cmeta", "print_replica_uuids", tablet)
-        assert ours(*command, str(folder / "wal")) == real(kudu, *command, *flags)
+        assert ours(*command, str(directory / "wal")) == real(kudu, *command, *flags)
     for mode in ("--print_entries=decoded", "--print_entries=no", "--print_entries=pb"):
         assert ours("dump", "wals", tablet, mode, *flags) == real(kudu, "dump", "wals", tablet, mode, *flags)
 

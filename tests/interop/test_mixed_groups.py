@@ -39,9 +39,9 @@ class Group:
             connection = await connect(*split_address(server.address))
             request = message_class("kudu.consensus.GetConsensusStateRequestPB")(
                 dest_uuid=server.uuid.encode(), tablet_ids=[self.tablet_id.encode()], report_health=2)
-            answer = await Proxy(connection, SERVICE).call("GetConsensusState", request)
+            response = await Proxy(connection, SERVICE).call("GetConsensusState", request)
             await connection.close()
-            return next((tablet.cstate for tablet in answer.message.tablets), None)
+            return next((tablet.cstate for tablet in response.message.tablets), None)
 
         server.raise_if_ended()
         return asyncio.run(ask())

@@ -35,15 +35,15 @@ def _is_running(pid: int) -> bool:
     return True
 
 
-def _processes_in(folder: Path) -> list[str]:
-    """Command lines of all processes that name the folder, whoever started them."""
+def _processes_in(directory: Path) -> list[str]:
+    """Command lines of all processes that name the directory, whoever started them."""
     found = []
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         try:
             command = path.read_bytes().replace(b"\0", b" ").decode(errors="replace")
         except OSError:  # it has ended
             continue
-        if str(folder) in command and "kudu-" in command:
+        if str(directory) in command and "kudu-" in command:
             found.append(command)
     return found
 

@@ -26,15 +26,15 @@ EDGES = [Filter(kind, column, values) for column in ("single", "real") for kind,
 
 @pytest.fixture(scope="module", params=["embedded", "ours", "real"])
 def table(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
-    folder = tmp_path_factory.mktemp(request.param)
+    directory = tmp_path_factory.mktemp(request.param)
     if request.param == "embedded":
-        with Tablet.open(folder / "t", create=schema_of(TYPES)) as tablet:
+        with Tablet.open(directory / "t", create=schema_of(TYPES)) as tablet:
             tablet.insert_arrow(frame_for(tablet).slice(0, 100))
             tablet.flush()
             tablet.insert_arrow(frame_for(tablet).slice(100))
             yield tablet
         return
-    with LocalCluster(1) if request.param == "ours" else MiniCluster(require_kudu(), folder, tservers=1) as cluster:
+    with LocalCluster(1) if request.param == "ours" else MiniCluster(require_kudu(), directory, tservers=1) as cluster:
         masters = cluster.master_addresses if request.param == "ours" else cluster.master_address
         with kudu.connect(masters) as client:
             partitioning = kudu.Partitioning().add_hash_partitions("tag", 2).set_range_partition_columns("id")

@@ -17,9 +17,9 @@ REPLAY = Path(__file__).resolve().parents[1] / "golden" / "replay"
 def test_a_real_server_starts_on_what_the_log_alone_gave_back(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
     out = tmp_path / "ours" / "fs"
     out.parent.mkdir()
-    folder = next(path for path in (REPLAY / "s08_alter_schema").iterdir() if (path / "wals").is_dir())
+    directory = next(path for path in (REPLAY / "s08_alter_schema").iterdir() if (path / "wals").is_dir())
     sums = {}
-    for files in find_tablets(folder):
+    for files in find_tablets(directory):
         report = replay_files(files).report
         sums[files.tablet_id] = report.checksum
         rebuild_checked(files, out, (report.rows, report.checksum))

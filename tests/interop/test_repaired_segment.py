@@ -14,9 +14,9 @@ def test_cut_segment_is_read_by_the_real_tool_to_its_end(kudu: KuduBinaries, tmp
     log, out = tmp_path / "log", tmp_path / "out"
     log.mkdir()
     shutil.copyfile(golden("lz4-unclosed"), log / "wal-000000002")
-    damaged = bytearray(golden("lz4-closed").read_bytes())
-    damaged[20_000] ^= 1
-    (log / "wal-000000001").write_bytes(damaged)
+    corrupted = bytearray(golden("lz4-closed").read_bytes())
+    corrupted[20_000] ^= 1
+    (log / "wal-000000001").write_bytes(corrupted)
     refused = kudu.run("wal", "dump", "-print_entries=id", "-print_meta=false", log / "wal-000000001")
     assert refused.returncode != 0 and "Corruption" in refused.stderr
     cut, dropped = repair(log, out).pieces

@@ -50,9 +50,9 @@ def test_rowsets_are_dumped_as_the_real_tool_does(kudu: oracle.KuduBinaries, fla
     for path in superblocks(flags):
         if "--rowset_index=0" in way and all(r.id for r in read_superblock(path).rowsets):
             continue
-        told = theirs(kudu, "local_replica", "dump", "rowset", path.name, *flags, *way)
-        assert told.returncode == 0, told.stderr
-        assert ours(local_replica, "dump", "rowset", path.name, *flags[:2], *way) == told.stdout
+        reported = theirs(kudu, "local_replica", "dump", "rowset", path.name, *flags, *way)
+        assert reported.returncode == 0, reported.stderr
+        assert ours(local_replica, "dump", "rowset", path.name, *flags[:2], *way) == reported.stdout
 
 
 def test_column_files_are_dumped_as_the_real_tool_does(kudu: oracle.KuduBinaries, flags: list[str]) -> None:
@@ -63,6 +63,6 @@ def test_column_files_are_dumped_as_the_real_tool_does(kudu: oracle.KuduBinaries
     for kind, block_id in chosen:
         # It takes a bloom filter's blocks for values and fails there.
         more = ["--print_rows=false"] if kind == "bloom" else []
-        told = theirs(kudu, "fs", "dump", "cfile", block_id, *flags, *more)
-        assert told.returncode == 0, told.stderr
-        assert ours(fs, "dump", "cfile", block_id, *flags, *more) == told.stdout
+        reported = theirs(kudu, "fs", "dump", "cfile", block_id, *flags, *more)
+        assert reported.returncode == 0, reported.stderr
+        assert ours(fs, "dump", "cfile", block_id, *flags, *more) == reported.stdout

@@ -68,17 +68,17 @@ def test_a_real_server_serves_a_replayed_log_that_we_flushed(kudu: oracle.KuduBi
 
 
 # -- every kind of compaction ------------------------------------------------------------------------------------------
-def write_shell(folder: Path, schema: Schema) -> None:
+def write_shell(directory: Path, schema: Schema) -> None:
     """Consensus metadata of a single voter, and a log with nothing but the beginning of its term."""
     for part in oracle.REPLICA_PARTS:
-        (folder / part).mkdir(parents=True, exist_ok=True)
+        (directory / part).mkdir(parents=True, exist_ok=True)
     message: Any = message_class(CMETA_TYPE)(current_term=1, voted_for=SERVER)
     message.committed_config.opid_index = -1
     message.committed_config.OBSOLETE_local = True
     peer = message.committed_config.peers.add(permanent_uuid=SERVER.encode(), member_type=1)
     peer.last_known_addr.host, peer.last_known_addr.port = "127.0.0.1", 7050
-    write_consensus_metadata(folder / "consensus-meta" / TABLET_ID, message)
-    with Log.open(folder / "wals" / TABLET_ID, create=True, tablet_id=TABLET_ID, schema=schema) as log:
+    write_consensus_metadata(directory / "consensus-meta" / TABLET_ID, message)
+    with Log.open(directory / "wals" / TABLET_ID, create=True, tablet_id=TABLET_ID, schema=schema) as log:
         log.append_replicate(replicate(1, 1, timestamp=(time.time_ns() // 1000) << 12)).wait()
         log.append_commit(commit(1, 1)).wait()
 
@@ -130,20 +130,20 @@ def run_stages(tablet: MiniTablet, rng: random.Random, last: str) -> list[int]:
 @pytest.mark.parametrize("stage", STAGES)
 def test_the_real_tools_and_a_real_server_read_each_kind_of_compaction(kudu: oracle.KuduBinaries, stage: str,
                                                                        tmp_path: Path) -> None:
-    folder = tmp_path / "replica"
+    directory = tmp_path / "replica"
     schema = delta_rows.SCHEMA
-    write_shell(folder, schema)
-    create_directories([folder], [DATA_UUID], "log", Disk())
+    write_shell(directory, schema)
+    create_directories([directory], [DATA_UUID], "log", Disk())
     # Long enough ago for every time to be past when the server starts.
     start = ((time.time_ns() // 1000) - 600_000_000) << 12
-    tablet = MiniTablet(folder, schema, laid_out=True, first_timestamp=start)
+    tablet = MiniTablet(directory, schema, laid_out=True, first_timestamp=start)
     times = run_stages(tablet, random.Random(stage), stage)
     message = tablet.metadata.message
     live = {key: cells for key, cells in tablet.rows(tablet.now + 1).items()}
     assert live == expected_rows(tablet.histories, lambda _: True)
     tablet.close()
-    judge_by_tools(kudu, folder, message, tmp_path)
-    with oracle.cluster_on_replica(kudu, folder, tmp_path / "c", uuid=SERVER, flags=QUIET) as cluster:
+    judge_by_tools(kudu, directory, message, tmp_path)
+    with oracle.cluster_on_replica(kudu, directory, tmp_path / "c", uuid=SERVER, flags=QUIET) as cluster:
         for at in [times[0], *times[len(times) // 2:]]:
             rows = list(expected_rows(tablet.histories, twin.before(at)).values())
             assert list(cluster.checksums(at=at).values()) == [checksum(delta_rows.rows_block(0, rows))], f"at {at}"
@@ -160,11 +160,11 @@ def refused_inserts(cluster: oracle.MiniCluster, keys: int) -> int:
     return int(found[1]) if found else 0
 
 
-def judge_by_tools(kudu: oracle.KuduBinaries, folder: Path, message: Any, tmp_path: Path) -> None:
+def judge_by_tools(kudu: oracle.KuduBinaries, directory: Path, message: Any, tmp_path: Path) -> None:
     """`fs check`, `fs dump cfile`, `local_replica dump`, `pbc dump` find all of it, and nothing else."""
     root = tmp_path / "tools" / "fs"
-    oracle.format_for_replicas(kudu, root, folder, SERVER)
-    oracle.copy_replicas(folder, root)
+    oracle.format_for_replicas(kudu, root, directory, SERVER)
+    oracle.copy_replicas(directory, root)
     place = [f"--fs_wal_dir={root}", f"--fs_data_dirs={root}"]
     # What the superblock lists as orphaned is still there where nobody called delete_orphans().
     checked = kudu.run("fs", "check", *place)
@@ -188,5 +188,5 @@ def judge_by_tools(kudu: oracle.KuduBinaries, folder: Path, message: Any, tmp_pa
         dumped = kudu.run("fs", "dump", "cfile", str(block_id), "-print_meta=true", *place)
         assert dumped.returncode == 0, dumped.stderr
     dumped = kudu.run("pbc", "dump", "-json", root / "tablet-meta" / TABLET_ID, check=True)
-    told = json.loads(dumped.stdout)
-    assert [int(rowset["id"]) for rowset in told["rowsets"]] == [rowset.id for rowset in message.rowsets]
+    reported = json.loads(dumped.stdout)
+    assert [int(rowset["id"]) for rowset in reported["rowsets"]] == [rowset.id for rowset in message.rowsets]

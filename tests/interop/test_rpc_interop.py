@@ -71,8 +71,8 @@ def test_a_real_tablet_server_responds_to_many_concurrent_rpcs(cluster: oracle.M
     async def conversation(connection: ClientConnection) -> int:
         proxy = Proxy(connection, TABLET_SERVER)
         # The server's queue holds 50; what is above it would be refused as too busy.
-        answers = await asyncio.gather(*(proxy.call("Ping") for _ in range(40)))
-        return len(answers)
+        responses = await asyncio.gather(*(proxy.call("Ping") for _ in range(40)))
+        return len(responses)
 
     assert talk(cluster.tservers[0], conversation) == 40
 
@@ -90,11 +90,11 @@ async def scan(proxy: Proxy, tablet: Any, row_format_flags: int) -> tuple[int, i
     request.batch_size_bytes = 16 << 10
     rows = size = 0
     while True:
-        answer = await proxy.call("Scan", request)
-        message = answer.message
+        response = await proxy.call("Scan", request)
+        message = response.message
         assert not message.HasField("error"), message.error
         rows += message.columnar_data.num_rows if row_format_flags else message.data.num_rows
-        size += sum(len(sidecar) for sidecar in answer.sidecars)
+        size += sum(len(sidecar) for sidecar in response.sidecars)
         if not message.has_more_results:
             return rows, size
         request = type(request)(scanner_id=message.scanner_id or request.scanner_id,
@@ -134,7 +134,7 @@ def test_real_server_refuses_in_the_words_that_we_know(cluster: oracle.MiniClust
 
 def test_application_error_of_a_real_server_comes_with_its_extension(cluster: oracle.MiniCluster) -> None:
     async def conversation(connection: ClientConnection) -> tuple[int, dict[int, bytes]]:
-        # The tablet copy service is the one that answers in this way, with a TabletCopyErrorPB.
+        # The tablet copy service is the one that responds in this way, with a TabletCopyErrorPB.
         end_session = Method("kudu.tserver.TabletCopyService", "EndTabletCopySession")
         with pytest.raises(RemoteError) as refused:
             await connection.call(end_session, b"\x0a\x04none\x10\x01", timeout_s=10)   # session_id, is_success
@@ -150,8 +150,8 @@ def test_real_server_without_security_is_spoken_to(kudu: oracle.KuduBinaries, tm
                            ["--rpc_encryption=disabled", "--rpc_authentication=disabled"])
     master.start()
     try:
-        answer = talk(master, lambda connection: Proxy(connection, GENERIC).call("GetStatus"))
-        assert answer.message.status.node_instance.permanent_uuid.decode() == master.uuid
+        response = talk(master, lambda connection: Proxy(connection, GENERIC).call("GetStatus"))
+        assert response.message.status.node_instance.permanent_uuid.decode() == master.uuid
     finally:
         master.stop()
 
@@ -169,16 +169,16 @@ def generic_service(seen: list[tuple[str, str]]) -> Service:
     flags.flags.add(name="a_flag", value="its value", is_default_value=False)
     clock = message_class("kudu.server.ServerClockResponsePB")(timestamp=CLOCK)
 
-    def serve(answer: Any) -> Callable[[Any, Any], Any]:
+    def serve(response: Any) -> Callable[[Any, Any], Any]:
         def handle(message: Any, request: Any) -> Any:
             seen.append((request.method, request.peer.user))
-            return answer
+            return response
 
         return handle
 
     return Service(GENERIC, {
-        name: with_messages(message_class(f"kudu.server.{name}RequestPB"), serve(answer))
-        for name, answer in [("GetStatus", status), ("ServerClock", clock), ("GetFlags", flags)]})
+        name: with_messages(message_class(f"kudu.server.{name}RequestPB"), serve(response))
+        for name, response in [("GetStatus", status), ("ServerClock", clock), ("GetFlags", flags)]})
 
 
 def run_tool(kudu: oracle.KuduBinaries, *arguments: str) -> tuple[str, list[tuple[str, str]]]:

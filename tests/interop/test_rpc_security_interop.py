@@ -14,7 +14,7 @@ import pytest
 from support.real_kudu import oracle
 from support.rpc.authority import Authority, run_openssl
 from support.rpc.conversation import GENERIC, talk
-from support.servers.master_answers import told_by
+from support.servers.master_responses import connect_response
 from support.waiting import wait_until
 
 from kudu_storage.errors import AuthenticationRefused, ServerNotTrusted, TlsRequired, TokenRefused
@@ -29,7 +29,7 @@ SignedTokenPB: Any = message_class("kudu.security.SignedTokenPB")
 def logged_in(master: oracle.Server, **options: Any) -> Credentials:
     """With a token that the master gave."""
     credentials = Credentials()
-    assert credentials.adopt(talk(master, told_by, **options))
+    assert credentials.adopt(talk(master, connect_response, **options))
     return credentials
 
 
@@ -86,8 +86,9 @@ def test_real_master_without_tls_is_refused_where_it_is_required(kudu: oracle.Ku
 def test_token_of_the_master_opens_the_tablet_server(cluster: oracle.MiniCluster) -> None:
     credentials = logged_in(cluster.master)
     assert talk(cluster.tservers[0], credentials=credentials, require_authentication=True) == ("token", "TLSv1.3", True)
-    assert talk(cluster.master, told_by, credentials=credentials).HasField("authn_token") is False
-    assert talk(cluster.master, told_by, credentials=credentials, show_token=False).HasField("authn_token") is True
+    assert talk(cluster.master, connect_response, credentials=credentials).HasField("authn_token") is False
+    assert talk(cluster.master, connect_response, credentials=credentials,
+                show_token=False).HasField("authn_token") is True
 
 
 def test_rows_come_whole_through_tls(cluster: oracle.MiniCluster) -> None:
@@ -105,14 +106,14 @@ def test_rows_come_whole_through_tls(cluster: oracle.MiniCluster) -> None:
             request.new_scan_request.projected_columns[-1].ClearField("id")
         found = size = largest = 0
         while True:
-            answer = await proxy.call("Scan", request)
-            assert not answer.message.HasField("error"), answer.message.error
-            found += answer.message.data.num_rows
-            largest = max(largest, *map(len, answer.sidecars))
-            size += sum(map(len, answer.sidecars))
-            if not answer.message.has_more_results:
+            response = await proxy.call("Scan", request)
+            assert not response.message.HasField("error"), response.message.error
+            found += response.message.data.num_rows
+            largest = max(largest, *map(len, response.sidecars))
+            size += sum(map(len, response.sidecars))
+            if not response.message.has_more_results:
                 return found, size, largest
-            request = type(request)(scanner_id=answer.message.scanner_id or request.scanner_id,
+            request = type(request)(scanner_id=response.message.scanner_id or request.scanner_id,
                                     call_seq_id=request.call_seq_id + 1, batch_size_bytes=8 << 20)
 
     found, size, largest = talk(cluster.tservers[0], scan, credentials=logged_in(cluster.master))
@@ -151,7 +152,7 @@ def test_real_server_refuses_an_expired_token_until_there_is_a_new_one(
             return None
 
         assert "expired" in str(wait_until(refused, "the token to expire", 30))
-        assert credentials.adopt(talk(master, told_by, credentials=credentials, show_token=False))
+        assert credentials.adopt(talk(master, connect_response, credentials=credentials, show_token=False))
         assert talk(master, credentials=credentials).authentication == "token"
     finally:
         master.stop()
@@ -188,8 +189,8 @@ def base64url(data: bytes) -> str:
 class Issuer:
     """Signs JWTs with a key that servers read from a file."""
 
-    def __init__(self, folder: Path) -> None:
-        self.key_path, self.keys_path = folder / "issuer.key", folder / "jwks.json"
+    def __init__(self, directory: Path) -> None:
+        self.key_path, self.keys_path = directory / "issuer.key", directory / "jwks.json"
         run_openssl("genrsa", "-out", self.key_path, "2048")
         modulus = run_openssl("rsa", "-in", self.key_path, "-noout", "-modulus").partition(b"=")[2].strip()
         key = {"kty": "RSA", "kid": "one", "alg": "RS256", "n": base64url(bytes.fromhex(modulus.decode())), "e": "AQAB"}
@@ -208,7 +209,7 @@ def test_real_master_takes_a_jwt_and_refuses_a_wrong_one(kudu: oracle.KuduBinari
         *INSIDE, "--enable_jwt_token_auth", f"--jwks_file_path={issuer.keys_path}"])
     master.start()
     try:
-        trusted = [ssl.DER_cert_to_PEM_cert(der) for der in talk(master, told_by).ca_cert_der]
+        trusted = [ssl.DER_cert_to_PEM_cert(der) for der in talk(master, connect_response).ca_cert_der]
         right = Credentials(jwt=issuer.jwt("alice"), trusted_certificates=trusted)
         assert talk(master, credentials=right, require_authentication=True) == ("jwt", "TLSv1.3", True)
         for wrong in (issuer.jwt("alice", valid_s=-3600), issuer.jwt("alice")[:-9] + "AAAAAAAAA", "no JWT"):

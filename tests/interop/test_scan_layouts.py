@@ -1,4 +1,4 @@
-"""Answers to scans: the sidecars of a real tablet server on a replica of ours, and ours, byte for byte."""
+"""Responses to scans: the sidecars of a real tablet server on a replica of ours, and ours, byte for byte."""
 from __future__ import annotations
 
 import asyncio
@@ -18,7 +18,7 @@ from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import CallOptions, Proxy, connect
 from kudu_storage.tablet.scans.scanner import Scanner
-from kudu_storage.tablet.scans.wire_blocks import Blocks, ColumnarAnswers, RowwiseAnswers
+from kudu_storage.tablet.scans.wire_blocks import Blocks, ColumnarResponses, RowwiseResponses
 
 ROWS = 2345
 PADDED, COLUMNAR = 1, 2
@@ -29,23 +29,23 @@ IS_DELETED = 18
 LAYOUTS = pytest.mark.parametrize("flags", [0, PADDED, COLUMNAR], ids=["rows", "padded rows", "columns"])
 
 
-class Answered(NamedTuple):
-    """One answer of the real server."""
+class ScanResponse(NamedTuple):
+    """One response of the real server."""
 
     row_count: int
     described: bytes
     sidecars: list[bytes]
 
 
-async def answers(proxy: Proxy, request: Any, bytes_max: int) -> list[Answered]:
-    found: list[Answered] = []
+async def responses(proxy: Proxy, request: Any, bytes_max: int) -> list[ScanResponse]:
+    found: list[ScanResponse] = []
     columnar = bool(request.new_scan_request.row_format_flags & COLUMNAR)
     request.call_seq_id, request.batch_size_bytes = 0, bytes_max
     while True:
         message, sidecars = await proxy.call("Scan", request, CallOptions(timeout_s=60))
         assert not message.HasField("error"), message.error
         data = message.columnar_data if columnar else message.data
-        found.append(Answered(data.num_rows, data.SerializeToString(), [bytes(sidecar) for sidecar in sidecars]))
+        found.append(ScanResponse(data.num_rows, data.SerializeToString(), [bytes(sidecar) for sidecar in sidecars]))
         if not message.has_more_results:
             return found
         request = type(request)(scanner_id=message.scanner_id or request.scanner_id,
@@ -75,35 +75,37 @@ class OneBlock:
         return [ColumnBlock.from_tuples(self.schema, self._rows)]
 
 
-def ours(scan: Blocks, flags: int, row_counts: Sequence[int], group_rows: int = 128) -> list[Answered]:
-    """Answers of as many rows as the server's."""
+def ours(scan: Blocks, flags: int, row_counts: Sequence[int], group_rows: int = 128) -> list[ScanResponse]:
+    """Responses of as many rows as the server's."""
     kind = "kudu.ColumnarRowBlockPB" if flags & COLUMNAR else "kudu.RowwiseRowBlockPB"
-    gathered: Any = ColumnarAnswers(scan) if flags & COLUMNAR else RowwiseAnswers(
+    gathered: Any = ColumnarResponses(scan) if flags & COLUMNAR else RowwiseResponses(
         scan, pad_unixtime=bool(flags & PADDED), group_rows=group_rows)
     found = []
     for row_count in row_counts:
-        answer = gathered.next(2**31 - 1, rows_max=row_count)
+        response = gathered.next(2**31 - 1, rows_max=row_count)
         message = message_class(kind)()
-        answer.describe(message)
-        found.append(Answered(answer.row_count, message.SerializeToString(), [bytes(part) for part in answer.sidecars]))
+        response.describe(message)
+        found.append(ScanResponse(response.row_count, message.SerializeToString(),
+                                  [bytes(part) for part in response.sidecars]))
     assert not gathered.has_more()
     return found
 
 
-def decoded(schema: client.Schema, flags: int, answer: Answered) -> list[tuple[Any, ...]]:
+def decoded(schema: client.Schema, flags: int, response: ScanResponse) -> list[tuple[Any, ...]]:
     if not flags & COLUMNAR:
-        rows, *indirect = answer.sidecars
-        return decode_rowwise(schema, answer.row_count, rows, *indirect, pad_unixtime=bool(flags & PADDED)).to_tuples()
-    message = message_class("kudu.ColumnarRowBlockPB").FromString(answer.described)
-    columns: list[Any] = [[answer.sidecars[getattr(told, name)] if told.HasField(name) else None
+        rows, *indirect = response.sidecars
+        return decode_rowwise(schema, response.row_count, rows, *indirect,
+                              pad_unixtime=bool(flags & PADDED)).to_tuples()
+    message = message_class("kudu.ColumnarRowBlockPB").FromString(response.described)
+    columns: list[Any] = [[response.sidecars[getattr(reported, name)] if reported.HasField(name) else None
                            for name in ("data_sidecar", "varlen_data_sidecar", "non_null_bitmap_sidecar")]
-                          for told in message.columns]
-    return decode_columnar(schema, answer.row_count, columns).to_tuples()
+                          for reported in message.columns]
+    return decode_columnar(schema, response.row_count, columns).to_tuples()
 
 
 @pytest.fixture(scope="module")
 def flushed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tablet]:
-    """One rowset, without deltas. No scheduler may remove a segment while its folder is copied."""
+    """One rowset, without deltas. No scheduler may remove a segment while its directory is copied."""
     path = tmp_path_factory.mktemp("flushed") / "fs"
     with Tablet.create(path, every_type(), durability="os", maintenance="manual") as tablet:
         write(tablet, "insert", [record(row) for row in range(ROWS)])
@@ -114,10 +116,10 @@ def flushed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tablet]:
 @pytest.fixture(scope="module")
 def flushed_there(kudu: oracle.KuduBinaries, flushed: Tablet,
                   tmp_path_factory: pytest.TempPathFactory) -> Iterator[oracle.Server]:
-    folder = tmp_path_factory.mktemp("there") / "ts"
-    with oracle.start_tserver_on_replica(kudu, Path(flushed.path), folder) as replica:
+    directory = tmp_path_factory.mktemp("there") / "ts"
+    with oracle.start_tserver_on_replica(kudu, Path(flushed.path), directory) as replica:
         replica.bootstrap(flushed.tablet_id)
-        replica.dump_rows(flushed.tablet_id)        # answers scans from here on
+        replica.dump_rows(flushed.tablet_id)        # serves scans from here on
         yield replica.server
 
 
@@ -126,11 +128,11 @@ def flushed_there(kudu: oracle.KuduBinaries, flushed: Tablet,
 def test_sidecars_are_those_of_a_real_server(flushed: Tablet, flushed_there: oracle.Server, flags: int,
                                              bytes_max: int) -> None:
     request = new_scan(flushed.tablet_id, flushed.schema, flags)
-    theirs = ask(flushed_there, lambda proxy: answers(proxy, request, bytes_max))
+    theirs = ask(flushed_there, lambda proxy: responses(proxy, request, bytes_max))
     assert len(theirs) == 1 if bytes_max == WHOLE else len(theirs) > 4
     scan = flushed.scanner().open() if flags & COLUMNAR else OneBlock(flushed.scanner())
-    assert ours(scan, flags, [answer.row_count for answer in theirs]) == theirs
-    assert [row for answer in theirs for row in decoded(flushed.schema, flags, answer)] \
+    assert ours(scan, flags, [response.row_count for response in theirs]) == theirs
+    assert [row for response in theirs for row in decoded(flushed.schema, flags, response)] \
         == flushed.scanner().read_all_tuples()
 
 
@@ -140,11 +142,11 @@ def test_sidecars_are_those_of_a_real_server(flushed: Tablet, flushed_there: ora
 def test_sidecars_of_some_columns_are_those_of_a_real_server(flushed: Tablet, flushed_there: oracle.Server,
                                                              flags: int, names: list[str]) -> None:
     request = new_scan(flushed.tablet_id, flushed.schema.project(names), flags)
-    theirs = ask(flushed_there, lambda proxy: answers(proxy, request, WHOLE))
-    assert sum(answer.row_count for answer in theirs) == ROWS
+    theirs = ask(flushed_there, lambda proxy: responses(proxy, request, WHOLE))
+    assert sum(response.row_count for response in theirs) == ROWS
     scan = flushed.scanner().set_projected_column_names(names)
     given = scan.open() if flags & COLUMNAR else OneBlock(scan)
-    assert ours(given, flags, [answer.row_count for answer in theirs]) == theirs
+    assert ours(given, flags, [response.row_count for response in theirs]) == theirs
 
 
 def test_sidecars_of_changed_rows_and_of_diff_scans_are_those_of_a_real_server(kudu: oracle.KuduBinaries,
@@ -167,16 +169,16 @@ def test_sidecars_of_changed_rows_and_of_diff_scans_are_those_of_a_real_server(k
             for flags in (0, PADDED, COLUMNAR):
                 request = new_scan(tablet.tablet_id, tablet.schema, flags, read_mode=AT_SNAPSHOT, snap_timestamp=after,
                                    order_mode=ORDERED)
-                theirs = ask(replica.server, lambda proxy, request=request: answers(proxy, request, WHOLE))
+                theirs = ask(replica.server, lambda proxy, request=request: responses(proxy, request, WHOLE))
                 scan = tablet.scanner().set_snapshot(after).ordered().open()
-                assert ours(scan, flags, [answer.row_count for answer in theirs], group_rows=1) == theirs
-                assert 250 < sum(answer.row_count for answer in theirs) < 350
+                assert ours(scan, flags, [response.row_count for response in theirs], group_rows=1) == theirs
+                assert 250 < sum(response.row_count for response in theirs) < 350
 
                 request.new_scan_request.snap_start_timestamp = before
                 marked = request.new_scan_request.projected_columns.add()
                 marked.name, marked.type, marked.read_default_value = "is_deleted", IS_DELETED, b"\0"
-                theirs = ask(replica.server, lambda proxy, request=request: answers(proxy, request, WHOLE))
+                theirs = ask(replica.server, lambda proxy, request=request: responses(proxy, request, WHOLE))
                 scan = tablet.scanner().set_diff(before, after).open()
-                assert ours(scan, flags, [answer.row_count for answer in theirs], group_rows=1) == theirs
-                rows = [row for answer in theirs for row in decoded(scan.schema, flags, answer)]
+                assert ours(scan, flags, [response.row_count for response in theirs], group_rows=1) == theirs
+                rows = [row for response in theirs for row in decoded(scan.schema, flags, response)]
                 assert sum(row[-1] for row in rows) == len(range(0, 400, 3)) and len(rows) > 200

@@ -55,13 +55,13 @@ class Pair:
 
 @pytest.fixture(scope="module")
 def pair(kudu: oracle.KuduBinaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
-    folder: Path = tmp_path_factory.mktemp("answers")
-    with Tablet.create(folder / "fs", every_type(), durability="os", maintenance="manual") as tablet:
+    directory: Path = tmp_path_factory.mktemp("answers")
+    with Tablet.create(directory / "fs", every_type(), durability="os", maintenance="manual") as tablet:
         moments = fill(tablet)
     flags = ["--enable_maintenance_manager=false", "--predicate_effectivess_enabled=false"]
-    with (oracle.start_tserver_on_replica(kudu, folder / "fs", folder / "real", flags=flags) as replica,
-          Tablet.open(folder / "fs", maintenance="manual") as tablet):
-        replica.dump_rows(tablet.tablet_id)        # answers scans from here on
+    with (oracle.start_tserver_on_replica(kudu, directory / "fs", directory / "real", flags=flags) as replica,
+          Tablet.open(directory / "fs", maintenance="manual") as tablet):
+        replica.dump_rows(tablet.tablet_id)        # serves scans from here on
         assert replica.server.address is not None
         yield Pair(tablet, moments, replica.server.address)
 

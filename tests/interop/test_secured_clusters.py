@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from support.real_kudu import oracle
 from support.rpc.conversation import talk
-from support.servers.master_answers import told_by
+from support.servers.master_responses import connect_response
 from support.servers.secured import SERVICE, running_realm
 from support.waiting import wait_until
 
@@ -32,7 +32,7 @@ def flags(realm):
 
 def token_of(master):
     credentials = Credentials()
-    assert credentials.adopt(talk(master, told_by))
+    assert credentials.adopt(talk(master, connect_response))
     return credentials
 
 
@@ -47,7 +47,7 @@ def until_token_opens(servers, credentials):
 
 
 def hand_keys_over(cluster, successor):
-    """A master of the other kind takes the folder. Tokens of either are good at the other's servers."""
+    """A master of the other kind takes the directory. Tokens of either are good at the other's servers."""
     old, credentials = cluster.master, token_of(cluster.master)
     old.stop()
     cluster.master, successor.address = successor, old.address
@@ -98,12 +98,12 @@ def test_real_clients_and_a_real_tablet_server_work_in_a_secured_cluster_of_ours
         realm.log_in(user="mallory")
         assert "unauthorized access" in kudu.run("table", "list", cluster.master_address).stderr
         realm.log_in()
-        folder = realm.kdc.directory
-        (folder / "hosts").write_text("127.0.0.1 127.0.0.1\n")     # else Java wants a ticket for kudu/localhost
-        options = [f"-Djava.security.krb5.conf={folder}/krb5.conf", f"-Djdk.net.hosts.file={folder}/hosts",
-                   f"-Dkudu.krb5ccname={folder}/krb5cc"]
-        assert kudu.run_java(Path(__file__).with_name("SecuredRows.java"), cluster.master_address, f"{folder}/krb5cc",
-                             options=options) == ["owner alice", "by token 20", "refused true"]
+        directory = realm.kdc.directory
+        (directory / "hosts").write_text("127.0.0.1 127.0.0.1\n")  # else Java wants a ticket for kudu/localhost
+        options = [f"-Djava.security.krb5.conf={directory}/krb5.conf", f"-Djdk.net.hosts.file={directory}/hosts",
+                   f"-Dkudu.krb5ccname={directory}/krb5cc"]
+        assert kudu.run_java(Path(__file__).with_name("SecuredRows.java"), cluster.master_address,
+                             f"{directory}/krb5cc", options=options) == ["owner alice", "by token 20", "refused true"]
         realm.log_in()
         hand_keys_over(cluster, oracle.Server(kudu, "kudu-master", cluster.master.folder, cluster.master.flags))
 

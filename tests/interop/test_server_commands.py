@@ -92,8 +92,8 @@ def test_the_authorization_cache_is_refreshed_as_by_the_real_tool(cluster: MiniC
 
 
 def test_heartbeats_are_recent(cluster: MiniCluster) -> None:
-    told = run_ours("tserver", "list", cluster.master_address, "-columns=heartbeat", "-format=csv").stdout
-    assert all(0 <= int(line.removesuffix("ms")) < 60_000 for line in told.splitlines()) and told
+    reported = run_ours("tserver", "list", cluster.master_address, "-columns=heartbeat", "-format=csv").stdout
+    assert all(0 <= int(line.removesuffix("ms")) < 60_000 for line in reported.splitlines()) and reported
 
 
 @pytest.mark.parametrize("arguments", [

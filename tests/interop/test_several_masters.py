@@ -14,8 +14,8 @@ from support.waiting import wait_until
 @pytest.fixture(scope="module")
 def masters(kudu: KuduBinaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Server]]:
     addresses = [reserve_address() for _ in range(3)]
-    folder = tmp_path_factory.mktemp("masters")
-    servers = [Server(kudu, "kudu-master", folder / str(number), [f"--master_addresses={','.join(addresses)}"])
+    directory = tmp_path_factory.mktemp("masters")
+    servers = [Server(kudu, "kudu-master", directory / str(number), [f"--master_addresses={','.join(addresses)}"])
                for number in range(3)]
     try:
         for server, address in zip(servers, addresses, strict=True):
@@ -35,9 +35,9 @@ def named(servers: list[Server]) -> str:
 
 
 def roles(masters: list[Server]) -> dict[str, str]:
-    """By address, of those that answer."""
-    told = run_ours("master", "list", named(masters), "-columns=rpc-addresses,role", "-format=json")
-    return {row["rpc-addresses"]: row["role"] for row in json.loads(told.stdout or "[]")}
+    """By address, of those that respond."""
+    reported = run_ours("master", "list", named(masters), "-columns=rpc-addresses,role", "-format=json")
+    return {row["rpc-addresses"]: row["role"] for row in json.loads(reported.stdout or "[]")}
 
 
 def test_a_master_that_does_not_lead_says_who_is_missing(kudu: KuduBinaries, masters: list[Server]) -> None:

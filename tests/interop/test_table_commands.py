@@ -169,9 +169,10 @@ def test_a_dropped_table_is_gone_and_one_with_time_left_can_be_recalled(cluster:
 
 def test_clusters_can_be_addressed_by_name(cluster: oracle.MiniCluster, tmp_path_factory: pytest.TempPathFactory,
                                            monkeypatch: pytest.MonkeyPatch) -> None:
-    folder = tmp_path_factory.mktemp("config")
-    (folder / "kudurc").write_text(f"# ours\nclusters_info:\n  here:\n    master_addresses: {cluster.master_address}\n")
-    monkeypatch.setenv("KUDU_CONFIG", str(folder))
+    directory = tmp_path_factory.mktemp("config")
+    (directory / "kudurc").write_text(
+        f"# ours\nclusters_info:\n  here:\n    master_addresses: {cluster.master_address}\n")
+    monkeypatch.setenv("KUDU_CONFIG", str(directory))
     for name, code in (("@here", 0), ("@there", 1)):
         theirs, ours = both(cluster, "table", "list", name)
         assert (ours.returncode, ours.stdout) == (theirs.returncode, theirs.stdout)

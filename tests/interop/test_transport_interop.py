@@ -57,15 +57,15 @@ def test_a_real_server_reports_its_state_and_operations(cluster: oracle.MiniClus
     async def run() -> None:
         connection = await connect(host, int(port))
         dest = {"dest_uuid": str(server.uuid).encode()}
-        (told,) = (await ask(connection, "GetConsensusState", **dest, report_health=2)).tablets
-        assert told.tablet_id.decode() == tablet
-        assert told.cstate.leader_uuid == server.uuid and told.cstate.current_term >= 1
-        config = config_from(told.cstate.committed_config, Endpoint("a", "127.0.0.1:0").names)
+        (reported,) = (await ask(connection, "GetConsensusState", **dest, report_health=2)).tablets
+        assert reported.tablet_id.decode() == tablet
+        assert reported.cstate.leader_uuid == server.uuid and reported.cstate.current_term >= 1
+        config = config_from(reported.cstate.committed_config, Endpoint("a", "127.0.0.1:0").names)
         assert config.voters == (server.uuid,) and config.peers[0].address == server.address
-        assert told.cstate.committed_config.peers[0].health_report.overall_health == 1
+        assert reported.cstate.committed_config.peers[0].health_report.overall_health == 1
         received, committed = [(await ask(connection, "GetLastOpId", **dest, tablet_id=tablet.encode(),
                                           opid_type=opid_type)).opid for opid_type in (1, 2)]
-        assert received == committed and received.term == told.cstate.current_term
+        assert received == committed and received.term == reported.cstate.current_term
         assert received.index > 10      # ten batches of rows and a NO_OP
         await connection.close()
 
@@ -84,29 +84,29 @@ def test_a_real_replica_takes_our_messages_for_those_of_a_replica(cluster: oracl
         ahead, behind = OpId(1000, 1_000_000), OpId(0, 0)
         vote = VoteRequest("a", 1, behind, is_pre_election=True)
 
-        async def answer(message: Any) -> Any:
+        async def respond(message: Any) -> Any:
             a.transport.send(them, message)
-            sender, told, call = await a.next()
+            sender, reported, call = await a.next()
             assert (sender, call) == (them, None)
-            return told
+            return reported
 
-        assert await answer(replace(vote, term=1000)) == VoteResponse(
+        assert await respond(replace(vote, term=1000)) == VoteResponse(
             them, 1000, True, False, 0, VoteDenial.LEADER_IS_ALIVE)
-        told = await answer(replace(vote, term=1000, ignore_live_leader=True))
-        assert told.denial is VoteDenial.LAST_OPID_TOO_OLD and told.responder_term >= 1
-        term = told.responder_term
-        told = await answer(replace(vote, term=1000, last_received=ahead, ignore_live_leader=True))
-        assert told == VoteResponse(them, 1000, True, True, term)       # it would; nothing of that is kept
-        told = await answer(UpdateRequest("a", 0, behind, 0, time_floor=1 << 60, seq=5, safe_time=1))
-        assert isinstance(told, UpdateResponse)
-        assert (told.error, told.term, told.seq) == (UpdateError.INVALID_TERM, term, 5)
+        reported = await respond(replace(vote, term=1000, ignore_live_leader=True))
+        assert reported.denial is VoteDenial.LAST_OPID_TOO_OLD and reported.responder_term >= 1
+        term = reported.responder_term
+        reported = await respond(replace(vote, term=1000, last_received=ahead, ignore_live_leader=True))
+        assert reported == VoteResponse(them, 1000, True, True, term)   # it would; nothing of that is kept
+        reported = await respond(UpdateRequest("a", 0, behind, 0, time_floor=1 << 60, seq=5, safe_time=1))
+        assert isinstance(reported, UpdateResponse)
+        assert (reported.error, reported.term, reported.seq) == (UpdateError.INVALID_TERM, term, 5)
         index = 2_000_000
         replicate = UpdateRequest("a", 0, OpId(term, index - 1), 0, (Run(term, index, index),), seq=6,
                                   payload=LogBatches([batch([(term, index, WRITE, b"x")])]))
-        told = await answer(replicate)
-        assert isinstance(told, UpdateResponse) and told.error is UpdateError.INVALID_TERM     # it was parsed
+        reported = await respond(replicate)
+        assert isinstance(reported, UpdateResponse) and reported.error is UpdateError.INVALID_TERM  # it was parsed
         # A gap before the first operation: Kudu, too, refuses it without a word about the log.
-        assert await answer(replace(replicate, preceding=behind, seq=7)) == SendFailed(them, 7, SendFailure.REFUSED)
+        assert await respond(replace(replicate, preceding=behind, seq=7)) == SendFailed(them, 7, SendFailure.REFUSED)
         await a.transport.stop()
 
         other = Node(Endpoint("a", "127.0.0.1:0"), "no such tablet")
@@ -149,8 +149,8 @@ def test_our_replica_follows_a_real_leader_then_leads_it_and_gives_leadership_ba
         connection = await connect(host, int(port))
 
         async def last(committed: bool) -> OpId:
-            told = (await ask(connection, "GetLastOpId", tablet_id=tablet.encode(), opid_type=1 + committed)).opid
-            return OpId(told.term, told.index)
+            reported = (await ask(connection, "GetLastOpId", tablet_id=tablet.encode(), opid_type=1 + committed)).opid
+            return OpId(reported.term, reported.index)
 
         async def state() -> Any:
             return (await ask(connection, "GetConsensusState", tablet_ids=[tablet.encode()])).tablets[0].cstate

@@ -153,7 +153,7 @@ def test_directories_are_taken_over_in_both_directions(table: Table) -> None:
 
 @contextmanager
 def in_this_process(server: oracle.Server, master: str, disk: RecordingDisk) -> Iterator[None]:
-    """A stopped server's folder and port, over a disk that can fail."""
+    """A stopped server's directory and port, over a disk that can fail."""
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
@@ -175,11 +175,11 @@ def test_a_replica_fails_alone_and_is_re_replicated_from_its_peers(table: Table,
     caplog.set_level("INFO", "consensus")
     ours, other, disk = table.cluster.ours[0], Table(table.cluster, "bystander"), RecordingDisk()
 
-    def told(what: str) -> None:
+    def reported(what: str) -> None:
         wait_until(lambda: re.search(f"{table.tablet}.* {what}", caplog.text), what)
 
-    def mended() -> None:
-        told("finished tablet copy from")
+    def repaired() -> None:
+        reported("finished tablet copy from")
         table.checksum()
         assert not re.search(f"{other.tablet}.* has failed", caplog.text)
         caplog.clear()
@@ -188,29 +188,29 @@ def test_a_replica_fails_alone_and_is_re_replicated_from_its_peers(table: Table,
     for each in (table, other):
         each.lead(table.cluster.tservers[0])
     ours.stop()
-    damage_a_column(ours, table.flushed(ours))
+    corrupt_a_column(ours, table.flushed(ours))
     with in_this_process(ours, table.master, disk):
         wait_until(lambda: table.cluster.binaries.run(
             "remote_replica", "dump", str(ours.address), table.tablet) and "has failed" in caplog.text,
                    "a scan that meets the damage")
-        told("has failed: .*checksum")
-        mended()
+        reported("has failed: .*checksum")
+        repaired()
 
         disk.fail("sync", 1, errno.EIO)
         table.load()
-        told("has failed: .*Input/output error")
-        mended()
+        reported("has failed: .*Input/output error")
+        repaired()
 
         disk.fail("write", 1, errno.ENOSPC, onwards=True)
         table.load()
-        told("has failed: .*space")
+        reported("has failed: .*space")
         assert other.tool(f"remote_replica dump {ours.address} {other.tablet}").count("\n") == other.rows
         disk.fail("write", 0, 0)
-        mended()
+        repaired()
     assert "Traceback" not in caplog.text
 
 
-def damage_a_column(server: oracle.Server, superblock: Any) -> None:
+def corrupt_a_column(server: oracle.Server, superblock: Any) -> None:
     """Flip a bit in the first page of a key column."""
     with open_block_manager([server.root], read_only=True) as blocks, \
             blocks.open_block(next(live_references(superblock)).block_id) as block:

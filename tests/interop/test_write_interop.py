@@ -1,4 +1,4 @@
-"""Writes, good and bad, to a real tablet server and to ours: the same answers, and replicas that agree."""
+"""Writes, good and bad, to a real tablet server and to ours: the same responses, and replicas that agree."""
 from __future__ import annotations
 
 import contextlib
@@ -20,7 +20,7 @@ from support.tablet.write_requests import (
     wider,
     write_request,
 )
-from support.waiting import Seldom, in_loop, until_answer
+from support.waiting import Seldom, in_loop, until_result
 
 from consensus.transport.addresses import split_address
 from kudu_storage.errors import RemoteError, ServerTooBusy
@@ -62,17 +62,17 @@ class Replica:
         return (await Proxy(self.channel, service).call(method, request, CallOptions(timeout_s=30))).message
 
     async def write(self, request, id_of_request=b""):
-        """What programs go by in the answer."""
+        """What programs go by in the response."""
         request.tablet_id = self.named["tablet_id"]
         try:
-            answer = (await Proxy(self.channel, SERVICE).call(
+            response = (await Proxy(self.channel, SERVICE).call(
                 "Write", request, CallOptions(timeout_s=30, request_id=id_of_request))).message
         except RemoteError as error:
             return "refused", error.code
-        if answer.HasField("error"):
-            return "error", answer.error.code, answer.error.status.code
-        answer.resource_metrics.ClearField("commit_wait_duration_usec")
-        return "done", [error.row_index for error in answer.per_row_errors], answer.resource_metrics
+        if response.HasField("error"):
+            return "error", response.error.code, response.error.status.code
+        response.resource_metrics.ClearField("commit_wait_duration_usec")
+        return "done", [error.row_index for error in response.per_row_errors], response.resource_metrics
 
     async def lead(self):
         seldom = Seldom()
@@ -82,16 +82,16 @@ class Replica:
                 await self.call(CONSENSUS, "RunLeaderElection", **self.named)
             return (await self.write(write_request([], self.schema)))[0] == "done"
 
-        await until_answer(leads)
+        await until_result(leads)
 
     async def checksum(self):
         scan = {"tablet_id": self.named["tablet_id"], "read_mode": 2,
                 "projected_columns": write_request([], self.schema).schema.columns}
         while True:
             with contextlib.suppress(ServerTooBusy):
-                answer = await self.call(SERVICE, "Checksum", new_request=scan)
-                if not answer.HasField("error"):
-                    return answer.rows_checksummed, answer.checksum
+                response = await self.call(SERVICE, "Checksum", new_request=scan)
+                if not response.HasField("error"):
+                    return response.rows_checksummed, response.checksum
 
 
 @contextlib.asynccontextmanager
@@ -104,9 +104,9 @@ async def tablet(members, schema, part=WHOLE):
     schema.to_pb(columns)
     try:
         for replica in replicas:
-            answer = await replica.call(ADMIN, "CreateTablet", table_id=b"0" * 32, table_name="t", schema=columns,
-                                        config=config, **replica.named, **part)
-            assert not answer.HasField("error"), answer
+            response = await replica.call(ADMIN, "CreateTablet", table_id=b"0" * 32, table_name="t", schema=columns,
+                                          config=config, **replica.named, **part)
+            assert not response.HasField("error"), response
         await replicas[0].lead()
         yield replicas
     finally:
@@ -180,10 +180,10 @@ async def test_each_follows_whatever_the_other_takes_and_knows_its_request_ids(s
             await leader.lead()
             for number in range(100 * turn, 100 * turn + 100):
                 attempt = random_write(rng, schema), request_id(number, client=client)
-                if (answer := await leader.write(*attempt))[0] == "done":
-                    done.append((attempt, answer))
+                if (response := await leader.write(*attempt))[0] == "done":
+                    done.append((attempt, response))
             before = await leader.checksum()
-            for attempt, answer in done:
-                assert (await leader.write(*attempt))[:2] == answer[:2], (turn, attempt[1], attempt[0].row_operations)
+            for attempt, response in done:
+                assert (await leader.write(*attempt))[:2] == response[:2], (turn, attempt[1], attempt[0].row_operations)
             assert [await replica.checksum() for replica in replicas] == [before, before]
         assert before[0]

@@ -25,7 +25,7 @@ EXTRAS = ("pyarrow", "pandas", "polars", "numpy", "rich", "pytest", "starlette",
 
 @pytest.fixture
 def temporary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Where commands make their temporary folders."""
+    """Where commands make their temporary directories."""
     (tmp_path / "tmp").mkdir()
     monkeypatch.setenv("TMPDIR", str(tmp_path / "tmp"))
     return tmp_path / "tmp"

@@ -77,17 +77,17 @@ def test_each_alert_fires_for_its_fault_and_not_before(tmp_path):
 class Prometheus:
     """Scrapes a cluster each second, with the shipped rules, which fire at once here."""
 
-    def __init__(self, cluster, folder):
+    def __init__(self, cluster, directory):
         targets = [{"targets": [urlsplit(server.url).netloc for server in (*cluster.masters, *cluster.tservers)]}]
-        (folder / "rules.yml").write_text(re.sub(r" +for: \w+\n", "", succeeds("monitoring", "alerts")))
-        (folder / "prometheus.yml").write_text(json.dumps({
+        (directory / "rules.yml").write_text(re.sub(r" +for: \w+\n", "", succeeds("monitoring", "alerts")))
+        (directory / "prometheus.yml").write_text(json.dumps({
             "global": {"scrape_interval": "1s", "evaluation_interval": "500ms"}, "rule_files": ["rules.yml"],
             "scrape_configs": [{"job_name": "kudu", "static_configs": targets}]}))
         self.address = f"127.0.0.1:{reserve_port()}"
-        with (folder / "prometheus.log").open("w") as log:
+        with (directory / "prometheus.log").open("w") as log:
             self.process = subprocess.Popen(
                 [program("prometheus"), "--config.file=prometheus.yml", "--storage.tsdb.path=series",
-                 f"--web.listen-address={self.address}"], cwd=folder, stderr=log)
+                 f"--web.listen-address={self.address}"], cwd=directory, stderr=log)
 
     def query(self, expression):
         """Return the labels of the resulting series that have a number; none while Prometheus is starting."""
@@ -119,12 +119,12 @@ def test_each_query_has_data_and_alerts_fire_when_a_server_is_killed(tmp_path):
     def work_and_ask():
         session.apply(table.new_upsert({"id": 1}))
         table.scanner().read_all_tuples()
-        unanswered[:] = [query for query in unanswered if not prometheus.query(query)]
-        return not unanswered
+        outstanding[:] = [query for query in outstanding if not prometheus.query(query)]
+        return not outstanding
 
     program("prometheus")
     alert_inputs = {name for case in CASES.values() for name in (case[0], *dict(*case[3:]))}
-    unanswered = dashboard_queries() + sorted(name.partition("{")[0] for name in alert_inputs)
+    outstanding = dashboard_queries() + sorted(name.partition("{")[0] for name in alert_inputs)
     with LocalCluster(3, web=True, master_flags={"tserver_unresponsive_timeout_ms": 3000},
                       tserver_flags={"heartbeat_interval_ms": 200, "flush_threshold_secs": 0, "flush_threshold_mb": 0}
                       ) as cluster, cluster.connect() as client:
@@ -134,7 +134,7 @@ def test_each_query_has_data_and_alerts_fire_when_a_server_is_killed(tmp_path):
             try:
                 wait_until(work_and_ask, "data for each query", 120)
             finally:
-                assert not unanswered
+                assert not outstanding
             watched = "KuduServerDown|KuduTabletServerDead|KuduTabletsUnderReplicated"
             wait_until(lambda: not prometheus.firing(watched), "no alert")
             victim = cluster.tservers[0]

@@ -229,11 +229,11 @@ def test_a_lookup_starts_again_at_the_new_leader_after_it_has_received_rows(
     table.insert_arrow(pyarrow.table({"id": keys, "text": [text] * len(keys)}))
     killed, taken = [], TabletScan._taken
 
-    def kill_first(self: TabletScan, answer: Any) -> Any:
-        if not killed and answer.message.has_more_results:
+    def kill_first(self: TabletScan, response: Any) -> Any:
+        if not killed and response.message.has_more_results:
             killed.extend(server for server in cluster.tservers if server.address == str(self.server.address))
             cluster.kill(*killed)
-        return taken(self, answer)
+        return taken(self, response)
 
     monkeypatch.setattr(TabletScan, "_taken", kill_first)
     try:

@@ -19,10 +19,10 @@ FLAGS = ["--raft_heartbeat_interval_ms=100", "--leader_failure_max_missed_heartb
 class Masters(scripted.Masters):
     """Three masters, of which the first runs alone. The real ones are given to `master add` by --kudu_abs_path."""
 
-    def __init__(self, folder, engines):
+    def __init__(self, directory, engines):
         self.kudu = require_kudu() if "real" in engines else None
-        self.all = [OurMaster(self.kudu, folder / str(number), FLAGS) if engine == "ours" else
-                    Server(self.kudu, "kudu-master", folder / str(number), FLAGS)
+        self.all = [OurMaster(self.kudu, directory / str(number), FLAGS) if engine == "ours" else
+                    Server(self.kudu, "kudu-master", directory / str(number), FLAGS)
                     for number, engine in enumerate(engines)]
         for master in self.all:
             master.address = reserve_address()

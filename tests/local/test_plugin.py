@@ -40,13 +40,14 @@ def test_nothing_is_loaded_or_rewritten(pytestconfig):
 """
 
 
-def run_pytest(folder: Path, tests: str) -> str:
-    (folder / "test_theirs.py").write_text(tests)
-    (folder / "tmp").mkdir()
-    done = subprocess.run([sys.executable, "-m", "pytest", "--strict-markers", "-Werror", "-rs"], cwd=folder, text=True,
-                          env={**os.environ, "TMPDIR": str(folder / "tmp"), "KUDU_BIN_DIR": str(folder)},
+def run_pytest(directory: Path, tests: str) -> str:
+    (directory / "test_theirs.py").write_text(tests)
+    (directory / "tmp").mkdir()
+    done = subprocess.run([sys.executable, "-m", "pytest", "--strict-markers", "-Werror", "-rs"], cwd=directory,
+                          text=True,
+                          env={**os.environ, "TMPDIR": str(directory / "tmp"), "KUDU_BIN_DIR": str(directory)},
                           stdout=subprocess.PIPE, timeout=300)
-    assert not os.listdir(folder / "tmp")
+    assert not os.listdir(directory / "tmp")
     return done.stdout
 
 

@@ -1,4 +1,4 @@
-"""Runs seeds on all processors: each process takes some of them, and the tallies add up.
+"""Runs seeds on all CPUs: each process takes some of them, and the tallies add up.
 
 The result does not depend on how many processes there are, nor on who took what: a seed is a run of its own.
 """

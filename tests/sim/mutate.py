@@ -171,8 +171,8 @@ def judge(mutation: Mutation, seeds: dict[str, int]) -> Verdict:
     count = seeds[mutation.seeds]
     if mutation.seeds == "stack" and mutation.tests:
         count = min(count, STACK_SEEDS_BESIDE_A_TEST)
-    with tempfile.TemporaryDirectory(prefix="mutated-") as folder:
-        into = Path(folder)
+    with tempfile.TemporaryDirectory(prefix="mutated-") as directory:
+        into = Path(directory)
         mutated(mutation, into)
         return Verdict(mutation, by_scenario(mutation, into) if mutation.scenario else None,
                        by_test(mutation, into) if mutation.tests else None,
@@ -183,7 +183,7 @@ def _row(verdict: Verdict) -> str:
     """One line of the page."""
     m = verdict.mutation
     cells = (m.rule, m.what, verdict.scenario or verdict.test or ("MISSED" if verdict.missed else "-"),
-             re.sub(r"/\S*/stack-\w+/", "", verdict.seed or "-"))      # a run's scratch folder
+             re.sub(r"/\S*/stack-\w+/", "", verdict.seed or "-"))      # a run's scratch directory
     shortened = (textwrap.shorten(text, 160, placeholder=" ...") for text in cells)
     return "| " + " | ".join(text.replace("|", "\\|") for text in shortened) + " |"
 
@@ -219,7 +219,7 @@ def run_all(mutations: Iterable[Mutation], seeds: dict[str, int], workers: int,
             if kept is not None and verdict.mutation not in known:
                 with kept.open("a") as file:
                     file.write(json.dumps([astuple(verdict.mutation), *verdict[1:]]) + "\n")
-            _tell(verdict)
+            _print_verdict(verdict)
             verdicts.append(verdict)
     return verdicts
 
@@ -232,7 +232,7 @@ def _known(kept: Path | None) -> dict[Mutation, Verdict]:
     return {m: Verdict(m, *said) for fields, *said in rows for m in [Mutation(*fields)]}
 
 
-def _tell(verdict: Verdict) -> None:
+def _print_verdict(verdict: Verdict) -> None:
     m = verdict.mutation
     print(f"{'SURVIVED' if verdict.missed else 'caught  '} {m.rule:<12} {m.what}", flush=True)
     for said in (verdict.scenario, verdict.test, verdict.seed):

@@ -15,7 +15,7 @@ from consensus.raft.quorum import majority_size
 from consensus.raft.refusals import UpdateError
 from kudu_storage.common.opid import OpId
 
-# Answers of a replica that has not taken the request's term.
+# Responses of a replica that has not taken the request's term.
 REFUSED = (UpdateError.MALFORMED, UpdateError.EMPTIED, UpdateError.DIVERGED)
 
 
@@ -43,7 +43,7 @@ class Observer:
         assert term >= self.terms.get(name, 0), f"R2: {name} goes from term {self.terms[name]} to {term}"
         self.terms[name] = term
 
-    def vote_told(self, replica: Any, request: object, response: VoteResponse) -> None:
+    def vote_sent(self, replica: Any, request: object, response: VoteResponse) -> None:
         assert isinstance(request, VoteRequest)
         if not response.granted:
             return
@@ -98,7 +98,7 @@ class Observer:
         assert after >= committed, f"R7: {replica.name} removes {after + 1}, it committed {committed} of {len(ops)}"
 
     def acknowledged(self, replica: Any, response: UpdateResponse) -> None:
-        """R13: what an answer without error speaks of is durable."""
+        """R13: what a response without error speaks of is durable."""
         if response.error is not None:
             return
         assert replica.disk.origin.admitted, f"O1: {replica.name} lost its files, and acknowledges"

@@ -77,7 +77,7 @@ class Replica:
 
     # -- in ------------------------------------------------------------------------------------------------------------
     def step(self, event: Input) -> None:
-        """One input, all its effects, and what the driver itself answers to them."""
+        """One input, all its effects, and what the driver itself responds to them."""
         world = self.world
         queue: list[Input] = [event]
         while queue:
@@ -212,7 +212,7 @@ class Replica:
     def _reply(self, effect: fx.Reply) -> None:
         message = effect.message
         if type(message) is VoteResponse:
-            self.observer.vote_told(self, self.current, message)
+            self.observer.vote_sent(self, self.current, message)
         elif type(message) is UpdateResponse:
             self.last_error = message.error
             self.observer.acknowledged(self, message)

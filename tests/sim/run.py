@@ -1,6 +1,6 @@
 """Runs seeds of the simulators. Needs tests/ on the path.
 
-    python -m sim.run --seeds 0:5000            on all processors; --stack: the whole replica
+    python -m sim.run --seeds 0:5000            on all CPUs; --stack: the whole replica
     python -m sim.run --soak                    from a seed that nobody has seen yet, until stopped
     python -m sim.run --seed 7 --trace          one of them, told line by line
     python -m sim.run --seed 7 --shrink         what of it is needed for the violation, told line by line
@@ -24,7 +24,7 @@ from sim.tablets import TabletWorld
 from sim.tally import Tally
 from sim.world import World
 
-TOLD_EVERY_S = 60.0
+REPORT_EVERY_S = 60.0
 
 
 def main() -> int:
@@ -58,16 +58,16 @@ def main() -> int:
 
 
 def _one(arguments: argparse.Namespace) -> int:
-    tell = _told if arguments.trace else None
+    log_line = _print_line if arguments.trace else None
     if arguments.stack:
         logging.disable(logging.CRITICAL)       # replicas whose disks fail say so
-        StackWorld(arguments.seed, tell=tell).run(arguments.seconds)
+        StackWorld(arguments.seed, log_line=log_line).run(arguments.seconds)
     else:
-        arguments.world(arguments.seed, tell=tell).run(arguments.steps)
+        arguments.world(arguments.seed, log_line=log_line).run(arguments.steps)
     return 0
 
 
-def _told(line: str) -> None:
+def _print_line(line: str) -> None:
     print(line)
 
 
@@ -86,7 +86,7 @@ def _shrink(arguments: argparse.Namespace) -> int:
 
 
 def _many(job: Job, first: int, end: int | None, arguments: argparse.Namespace) -> int:
-    tally, told = Tally(), time.monotonic()
+    tally, reported = Tally(), time.monotonic()
     signal.signal(signal.SIGTERM, _interrupt)
     parts = run_seeds(job, first, end, arguments.workers)
     try:
@@ -96,9 +96,9 @@ def _many(job: Job, first: int, end: int | None, arguments: argparse.Namespace) 
                 print(said, flush=True)
             if arguments.first and tally.violations:
                 break
-            if end is None and time.monotonic() - told > TOLD_EVERY_S:
+            if end is None and time.monotonic() - reported > REPORT_EVERY_S:
                 print(tally, flush=True)
-                told = time.monotonic()
+                reported = time.monotonic()
     except KeyboardInterrupt:
         pass
     finally:

@@ -108,7 +108,7 @@ def transcript(seed: int, shrunk: Shrunk, kind: type[World] = World) -> list[str
     """The run that is left, as lines for people."""
     lines: list[str] = []
     try:
-        kind(seed, tell=lines.append, plan=shrunk.plan).run(shrunk.steps)
+        kind(seed, log_line=lines.append, plan=shrunk.plan).run(shrunk.steps)
     except Violation as violation:
         lines.append(f"violated: {str(violation).splitlines()[0]}")
     return lines

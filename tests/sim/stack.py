@@ -1,8 +1,8 @@
 """The whole of what is shipped, simulated: RaftReplica with its driver, log, metadata and files. Only time, network and
 disk are the simulation's, all from one seed.
 
-Time is an event loop's that jumps to its next timer. A disk is a RecordingDisk over a folder in memory: writes wait in
-the log's queue until the simulated disk is at work, and a crash leaves what a real one may leave of the calls so far
+Time is an event loop's that jumps to its next timer. A disk is a RecordingDisk over a directory in memory: writes wait
+in the log's queue until the simulated disk is at work, and a crash leaves what a real one may leave of the calls so far
 (crash_disk.py). The observer holds everything against R1 to R16, clients' calls are checked for linearizability.
 """
 from __future__ import annotations
@@ -84,12 +84,12 @@ class StackNetwork(MemoryNetwork):
                 self._blocked.add(pair)
                 self._world.loop.call_later(seconds, self._blocked.discard, pair)
 
-    def vanish(self, name: str, tell: bool) -> None:
+    def vanish(self, name: str, log_line: bool) -> None:
         """The process is gone; its kernel may close its connections."""
         transport = self._here.pop(name, None)
         if transport is not None:
             transport._deliver = transport._on_connection = None
-        if tell:
+        if log_line:
             for other in self._here.values():
                 if (name, other.me) not in self._blocked:
                     other.lost(name)
@@ -98,13 +98,13 @@ class StackNetwork(MemoryNetwork):
 class StackWorld:
     """The group, its clients and its faults."""
 
-    def __init__(self, seed: int, tell: Callable[[str], None] | None = None) -> None:
+    def __init__(self, seed: int, log_line: Callable[[str], None] | None = None) -> None:
         self.seed = seed
-        self.tell = tell
+        self.log_line = log_line
         self.random = random = Random(seed)
         self.loop = StackLoop(random)
         self.root = tempfile.mkdtemp(prefix="stack-", dir=scratch_root())
-        self._folders = 0
+        self._directories = 0
         self.steps = 0
         self.elections = 0
         self.faults: Counter[str] = Counter()
@@ -136,9 +136,9 @@ class StackWorld:
     def now_us(self) -> int:
         return int(self.loop.time() * 1e6)
 
-    def new_folder(self, name: str) -> str:
-        self._folders += 1
-        path = os.path.join(self.root, f"{name}{self._folders}")
+    def new_directory(self, name: str) -> str:
+        self._directories += 1
+        path = os.path.join(self.root, f"{name}{self._directories}")
         os.mkdir(path)
         return path
 
@@ -259,12 +259,12 @@ class StackWorld:
         return max(running, key=lambda r: r._member.raft.state.term, default=None)
 
     def _states(self) -> list[str]:
-        told = []
+        reported = []
         for node in self.nodes.values():
-            told.append(repr(node.replica))
+            reported.append(repr(node.replica))
             if node.replica is not None and node.replica.is_leader:
-                told += [str(p) for p in node.replica._member.raft.status().peers]
-        return told
+                reported += [str(p) for p in node.replica._member.raft.status().peers]
+        return reported
 
     def _level(self) -> bool:
         running = [n.replica for n in self.nodes.values() if n.replica is not None and n.replica._life is Life.RUNNING]
@@ -332,8 +332,8 @@ class StackWorld:
         name = random.choices(FAULTS, _WEIGHTS)[0]
         node = self.nodes[self.leader_hint if random.random() < 0.4 else random.choice(list(self.nodes))]
         self.faults[name] += 1
-        if self.tell is not None:
-            self.tell(f"{self.now_us / 1e6:9.6f}  ** {name.replace('_', ' ')} ({node.name})")
+        if self.log_line is not None:
+            self.log_line(f"{self.now_us / 1e6:9.6f}  ** {name.replace('_', ' ')} ({node.name})")
         getattr(self, f"_fault_{name}")(node)
 
     def crash_if(self, node: Node, life: int) -> None:

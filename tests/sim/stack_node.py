@@ -14,7 +14,7 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
-from support.files.crash_disk import CrashedFolder, Fate
+from support.files.crash_disk import CrashedDirectory, Fate
 from support.virtual_time import VirtualLoop
 
 from consensus import RaftReplica, StateMachine
@@ -42,7 +42,7 @@ from kudu_storage.errors import (
     ReplicaFailed,
 )
 from sim.disk import ModelDisk, Op, log_of
-from sim.telling import became, received
+from sim.trace_lines import became, received
 
 if TYPE_CHECKING:
     from sim.stack import StackWorld
@@ -66,7 +66,7 @@ class StackLoop(VirtualLoop):
         future = self.create_future()
         took_s = self._random.choice((0.0002, 0.001, 0.005))
         if self.reads_slowly and function.__name__ == "_fetch" and self._random.random() < 0.2:
-            took_s = 0.6            # a peer answers heartbeats while the log is read for it
+            took_s = 0.6            # a peer responds to heartbeats while the log is read for it
         self.call_later(took_s, self._execute, future, function, arguments)
         return future
 
@@ -170,13 +170,13 @@ class ListenedCore:
         self.current = event
         if self._node.failed:
             world.violated(f"D3: {self._node.name} failed, and takes {event}")
-        if world.tell is not None:
-            world.tell(received(world.now_us, self._node.name, event))
+        if world.log_line is not None:
+            world.log_line(received(world.now_us, self._node.name, event))
         term, state = self._raft.state.term, self._raft.state
         effects = self._raft.step(event, *rest)
-        if world.tell is not None:
+        if world.log_line is not None:
             for effect in effects:
-                world.tell(became(self._node.name, effect))
+                world.log_line(became(self._node.name, effect))
         world.guard(world.observer.stepped, watched, event, term, state)
         return effects
 
@@ -208,7 +208,7 @@ def _given(effect: fx.Append, first: int) -> list[Op]:
 
 
 class Node:
-    """A machine: its folder outlives its process."""
+    """A machine: its directory outlives its process."""
 
     def __init__(self, name: str, world: StackWorld, first: Config) -> None:
         self.name = name
@@ -219,7 +219,7 @@ class Node:
         self.replica: StackReplica | None = None
         self.disk = RecordingDisk()
         self.start_files: dict[str, bytes] = {}
-        self.folder = world.new_folder(name)
+        self.folder = world.new_directory(name)
         self.life = 0
         self.slow = 1
         self.wall_offset_us = 0
@@ -449,7 +449,7 @@ class Node:
 
     def _reply(self, effect: Any, perform: Any, core: Any) -> None:
         if type(effect.message) is VoteResponse and isinstance(core.current, VoteRequest):
-            self.world.guard(self.world.observer.vote_told, self.watched, core.current, effect.message)
+            self.world.guard(self.world.observer.vote_sent, self.watched, core.current, effect.message)
         elif type(effect.message) is UpdateResponse:
             self.world.guard(self.world.observer.acknowledged, self.watched, effect.message)
         perform(effect)
@@ -558,8 +558,8 @@ class Node:
             Fate("old", "lost"), Fate("new", "kept"), Fate("new", "lost", "new"), Fate("prefix", "torn"),
             Fate("any", "torn", "new"), Fate("any", "scrambled", "new", 512), Fate("prefix", "scrambled", "old", 4096)))
         fate = Fate(fate.names, fate.data, fate.sizes, fate.unit, random.randrange(1 << 30))
-        target = self.world.new_folder(self.name)
-        CrashedFolder(self.folder, calls, self.start_files).materialise(fate, target)
+        target = self.world.new_directory(self.name)
+        CrashedDirectory(self.folder, calls, self.start_files).materialise(fate, target)
         if replica is not None:
             self._bury(replica)
         shutil.rmtree(self.folder, ignore_errors=True)
@@ -574,10 +574,10 @@ class Node:
                 self.start_files[f"{path.relative_to(target)}/"] = b""
 
     def empty(self) -> None:
-        """Its folder is lost, and another machine or disk stands in its place."""
+        """Its directory is lost, and another machine or disk stands in its place."""
         self.world.observer.emptied(self.name, self.model)
         shutil.rmtree(self.folder, ignore_errors=True)
-        self.folder, self.start_files = self.world.new_folder(self.name), {}
+        self.folder, self.start_files = self.world.new_directory(self.name), {}
         self.model = ModelDisk(self.first)
         self.model.origin = Origin(1, False)
         self.listening = False

@@ -90,7 +90,7 @@ class Stage:
         self.reads: dict[str, int] = {}
         self.syncing: dict[str, tuple[int, int] | None] = {}
         self.first = Config(())
-        self.births = 0
+        self.incarnations = 0
         self.kudus: list[str] = []
 
     # -- what replicas call --------------------------------------------------------------------------------------------
@@ -248,17 +248,17 @@ def _group(stage: Stage, peers: str, others: str | None) -> None:
 
 @_command(r"it is a tablet(?:, on Kudu's servers at (.+))?")
 def _is_tablet(stage: Stage, kudus: str | None) -> None:
-    """Before they start. Answers of Kudu's servers tell no floor."""
+    """Before they start. Responses of Kudu's servers tell no floor."""
     stage.timing = replace(TABLET_TIMING, follower_failed_us=20_000 * MS)
     stage.kudus = (kudus or "").split()
 
 
 @_command(r"((?:\w )*\w) (?:is|are) new")
 def _are_new(stage: Stage, names: str) -> None:
-    """Before they start: their folders are empty, and nobody knows why."""
+    """Before they start: their directories are empty, and nobody knows why."""
     for name in names.split():
-        stage.births += 1
-        stage.machines[name].disk.origin = Origin(stage.births, False)
+        stage.incarnations += 1
+        stage.machines[name].disk.origin = Origin(stage.incarnations, False)
 
 
 @_command(r"(\w+) loses its files")
@@ -458,7 +458,7 @@ def _isolate(stage: Stage, name: str) -> None:
 
 
 @_command(r"mend")
-def _mend(stage: Stage) -> None:
+def _repair(stage: Stage) -> None:
     stage.cuts.clear()
 
 
@@ -683,25 +683,25 @@ def _refused(stage: Stage, name: str, why: str) -> None:
 
 @_command(r"= (\w+) (grants|denies) (\w+)(?: by ([A-Z_]+))?")
 def _grants(stage: Stage, voter: str, what: str, candidate: str, why: str | None) -> None:
-    answers = [m for s, t, m in stage.sent if (s, t) == (voter, candidate) and isinstance(m, VoteResponse)]
-    assert answers, f"{voter} has not answered {candidate}"
-    last = answers[-1]
+    responses = [m for s, t, m in stage.sent if (s, t) == (voter, candidate) and isinstance(m, VoteResponse)]
+    assert responses, f"{voter} has not answered {candidate}"
+    last = responses[-1]
     denial = last.denial.name if last.denial else None
     assert last.granted == (what == "grants") and (why is None or denial == why), f"granted {last.granted}, {denial}"
 
 
 @_command(r"= (\w+) has not answered (\w+)")
 def _silent(stage: Stage, name: str, to: str) -> None:
-    answers = [m for s, t, m in stage.sent
-               if (s, t) == (name, to) and isinstance(m, UpdateResponse) and m.error is None]
-    assert not answers, f"{answers[-1]}"
+    responses = [m for s, t, m in stage.sent
+                 if (s, t) == (name, to) and isinstance(m, UpdateResponse) and m.error is None]
+    assert not responses, f"{responses[-1]}"
 
 
 @_command(r"= (\w+) answered (\w+) with ([A-Z_]+)")
-def _answered(stage: Stage, name: str, to: str, error: str) -> None:
-    answers = [m for s, t, m in stage.sent if (s, t) == (name, to) and isinstance(m, UpdateResponse)]
-    assert answers, f"{name} has not answered {to}"
-    last = answers[-1].error
+def _responded(stage: Stage, name: str, to: str, error: str) -> None:
+    responses = [m for s, t, m in stage.sent if (s, t) == (name, to) and isinstance(m, UpdateResponse)]
+    assert responses, f"{name} has not answered {to}"
+    last = responses[-1].error
     assert last is not None and last.name == error, f"{last}"
 
 
@@ -751,7 +751,7 @@ def _safe_time(stage: Stage, name: str, what: str, ms: str) -> None:
 
 
 @_command(r"= (\w+) told (\w+) (a|no) safe time")
-def _told_safe_time(stage: Stage, name: str, to: str, what: str) -> None:
+def _sent_safe_time(stage: Stage, name: str, to: str, what: str) -> None:
     have = [m.safe_time for s, t, m in stage.sent if (s, t) == (name, to) and isinstance(m, UpdateRequest)]
     assert have and any(have) == (what == "a"), f"{have}"
 

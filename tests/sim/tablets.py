@@ -31,12 +31,12 @@ _CALL = -1      # an event that calls a function
 
 class TabletWorld(World):
     timing = replace(TIMING, kudu_rules=True, slow_answer_us=600 * MS, rest_us=3000 * MS, follower_failed_us=1000 * MS)
-    has_births = False
+    has_incarnations = False
     records_floors = True
     leader_within_us = World.leader_within_us + 2 * TIMING.election_timeout_us      # raft.K8
     option = " --tablets"
 
-    def __init__(self, seed: int, voter_count: int | None = None, tell: Callable[[str], None] | None = None,
+    def __init__(self, seed: int, voter_count: int | None = None, log_line: Callable[[str], None] | None = None,
                  plan: Plan = EVERYTHING) -> None:
         self._luck = luck = Random(f"{seed} tablets")
         self._allowances = Random(f"{seed} allowances")
@@ -45,7 +45,7 @@ class TabletWorld(World):
         self._calls: dict[tuple[str, int, int], tuple[str, int]] = {}       # (sender, life, seq) -> (peer, term)
         self._vouched_us: dict[tuple[str, str], int] = {}
         self._idle = False
-        super().__init__(seed, voter_count, tell, plan)
+        super().__init__(seed, voter_count, log_line, plan)
         self.observer.checks_safe_time = not self.kudus
         self._heartbeats()
         self._change_mood()

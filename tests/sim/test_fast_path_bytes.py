@@ -37,7 +37,7 @@ from sim.stack_node import TIMING, StackLoop
 NAMES = "abc"
 STEPS = 1500
 UPDATE_NUMBERS = ("caller_term", "preceding_id.term", "preceding_id.index", "committed_index", "all_replicated_index")
-ANSWER_NUMBERS = ("responder_term", "status.last_committed_idx", *(
+RESPONSE_NUMBERS = ("responder_term", "status.last_committed_idx", *(
     f"status.{which}.{part}" for which in ("last_received", "last_received_current_leader")
     for part in ("term", "index")))
 
@@ -51,7 +51,7 @@ class Cable:
         self.to = to
         self.said: list[Any] = []
         self.requests: deque[Call] = deque()
-        self.answers: deque[tuple[Call, bytes | None]] = deque()
+        self.responses: deque[tuple[Call, bytes | None]] = deque()
         self.end_callbacks: list[Any] = []
 
     def start_call(self, method, payload, on_done, timeout_s) -> None:
@@ -72,14 +72,14 @@ class Call:
         assert not self.answered
         self.answered = True
         self.peer.said.append(data)
-        self.peer.answers.append((self, data))
+        self.peer.responses.append((self, data))
 
 
 class Node(FakeOwner):
     """A driver with its real log and transport; it is the driver's clock, luck and metadata, and the endpoint's peers.
     """
 
-    def __init__(self, name: str, folder: Path, timing, durability: str) -> None:
+    def __init__(self, name: str, directory: Path, timing, durability: str) -> None:
         super().__init__([])
         self.name, self.loop, self.latest = name, asyncio.get_running_loop(), 0
         self.cables = {other: Cable(other) for other in NAMES if other != name}
@@ -88,7 +88,7 @@ class Node(FakeOwner):
         self.endpoint.peers, self.endpoint.start = self, partial(asyncio.sleep, 0)
         self.transport = self.endpoint.transport(TABLET)
         self.disk = RecordingDisk()
-        self.log = Log.open(folder / name, create=True, disk=self.disk, durability=durability, queue_size="32KiB",
+        self.log = Log.open(directory / name, create=True, disk=self.disk, durability=durability, queue_size="32KiB",
                             cache_size="64KiB")
         self.log.writer.write_by_hand()
         self.port = ReplicaLog(self.log, self.loop, LogMarks(), None, None)
@@ -108,7 +108,7 @@ class Node(FakeOwner):
     def timestamp(self) -> int:
         return max(self.now_us() << 12, self.latest + 1)
 
-    def believes(self, timestamp: int) -> bool:
+    def is_plausible(self, timestamp: int) -> bool:
         return timestamp < self.timestamp() + (1 << 24)
 
     def observe(self, timestamp: int) -> None:
@@ -129,17 +129,17 @@ class Node(FakeOwner):
     logged = appended
 
 
-def changed(data: bytes, is_answer: bool, random: Random) -> bytes:
+def changed(data: bytes, is_response: bool, random: Random) -> bytes:
     """A number is a little off, as a confused peer would have it, or a bit is flipped."""
     if random.random() < 0.4:
         at = random.randrange(min(len(data), 200))
         return data[:at] + bytes([data[at] ^ 1 << random.randrange(8)]) + data[at + 1:]
-    part = message = message_class(f"kudu.consensus.Consensus{'Response' if is_answer else 'Request'}PB")()
+    part = message = message_class(f"kudu.consensus.Consensus{'Response' if is_response else 'Request'}PB")()
     message.ParseFromString(data)
     if random.random() < 0.3:
-        return of_another_term(message, is_answer, random.choice((-1, -1, 1)))
-    path = random.choice(ANSWER_NUMBERS if is_answer else UPDATE_NUMBERS)
-    if not is_answer and message.ops and random.random() < 0.3:
+        return of_another_term(message, is_response, random.choice((-1, -1, 1)))
+    path = random.choice(RESPONSE_NUMBERS if is_response else UPDATE_NUMBERS)
+    if not is_response and message.ops and random.random() < 0.3:
         part, path = message.ops[-1], random.choice(("id.term", "id.index"))
     *way, field = path.split(".")
     for name in way:
@@ -148,9 +148,9 @@ def changed(data: bytes, is_answer: bool, random: Random) -> bytes:
     return message.SerializePartialToString()
 
 
-def of_another_term(message: Any, is_answer: bool, by: int) -> bytes:
+def of_another_term(message: Any, is_response: bool, by: int) -> bytes:
     """In all its fields, so that it is sound in itself."""
-    if is_answer:
+    if is_response:
         message.responder_term += by
         ids = [message.status.last_received, message.status.last_received_current_leader]
     else:
@@ -162,30 +162,30 @@ def of_another_term(message: Any, is_answer: bool, by: int) -> bytes:
 
 
 def carry(cable: Cable, nodes: dict[str, Node], random: Random, harm: float) -> None:
-    def arrived(call: Call, data: bytes | None, is_answer: bool) -> bytes | None:
+    def arrived(call: Call, data: bytes | None, is_response: bool) -> bytes | None:
         if data is None or random.random() < 0.005:
             return None
         is_harmed = call.method.name == "UpdateConsensus" and random.random() < harm
-        return changed(data, is_answer, random) if is_harmed else data
+        return changed(data, is_response, random) if is_harmed else data
 
-    if cable.answers and random.random() < 0.6:
-        call, data = cable.answers.popleft()
+    if cable.responses and random.random() < 0.6:
+        call, data = cable.responses.popleft()
         data = arrived(call, data, True)
         call.on_done(ConnectionLost("lost") if data is None else Reply(memoryview(data), ()))
     elif cable.requests:
-        call, answer = cable.requests.popleft(), None
+        call, response = cable.requests.popleft(), None
         call.message = arrived(call, call.message, False)
         if call.message is not None and call.method.name != "RunLeaderElection":
             with contextlib.suppress(CallRefused):
-                answer = nodes[cable.to].endpoint.registry.find(call.method.service).methods[call.method.name](call)
-        if answer is not LATER:
-            call.respond(answer)
+                response = nodes[cable.to].endpoint.registry.find(call.method.service).methods[call.method.name](call)
+        if response is not LATER:
+            call.respond(response)
 
 
 def befall(nodes: dict[str, Node], random: Random, harm: float) -> None:
     node, lot = nodes[random.choice(NAMES)], random.random()
     leaders = [each.driver for each in nodes.values() if each.driver.raft._state.leadership]
-    busy = [cable for each in nodes.values() for cable in each.cables.values() if cable.requests or cable.answers]
+    busy = [cable for each in nodes.values() for cable in each.cables.values() if cable.requests or cable.responses]
     if lot < 0.0003:
         node.disk.fail("write", 1, errno.EIO)
     elif lot < 0.002:
@@ -207,13 +207,13 @@ def befall(nodes: dict[str, Node], random: Random, harm: float) -> None:
         carry(random.choice(busy), nodes, random, harm)
 
 
-async def history(seed: int, folder: Path, with_fast_path: bool) -> tuple[dict[str, list[Any]], int]:
+async def history(seed: int, directory: Path, with_fast_path: bool) -> tuple[dict[str, list[Any]], int]:
     """What each node and cable saw, and how many inputs the fast paths took."""
     random = Random(seed)
     timing = replace(TIMING, express_lane=with_fast_path, kudu_rules=seed % 2 == 1, bytes_in_flight_max=30_000,
                      commit_delay_us=random.choice((0, 2000)))
     durability, harm = random.choice(("fsync", "os")), random.choice((0, 0.01, 0.04))
-    nodes = {name: Node(name, folder, timing, durability) for name in NAMES}
+    nodes = {name: Node(name, directory, timing, durability) for name in NAMES}
     try:
         for node in nodes.values():
             await node.transport.start(node.driver.received, node.driver.connection)

@@ -29,7 +29,7 @@ def test_a_seed_that_does_not_fail_is_not_shrunk() -> None:
 
 
 def test_a_bug_is_shrunk_to_a_transcript(monkeypatch: pytest.MonkeyPatch) -> None:
-    """R7: a follower believes the leader's commit index beyond where the logs agree."""
+    """R7: a follower accepts the leader's commit index beyond where the logs agree."""
     from consensus.raft import follower_role
 
     def trusting(s: follower_role.State) -> None:

@@ -62,7 +62,7 @@ def vars_of(call: object) -> tuple[object, ...]:
 
 
 def history(*calls: tuple[bool, int, int, int]) -> History:
-    """(is an addition, invoked, returned, result) each; result -1 for no answer."""
+    """(is an addition, invoked, returned, result) each; result -1 for no response."""
     h = History()
     for is_add, invoked_us, returned_us, result in calls:
         call_id = h.invoke(is_add, invoked_us)

@@ -35,7 +35,7 @@ from sim.disk import ModelDisk
 from sim.history import History
 from sim.observer import Observer
 from sim.replica import Crashed, Replica
-from sim.telling import received
+from sim.trace_lines import received
 
 TIMING = Timing(heartbeat_us=100 * MS, election_timeout_us=300 * MS, backoff_us_max=900 * MS, late_us=50 * MS,
                 leader_lost_spread_us=20 * MS, commit_delay_us=2 * MS, requests_in_flight_max=3,
@@ -87,12 +87,12 @@ class Node:
 
 class World:
     timing = TIMING
-    has_births = True
+    has_incarnations = True
     records_floors = False      # as the servers do; else a replica that restarts waits until its clock has passed them
     leader_within_us = 3 * TIMING.election_timeout_us
     option = ""     # of sim.run
 
-    def __init__(self, seed: int, voter_count: int | None = None, tell: Callable[[str], None] | None = None,
+    def __init__(self, seed: int, voter_count: int | None = None, log_line: Callable[[str], None] | None = None,
                  plan: Plan = EVERYTHING) -> None:
         self.seed = seed
         self.plan = plan
@@ -102,7 +102,7 @@ class World:
         self._network_luck = Random(random.random())
         self._client_luck = Random(random.random())
         self._fault_luck = Random(random.random())
-        self.tell = tell
+        self.log_line = log_line
         self.now_us = 1_000_000
         self.steps = 0
         self.faults: Counter[str] = Counter()
@@ -132,14 +132,14 @@ class World:
         self.calm = False
         self.stuck = False
         self.leader_after_us = self.level_after_us = self.elections_after = 0
-        # Luck of its own: half of the groups begin in empty folders, and lose some of them later.
-        self._folder_luck = Random(f"{seed} folders")
+        # Luck of its own: half of the groups begin in empty directories, and lose some of them later.
+        self._directory_luck = Random(f"{seed} folders")
         self._first = first
-        self.loses_files = self.has_births and not plan.no_faults and self._folder_luck.random() < 0.5
+        self.loses_files = self.has_incarnations and not plan.no_faults and self._directory_luck.random() < 0.5
         if self.loses_files:
             for name in names[:count]:
                 self._empty(self.nodes[name])
-            self._at(self.now_us + self._folder_luck.randint(500, 2000) * MS, _LOSS)
+            self._at(self.now_us + self._directory_luck.randint(500, 2000) * MS, _LOSS)
         for node in self.nodes.values():
             node.wall_offset_us = random.randint(-CLOCK_ERROR_US // 2, CLOCK_ERROR_US // 2)
             self._start(node)
@@ -295,8 +295,8 @@ class World:
         if node.paused_until_us > self.now_us:
             node.backlog.append(event)
             return
-        if self.tell is not None:
-            self.tell(received(self.now_us, node.name, event))
+        if self.log_line is not None:
+            self.log_line(received(self.now_us, node.name, event))
         try:
             replica.step(event)
         except Crashed:
@@ -398,8 +398,8 @@ class World:
 
     def inject(self, name: str, node: Node) -> None:
         self.faults[name] += 1
-        if self.tell is not None:
-            self.tell(f"{self.now_us / 1e6:9.6f}  ** {name.replace('_', ' ')} ({node.name})")
+        if self.log_line is not None:
+            self.log_line(f"{self.now_us / 1e6:9.6f}  ** {name.replace('_', ' ')} ({node.name})")
         getattr(self, f"_fault_{name}")(node)
 
     def _start(self, node: Node) -> None:
@@ -435,15 +435,15 @@ class World:
             self._crash(node)
 
     def _loss(self) -> None:
-        """One member's folder is lost, and it starts again under its old name."""
+        """One member's directory is lost, and it starts again under its old name."""
         number, self.fault_count = self.fault_count, self.fault_count + 1
-        self._at(self.now_us + self._folder_luck.randint(300, 3000) * MS, _LOSS)
-        node = self.nodes[self._folder_luck.choice(self._names)]
+        self._at(self.now_us + self._directory_luck.randint(300, 3000) * MS, _LOSS)
+        node = self.nodes[self._directory_luck.choice(self._names)]
         if number in self.plan.without_faults or not self._may_lose(node):
             return
         self.faults["lost files"] += 1
-        if self.tell is not None:
-            self.tell(f"{self.now_us / 1e6:9.6f}  ** {node.name} loses its files")
+        if self.log_line is not None:
+            self.log_line(f"{self.now_us / 1e6:9.6f}  ** {node.name} loses its files")
         if node.replica is not None:
             self._crash(node)
         self.observer.emptied(node.name, node.disk)
@@ -457,7 +457,7 @@ class World:
 
     def _empty(self, node: Node) -> None:
         node.disk = ModelDisk(self._first)
-        node.disk.origin = Origin(self._folder_luck.getrandbits(62) | 1, False)
+        node.disk.origin = Origin(self._directory_luck.getrandbits(62) | 1, False)
 
     def _fault_crash_between_effects(self, node: Node) -> None:
         if node.replica is not None:

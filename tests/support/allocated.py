@@ -13,7 +13,7 @@ from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.scans.rowset import KeyFinder
 from kudu_storage.cfile.block_source import open_column_file
 
-IS_TOLD = hasattr(ctypes.CDLL(None), "mallinfo2")       # since glibc 2.33
+IS_REPORTED = hasattr(ctypes.CDLL(None), "mallinfo2")   # since glibc 2.33
 
 
 class _MallocInfo(ctypes.Structure):
@@ -24,7 +24,7 @@ class _MallocInfo(ctypes.Structure):
         "free_bytes", "top_bytes"))
 
 
-_ask = ctypes.CDLL(None).mallinfo2 if IS_TOLD else None         # made once: making it takes memory, too
+_ask = ctypes.CDLL(None).mallinfo2 if IS_REPORTED else None     # made once: making it takes memory, too
 if _ask is not None:
     _ask.restype = _MallocInfo
 

@@ -1,4 +1,4 @@
-"""A table of people for a tablet of ours and a real server that take turns on one folder."""
+"""A table of people for a tablet of ours and a real server that take turns on one directory."""
 from __future__ import annotations
 
 import random
@@ -65,10 +65,10 @@ def theirs(lines: list[str]) -> dict[int, tuple[str | None, int, int | None]]:
 
 
 @contextmanager
-def running(kudu: oracle.KuduBinaries, folder: Path, *flags: str) -> Iterator[oracle.ReplicaServer]:
-    """A tablet server on folder/fs itself, without a master."""
-    server = oracle.Server(kudu, "kudu-tserver", folder, ["--tserver_master_addrs=127.0.0.1:1",
-                                                          "--enable_maintenance_manager=false", *flags])
+def running(kudu: oracle.KuduBinaries, directory: Path, *flags: str) -> Iterator[oracle.ReplicaServer]:
+    """A tablet server on directory/fs itself, without a master."""
+    server = oracle.Server(kudu, "kudu-tserver", directory, ["--tserver_master_addrs=127.0.0.1:1",
+                                                             "--enable_maintenance_manager=false", *flags])
     try:
         server.start()
         yield oracle.ReplicaServer(kudu, server)

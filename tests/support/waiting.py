@@ -1,6 +1,6 @@
 """How tests wait: for the very condition that they go on to rely on, and never for a length of time.
 
-A thread polls with wait_until(). A task polls with until_answer(), or with until() if the condition is no coroutine.
+A thread polls with wait_until(). A task polls with until_result(), or with until() if the condition is no coroutine.
 A deadline only ends a test that has failed, so it is far beyond what a loaded machine with slow syncs needs.
 """
 from __future__ import annotations
@@ -56,16 +56,16 @@ def wait_for_scheduler(condition: Callable[[], object], scheduler: Any) -> None:
         raise AssertionError(scheduler.stats()) from error
 
 
-async def until_answer(ask: Callable[[], Awaitable[_T]], holds: Callable[[_T], object] = bool, what: str = "",
+async def until_result(ask: Callable[[], Awaitable[_T]], holds: Callable[[_T], object] = bool, what: str = "",
                        deadline_s: float = WAIT_S) -> _T:
-    """The first answer of which that holds. `ask` must not undo what it waits for: see Seldom."""
+    """The first result of which that holds. `ask` must not undo what it waits for: see Seldom."""
     loop = asyncio.get_running_loop()
     began = loop.time()
-    while not holds(answer := await ask()):
+    while not holds(result := await ask()):
         waited_s = loop.time() - began
-        assert waited_s < deadline_s, f"waited {deadline_s:g} s for {what or 'another answer'}; the last one: {answer}"
+        assert waited_s < deadline_s, f"waited {deadline_s:g} s for {what or 'another answer'}; the last one: {result}"
         await asyncio.sleep(min(max(POLL_S_MIN, waited_s / 10), POLL_S_MAX))
-    return answer
+    return result
 
 
 async def until(condition: Callable[[], _T], what: str = "", deadline_s: float = WAIT_S) -> _T:
@@ -73,7 +73,7 @@ async def until(condition: Callable[[], _T], what: str = "", deadline_s: float =
     async def ask() -> _T:
         return condition()
 
-    return await until_answer(ask, bool, what, deadline_s)
+    return await until_result(ask, bool, what, deadline_s)
 
 
 class Seldom:

@@ -142,9 +142,9 @@ def test_the_page_has_each_native_package_in_a_layer() -> None:
 
 def test_the_functions_and_classes_that_the_page_leads_to_exist() -> None:
     words = {word for path in SOURCES for word in re.findall(r"\w+", path.read_text())}
-    for _, answer, *_ in table_of("question"):
-        names = [name for name in re.findall(r"`([\w.]+)(?:\(\))?`", answer) if not re.search(r"\.p[yx]\w*$", name)]
-        assert {part for name in names for part in name.split(".")} <= words, answer
+    for _, response, *_ in table_of("question"):
+        names = [name for name in re.findall(r"`([\w.]+)(?:\(\))?`", response) if not re.search(r"\.p[yx]\w*$", name)]
+        assert {part for name in names for part in name.split(".")} <= words, response
 
 
 def test_each_imported_module_exists_under_that_name() -> None:

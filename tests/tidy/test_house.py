@@ -13,8 +13,8 @@ FUNCTION = r"^[ ]*cdef (?!extern|class)[\w *\[\].]*?\w+\(([^()]|\([^()]*\))*\)([
 RETURNS_OBJECT = r"\s*cdef (inline )?(object|list|bytes|str|dict|tuple|_?[A-Z]\w*[a-z]\w*) \w+\("
 
 
-def python_in(*folders: str) -> list[Path]:
-    return [path for path in SOURCES if path.suffix == ".py" and name_of(path).startswith(folders)]
+def python_in(*directories: str) -> list[Path]:
+    return [path for path in SOURCES if path.suffix == ".py" and name_of(path).startswith(directories)]
 
 
 def called_in(path: Path) -> set[str]:

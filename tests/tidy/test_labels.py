@@ -1,7 +1,7 @@
 """Invariants have short labels, and many modules have a K3 of their own. So a label carries its module.
 
 A bare label stands only in the module that defines it: a .py file, or the .pyx, .pxd and .pyi of one name. Anywhere
-else it follows the name of its module or docs page, with as many folders as make that name unique: sole_leader.T4,
+else it follows the name of its module or docs page, with as many directories as make that name unique: sole_leader.T4,
 wal/core.K3, internals/tablet.C2. The rules of Raft and of the log are the whole project's: they are cited bare, and
 their letters are theirs alone.
 """
@@ -24,8 +24,8 @@ QUALIFIED = re.compile(rf"(?<![\w./])([a-z_][\w/-]*)\.({LABEL})(?!\w)")
 PAGE_OF_LETTER = {"R": "docs/internals/raft", "W": "docs/architecture"}
 
 
-def files(folder: str, *suffixes: str) -> list[Path]:
-    return sorted(path for path in (ROOT / folder).rglob("*")
+def files(directory: str, *suffixes: str) -> list[Path]:
+    return sorted(path for path in (ROOT / directory).rglob("*")
                   if path.suffix in suffixes and not path.stem.endswith("_pb2"))
 
 

@@ -1,4 +1,4 @@
-"""Messages use the field's terms. Comments and docstrings name what acts, and the files that they cite exist."""
+"""Messages, names and comments use the field's terms. Comments name what acts, and the files that they cite exist."""
 from __future__ import annotations
 
 import re
@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tidy.sources import GENERATED_STUB, PACKAGES, ROOT, SOURCES_AND_STUBS, name_of
 
-PAGES = [ROOT / "README.md", *sorted(page for folder in ("docs", "bench") for page in (ROOT / folder).rglob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted(page for name in ("docs", "bench") for page in (ROOT / name).rglob("*.md"))]
 
 # Python's tokenizer does not read all of Cython. Short strings are matched only so that a # in one begins no comment.
 COMMENT_OR_STRING = re.compile(r'(?P<prose>#[^\n]*|"""(?:\\.|[^\\])*?""")'
@@ -93,7 +93,7 @@ def test_a_summary_is_the_first_line_of_a_docstring() -> None:
 
 
 def test_cited_files_exist() -> None:
-    """A citation is the end of a file's path, with as many folders as its writer likes."""
+    """A citation is the end of a file's path, with as many directories as its writer likes."""
     files = [*ROOT.glob("*.py"), GENERATED_STUB,
              *(path for name in (*PACKAGES, "tests", "bench", "docs") for path in (ROOT / name).rglob("*.p*"))]
     names = {"/".join(parts[first:]) for path in files for parts in [path.relative_to(ROOT).parts]
@@ -109,3 +109,50 @@ def test_cited_files_exist() -> None:
 def test_prose_is_comments_and_docstrings_on_their_lines() -> None:
     source = 'a = "# no" + \'"\'  # one\n\ncdef int f(char* b):\n    """two\n    # three"""\n    return c\n'
     assert [line.strip() for line in prose_of(source).split("\n")] == ["# one", "", "", '"""two', '# three"""']
+
+
+# Retired words as parts of a name. "Told" is fine in a sentence, but names nothing.
+RETIRED_IN_NAMES = re.compile(r"folders?|(un)?answer(s|ed|ing)?|(un)?damage[ds]?|(un)?told|mend(s|ed|ing)?|heirs?"
+                              r"|births?|processors?|upkeep")
+# These were released, so they stay.
+RELEASED_NAMES = {"Answer", "FolderCopier", "columnar_answers", "rowwise_answers"}
+RELEASED_IN_RPC = {"answer"}       # a method of `Request.connection`
+DEFINITION = re.compile(r"^ *(?:(?:async )?def|(?:cdef )?class|cdef (?:struct|enum)|cp?def [^=(\n]*?(?=\w+\()) *(\w+)",
+                        re.MULTILINE)
+
+
+def retired_names(source: str) -> list[str]:
+    """The functions and classes of a source whose names have a retired word."""
+    return [name for name in DEFINITION.findall(COMMENT_OR_STRING.sub("", source)) if has_retired_word(name)]
+
+
+def has_retired_word(name: str) -> bool:
+    return any(RETIRED_IN_NAMES.fullmatch(word.lower()) for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name))
+
+
+def test_no_function_class_or_module_is_named_with_a_retired_word() -> None:
+    others = [path for name in ("tests", "bench") for path in sorted((ROOT / name).rglob("*.py"))
+              if not path.is_relative_to(ROOT / "tests/released")]
+    wrong = []
+    for path in SOURCES_AND_STUBS + others:
+        allowed = RELEASED_NAMES | (RELEASED_IN_RPC if path.is_relative_to(ROOT / "kudu_storage/rpc") else set())
+        wrong += [f"{name_of(path)}: {name}" for name in retired_names(path.read_text()) if name not in allowed]
+        if has_retired_word(name_of(path)):
+            wrong.append(name_of(path))
+    assert not wrong, "\n".join(wrong)
+
+
+def test_a_retired_word_is_found_in_a_definition_but_not_within_another_word() -> None:
+    source = ("class LogFolder:\n    async def _told(self): ...\ncdef inline Row* find_heir(int a):\n"
+              "def their_commands(folder): ...\n")
+    assert retired_names(source) == ["LogFolder", "_told", "find_heir"]
+
+
+def test_comments_use_no_retired_word() -> None:
+    """A released argument may be described ("folder: ..."), and a command's help may name its FOLDER."""
+    wrong = [f"{where}: {found[0]}" for path in SOURCES_AND_STUBS for where, found in found_in(path, RETIRED_WORD)
+             if not found.string.startswith(("folder: ", "FOLDER"), found.start())]
+    for path in sorted(path for path in (ROOT / ".ci").iterdir() if path.is_file()):
+        comments = re.findall(r"(?:^|\s)# .*", path.read_text())
+        wrong += [f"{name_of(path)}: {comment.strip()}" for comment in comments if RETIRED_WORD.search(comment)]
+    assert not wrong, "\n".join(wrong)

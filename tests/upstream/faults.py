@@ -62,8 +62,8 @@ def with_faults(base: type) -> list[str]:
             create["extraMasterFlags"] = [flag.replace("--default_num_replicas=1", "--default_num_replicas=3")
                                           for flag in create["extraMasterFlags"]]
         with lock:
-            answer: Request = plain_ask(cls, process, request)
-        return answer
+            response: Request = plain_ask(cls, process, request)
+        return response
 
     def start_cluster(cls: Any) -> Any:
         started = plain_start(cls)

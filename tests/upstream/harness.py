@@ -22,14 +22,14 @@ main()
 """
 
 
-def sources(folder: str) -> Path:
-    """This folder of the checkout that KUDU_SRC names."""
+def sources(directory: str) -> Path:
+    """This directory of the checkout that KUDU_SRC names."""
     checkout = os.environ.get("KUDU_SRC")
     if not checkout:
-        sys.exit(f"KUDU_SRC is not set: a checkout of Kudu, whose {folder} will be run")
-    if not Path(checkout, folder).is_dir():
-        sys.exit(f"KUDU_SRC is {checkout}, where {folder} is missing")
-    return Path(checkout, folder).resolve()
+        sys.exit(f"KUDU_SRC is not set: a checkout of Kudu, whose {directory} will be run")
+    if not Path(checkout, directory).is_dir():
+        sys.exit(f"KUDU_SRC is {checkout}, where {directory} is missing")
+    return Path(checkout, directory).resolve()
 
 
 def write_kudu_tool(home: Path, engine: str) -> Path:

@@ -28,30 +28,31 @@ from harness import sources, write_kudu_tool  # noqa: E402
 from kudu_storage.client import install_as_kudu  # noqa: E402
 
 
-def stand_in(folder: Path) -> None:
+def stand_in(directory: Path) -> None:
     """Let `kudu` and its modules be ours, and `kudu.tests` those of the checkout."""
     install_as_kudu()
     tests = types.ModuleType("kudu.tests")
-    tests.__path__ = [str(folder)]
+    tests.__path__ = [str(directory)]
     sys.modules["kudu.tests"] = tests
 
 
 def main(arguments: list[str], home: Path) -> int:
-    folder = sources("python/kudu/tests")
+    directory = sources("python/kudu/tests")
     write_kudu_tool(home, "real" if "--real" in arguments else "ours")
     arguments = [argument for argument in arguments if argument != "--real"]
     os.environ["KUDU_BUILD"] = str(home)
-    stand_in(folder)
+    stand_in(directory)
     done: list[str] = []
     if arguments[:1] == ["--faults"]:
         del arguments[0]
         done = with_faults(importlib.import_module("kudu.tests.common").KuduTestBase)
-    files = [str(path) for path in sorted(folder.glob("test_*.py"))]
+    files = [str(path) for path in sorted(directory.glob("test_*.py"))]
     chosen = [argument for argument in arguments if argument.endswith(".py") or "::" in argument]
-    given = [argument if "/" in argument else str(folder / argument) for argument in chosen] or files
+    given = [argument if "/" in argument else str(directory / argument) for argument in chosen] or files
     others = [argument for argument in arguments if argument not in chosen]
-    result = pytest.main(["-p", "no:cacheprovider", "--import-mode=importlib", f"--rootdir={folder}", "-c", os.devnull,
-                          *others, *given])
+    result = pytest.main(
+        ["-p", "no:cacheprovider", "--import-mode=importlib", f"--rootdir={directory}", "-c", os.devnull,
+         *others, *given])
     if done:
         print("faults:", ", ".join(f"{count} x {fault}" for fault, count in sorted(Counter(done).items())))
     return result

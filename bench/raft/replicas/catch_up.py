@@ -85,7 +85,7 @@ async def lag_bytes(caller: OurCaller, name: str) -> int:
     return lag
 
 
-async def until_level(system: Ours, leader: int, name: str, load: Load | None) -> tuple[float, Figures | None]:
+async def until_caught_up(system: Ours, leader: int, name: str, load: Load | None) -> tuple[float, Figures | None]:
     """MiB a second from the first bytes that it takes until less than a MiB is left, and the load's figures of then."""
     watcher = await system.caller(leader)
     before = await lag_bytes(watcher, name)
@@ -131,7 +131,8 @@ async def run(args: argparse.Namespace, directory: Path, apart: Path | None) -> 
                 if apart is not None:
                     move_apart(system.directory / "abc"[dead], apart / "abc"[dead])
             await system.restart(dead)
-            rate, busy = await until_level(system, leader, "abc"[dead], Load(caller, 1, 1, 1024) if loaded else None)
+            rate, busy = await until_caught_up(system, leader, "abc"[dead], Load(caller, 1, 1, 1024)
+                                               if loaded else None)
             if busy is None:
                 figures = {"idle group, MiB/s": rate, "  of what the disk takes": rate / disk_rate(directory, args.mib)}
             else:

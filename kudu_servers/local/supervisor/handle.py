@@ -68,15 +68,16 @@ class Supervisor:
 
     def _read_response(self, number: int) -> tuple[Any, str | None]:
         while packet := self._socket.recv(PACKET_BYTES_MAX):
-            answered, result, trouble = json.loads(packet)
-            if answered == number:      # an earlier request may have been interrupted before it read its response
+            reply_number, result, trouble = json.loads(packet)
+            if reply_number == number:  # an earlier request may have been interrupted before it read its response
                 return result, trouble
         raise ConnectionError("the supervisor process has exited")
 
 
 def _spawn(requests: socket.socket, given: _Given) -> subprocess.Popen[bytes]:
-    told = json.dumps([str(Path(__file__).parents[3]), [os.path.abspath(folder) for folder in sys.path], *given])
-    return subprocess.Popen([sys.executable, "-P", "-c", _PROGRAM, told], stdin=requests.fileno(),
+    settings = json.dumps(
+        [str(Path(__file__).parents[3]), [os.path.abspath(directory) for directory in sys.path], *given])
+    return subprocess.Popen([sys.executable, "-P", "-c", _PROGRAM, settings], stdin=requests.fileno(),
                             stdout=subprocess.DEVNULL, start_new_session=True)
 
 

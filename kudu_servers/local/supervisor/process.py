@@ -111,10 +111,10 @@ def _serve_request(requests: socket.socket, servers: Servers) -> None:
         raise EOFError
     number, verb, arguments = json.loads(packet)
     try:
-        answer = [number, getattr(servers, verb)(**arguments), None]
+        response = [number, getattr(servers, verb)(**arguments), None]
     except OSError as error:
-        answer = [number, None, f"cannot {verb} {arguments.get('name', 'the servers')}: {error}"]
-    requests.send(json.dumps(answer).encode())
+        response = [number, None, f"cannot {verb} {arguments.get('name', 'the servers')}: {error}"]
+    requests.send(json.dumps(response).encode())
 
 
 def _take_signals(signals: int, servers: Servers) -> None:

@@ -54,29 +54,29 @@ async def take_report(leader: Leader, server: TServer, report: pb.TabletReportPB
 
 async def _take(leader: Leader, server: TServer, replicas: dict[Tablet, pb.ReportedTabletPB]) -> None:
     changes: list[Change] = []
-    believed = []
+    accepted = []
     for tablet, report in replicas.items():
         tablet.note_state(server.uuid, report)
         if _has_only_sizes(server, tablet, report):
             _take_sizes(tablet, report.stats)
             continue
-        told = _accepted_state(leader, server, tablet, report)
-        if told is not None:
-            believed.append((tablet, told, report))
-            entry = reports.learned(tablet.entry, tablet.known, told, report)
+        reported = _accepted_state(leader, server, tablet, report)
+        if reported is not None:
+            accepted.append((tablet, reported, report))
+            entry = reports.learned(tablet.entry, tablet.known, reported, report)
             if entry is not None:
                 changes.append((Entry.TABLET, tablet.id, entry))
     await leader.commit(changes)
-    for tablet, told, report in believed:
+    for tablet, reported, report in accepted:
         table = tablet.table.entry
         # A follower may apply an alteration first. Clients that are told that it is done then scan the leader.
-        counts = table.state != TableState.ALTERING or told.leader == server.uuid
+        counts = table.state != TableState.ALTERING or reported.leader == server.uuid
         if counts and report.HasField("schema_version") and report.schema_version <= table.version:
             tablet.version = max(tablet.version, report.schema_version)
         if table.state == TableState.ALTERING:
             leader.due.set()
         leader.tasks.alter(tablet)
-        if told.leader == server.uuid and told == tablet.known:     # U2
+        if reported.leader == server.uuid and reported == tablet.known:  # U2
             _take_leader_report(leader, tablet, report)
         tablet.note_health()
 
@@ -103,12 +103,12 @@ def _accepted_state(leader: Leader, server: TServer, tablet: Tablet, report: pb.
             _log.warning("%s has failed on %s: %.500r", tablet, server, report.error.message)
     if has_failed or not state.committed_config.HasField("opid_index"):
         return None
-    told = Known.of(state)
-    if told != known and not reports.is_credible(known, uuid, state):
+    reported = Known.of(state)
+    if reported != known and not reports.is_credible(known, uuid, state):
         if uuid in known.members:       # others may be tombstones, or copies that an operator has made
-            _log.warning("%s: ignoring an inconsistent consensus state from %s: %.500s", tablet, server, told)
+            _log.warning("%s: ignoring an inconsistent consensus state from %s: %.500s", tablet, server, reported)
         return None
-    return told
+    return reported
 
 
 def _take_sizes(tablet: Tablet, stats: pb.ReportedTabletStatsPB) -> None:

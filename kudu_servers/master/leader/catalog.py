@@ -15,7 +15,7 @@ from kudu_servers.base.generic import printable
 from kudu_servers.master.rules.entries import CREATING_STATES, GONE, MAINTENANCE_MODE, TableState, is_soft_deleted
 from kudu_servers.master.rules.placement import shares_of
 from kudu_servers.master.rules.refusals import MasterRefusal, quoted, table_not_found
-from kudu_servers.master.rules.replication import Replica
+from kudu_servers.master.rules.replication import ReportedReplica
 from kudu_servers.master.rules.reports import Known
 from kudu_servers.master.rules.tables import for_clients
 from kudu_servers.master.state.sys_catalog import Change, Entry
@@ -92,7 +92,7 @@ class Tablet:
         self.version = -1                   # the newest schema version that a replica has reported
         self.disk_bytes = 0
         self.row_count: int | None = 0      # None if its leader reports no row count
-        self.replicas: list[Replica] = []   # as the leader reported them; kept only while they need repair
+        self.replicas: list[ReportedReplica] = []  # as the leader reported them; kept only while they need repair
         self.last_healthy_report: tuple[int, bytes] | None = None   # its schema version and consensus state
         self.incoming = b""                 # the server that is being added
         self.failed = _NO_SERVERS           # servers that report their replica's failure

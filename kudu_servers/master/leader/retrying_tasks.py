@@ -87,12 +87,12 @@ class RetryingTasks:
             raise ConnectionLost(f"tablet server {uuid!r} has not registered", maybe_sent=False)
         channel, turns = await self._channel_to(server)
         async with turns:
-            answer, _ = await Proxy(channel, service).call(
+            response, _ = await Proxy(channel, service).call(
                 method, typed_method(service, method).request_type(dest_uuid=uuid, **fields),
                 CallOptions(self._base.flags["master_ts_rpc_timeout_ms"] / 1000))
-        if answer.HasField("error") and answer.error.code not in harmless:
-            raise CallRefused(f"{server}: {answer.error.status.message!s:.500}")
-        return answer
+        if response.HasField("error") and response.error.code not in harmless:
+            raise CallRefused(f"{server}: {response.error.status.message!s:.500}")
+        return response
 
     async def _channel_to(self, server: TServer) -> tuple[Channel, asyncio.Semaphore]:
         """Return the channel to a server, and the semaphore that limits its RPCs.

@@ -32,7 +32,7 @@ class Health(IntEnum):
 _FAILED: Final = (Health.FAILED, Health.FAILED_UNRECOVERABLE)
 
 
-class Replica(NamedTuple):
+class ReportedReplica(NamedTuple):
     server: bytes
     health: int = Health.HEALTHY
     votes: bool = True
@@ -56,19 +56,19 @@ class Facts:
     failed: Collection[bytes] = ()
 
 
-def replicas_of(config: pb.RaftConfigPB) -> list[Replica]:
+def replicas_of(config: pb.RaftConfigPB) -> list[ReportedReplica]:
     """Return the replicas in a leader's configuration, with their health."""
-    return [Replica(peer.permanent_uuid, peer.health_report.overall_health, peer.member_type == peer.VOTER,
-                    peer.attrs.promote, peer.attrs.replace) for peer in config.peers]
+    return [ReportedReplica(peer.permanent_uuid, peer.health_report.overall_health, peer.member_type == peer.VOTER,
+                            peer.attrs.promote, peer.attrs.replace) for peer in config.peers]
 
 
-def is_fully_replicated(replicas: Sequence[Replica], factor: int) -> bool:
+def is_fully_replicated(replicas: Sequence[ReportedReplica], factor: int) -> bool:
     """Return whether the tablet has exactly `factor` healthy voters, so that nothing needs to change."""
     return len(replicas) == factor and all(one.votes and one.health == Health.HEALTHY and not one.replace
                                            for one in replicas)
 
 
-def failing_without_space(replicas: Sequence[Replica], full: Collection[bytes]) -> list[Replica]:
+def failing_without_space(replicas: Sequence[ReportedReplica], full: Collection[bytes]) -> list[ReportedReplica]:
     """Return the replicas, with those of unknown health on a server that is out of space marked as failed.
 
     The leader never reports that, because the server keeps responding while it rejects operations and tablet copies.
@@ -77,14 +77,14 @@ def failing_without_space(replicas: Sequence[Replica], full: Collection[bytes]) 
             for one in replicas]
 
 
-def needs_another(replicas: Sequence[Replica], factor: int, facts: Facts) -> bool:
+def needs_another(replicas: Sequence[ReportedReplica], factor: int, facts: Facts) -> bool:
     """Return whether to add a replica. One on a server in maintenance mode is expected to come back."""
     staying = sum((not one.replace if one.votes else one.promote)
                   and (one.health not in _FAILED or one.server in facts.in_maintenance) for one in replicas)
     return staying < factor and _can_commit(replicas)
 
 
-def to_evict(replicas: Sequence[Replica], leader: bytes, factor: int, facts: Facts) -> bytes | None:
+def to_evict(replicas: Sequence[ReportedReplica], leader: bytes, factor: int, facts: Facts) -> bytes | None:
     """Return the server whose replica should be evicted now, or None."""
     replicas = [one._replace(health=Health.UNKNOWN) if one.health == Health.HEALTHY and one.server in facts.dead
                 else one for one in replicas]       # E4
@@ -97,16 +97,16 @@ def to_evict(replicas: Sequence[Replica], leader: bytes, factor: int, facts: Fac
     return None
 
 
-def leader_must_step_down(replicas: Sequence[Replica], leader: bytes, factor: int) -> bool:
+def leader_must_step_down(replicas: Sequence[ReportedReplica], leader: bytes, factor: int) -> bool:
     """Return whether only its leadership keeps a replica that is marked for replacement from being evicted (E3)."""
     return any(one.server == leader and one.replace for one in replicas) and _good_count(replicas) >= factor
 
 
-def _learner_may_go(learner: Replica, rest: list[Replica], factor: int, _: Facts) -> bool:
+def _learner_may_go(learner: ReportedReplica, rest: list[ReportedReplica], factor: int, _: Facts) -> bool:
     return learner.health in _FAILED or _good_count(rest) >= factor
 
 
-def _voter_may_go(voter: Replica, rest: list[Replica], factor: int, facts: Facts) -> bool:
+def _voter_may_go(voter: ReportedReplica, rest: list[ReportedReplica], factor: int, facts: Facts) -> bool:
     voters = [one for one in rest if one.votes]
     if len(voters) >= factor:       # E1
         if voter.health in _FAILED:
@@ -120,14 +120,14 @@ def _voter_may_go(voter: Replica, rest: list[Replica], factor: int, facts: Facts
     return is_majority(len(voters), factor) or voter.server in facts.dead or voter.server in facts.failed      # E4
 
 
-def _badness(one: Replica) -> tuple[bool, ...]:
+def _badness(one: ReportedReplica) -> tuple[bool, ...]:
     return one.health == Health.FAILED_UNRECOVERABLE, one.health in _FAILED, one.replace, one.health != Health.HEALTHY
 
 
-def _good_count(replicas: Sequence[Replica]) -> int:
+def _good_count(replicas: Sequence[ReportedReplica]) -> int:
     return sum(one.votes and one.health == Health.HEALTHY and not one.replace for one in replicas)
 
 
-def _can_commit(replicas: Sequence[Replica]) -> bool:
+def _can_commit(replicas: Sequence[ReportedReplica]) -> bool:
     healths = [one.health for one in replicas if one.votes]
     return is_majority(healths.count(Health.HEALTHY), len(healths))

@@ -58,27 +58,28 @@ def has_no_pending_change(known: Known, leader_state: pb.ConsensusStatePB, term:
 
 def is_credible(known: Known, reporter: bytes, state: pb.ConsensusStatePB) -> bool:
     """Return whether a replica of this tablet can have the reported consensus state."""
-    told, config = Known.of(state), state.committed_config
-    if len(told.members) > PEERS_MAX or len(set(told.members) - {b""}) != len(told.members) or \
-            config.ByteSize() > _PEER_BYTES_MAX * len(told.members) or \
+    reported, config = Known.of(state), state.committed_config
+    if len(reported.members) > PEERS_MAX or len(set(reported.members) - {b""}) != len(reported.members) or \
+            config.ByteSize() > _PEER_BYTES_MAX * len(reported.members) or \
             not any(peer.member_type == peer.VOTER for peer in config.peers):
         return False
-    if told.term == known.term and told.leader and known.leader not in (b"", told.leader):      # P2
+    if reported.term == known.term and reported.leader and known.leader not in (b"", reported.leader):  # P2
         return False
-    return reporter in known.members + told.members
+    return reporter in known.members + reported.members
 
 
-def learned(entry: pb.SysTabletsEntryPB, known: Known, told: Known,
+def learned(entry: pb.SysTabletsEntryPB, known: Known, reported: Known,
             report: pb.ReportedTabletPB) -> pb.SysTabletsEntryPB | None:
     """Return the tablet's new entry after a credible report, or None if it does not change."""
     if entry.state == TabletState.PREPARING:    # no server has been asked to create it
         return None
     # Tools that repair a cluster rewrite configurations and keep their index; a new leader's is the one in use.
-    is_newer = (told.config_index, told.term if told.leader else 0) > (known.config_index, known.term)
+    is_newer = (reported.config_index, reported.term if reported.leader else 0) > (known.config_index, known.term)
     has_config = is_newer or not known.members      # P4
-    members = told.members if has_config else known.members
-    has_leader = told.leader in members and (told.term > known.term or (told.term == known.term and not known.leader))
-    begins = entry.state == TabletState.CREATING and report.state == _RUNNING and bool(told.leader)
+    members = reported.members if has_config else known.members
+    has_leader = reported.leader in members \
+        and (reported.term > known.term or (reported.term == known.term and not known.leader))
+    begins = entry.state == TabletState.CREATING and report.state == _RUNNING and bool(reported.leader)
     if not (has_config or has_leader or begins):
         return None
     entry = copy_of(entry)
@@ -91,7 +92,7 @@ def learned(entry: pb.SysTabletsEntryPB, known: Known, told: Known,
         for peer in state.committed_config.peers:
             peer.ClearField("health_report")
     if has_leader:
-        state.current_term, state.leader_uuid = told.term, told.leader.decode()
+        state.current_term, state.leader_uuid = reported.term, reported.leader.decode()
     elif known.leader not in members:
         state.ClearField("leader_uuid")
     return entry

@@ -144,7 +144,7 @@ def _form_of(flags: int) -> Form:
 
 
 def _validated(clock: HybridClock, timestamp: int, what: str) -> int:
-    if not clock.believes(timestamp):
+    if not clock.is_plausible(timestamp):
         raise invalid(TabletError.INVALID_SNAPSHOT, f"{what} {timestamp} is in the future: more than "
                                                     f"{AHEAD_US_MAX // 1_000_000} s after {clock.reading()}")
     return timestamp

@@ -60,7 +60,7 @@ class FinishedScan(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Scanner:
+class ServerScanner:
     """One scan of one tablet for one user."""
 
     id: bytes
@@ -114,7 +114,7 @@ class Scanners:
         self._memory = memory
         self._options = options
         self._workers = Workers(options.scanner_max_threads)
-        self._open: dict[bytes, Scanner] = {}
+        self._open: dict[bytes, ServerScanner] = {}
         # Ids are unique across servers and restarts. They need not be secret: only a scanner's owner can use it.
         self._last_id = secrets.randbits(127)
         self._sweep: asyncio.TimerHandle | None = None
@@ -126,7 +126,7 @@ class Scanners:
     def __len__(self) -> int:
         return len(self._open)
 
-    def all(self) -> list[Scanner]:
+    def all(self) -> list[ServerScanner]:
         return list(self._open.values())
 
     def set_options(self, options: ScanOptions) -> None:
@@ -140,7 +140,7 @@ class Scanners:
     def has_memory(self) -> bool:
         return self.charged_bytes < self._options.scanner_memory_limit_mb * MIB
 
-    def add(self, tablet: Readable, peer: Peer, request_bytes: int) -> Scanner:
+    def add(self, tablet: Readable, peer: Peer, request_bytes: int) -> ServerScanner:
         """Register a new scanner. Raises CallRefused if a limit is reached (S2)."""
         if self._closed:
             raise busy("the server is stopping")
@@ -150,11 +150,12 @@ class Scanners:
             raise busy(f"scanner memory limit reached: open scanners hold {self.charged_bytes // MIB} MiB, "
                        f"--scanner_memory_limit_mb is {self._options.scanner_memory_limit_mb}")
         self._last_id += 1
-        scanner = Scanner(b"%032x" % self._last_id, peer.user, tablet, request_bytes, self._loop.time(), peer=peer)
+        scanner = ServerScanner(b"%032x" % self._last_id, peer.user, tablet, request_bytes, self._loop.time(),
+                                peer=peer)
         self._open[scanner.id] = scanner
         return scanner
 
-    def find(self, scanner_id: bytes, peer: Peer) -> Scanner | None:
+    def find(self, scanner_id: bytes, peer: Peer) -> ServerScanner | None:
         """Return the scanner, or None. Raises CallRefused if it belongs to another user."""
         scanner = self._open.get(scanner_id)
         if scanner is None:
@@ -165,7 +166,7 @@ class Scanners:
         scanner.peer = peer
         return scanner
 
-    async def admit(self, scanner: Scanner, expected_bytes: Callable[[], int], timeout_s: float) -> None:
+    async def admit(self, scanner: ServerScanner, expected_bytes: Callable[[], int], timeout_s: float) -> None:
         """Wait until the server has memory for a new scan. Raises CallRefused if it has none in time (S2).
 
         A checksum scan is never refused, because Kudu's ksck does not retry.
@@ -185,7 +186,7 @@ class Scanners:
         """Return the size of a batch, which is smaller than wanted if many scanners share the server's memory."""
         return wanted_bytes if self._memory is None else self._memory.batch_bytes(wanted_bytes, len(self._open))
 
-    def charge(self, scanner: Scanner, held_bytes: int) -> None:
+    def charge(self, scanner: ServerScanner, held_bytes: int) -> None:
         """Record how much memory the scanner holds now, in addition to its request."""
         if self._memory is not None and scanner.grant is not None:
             self._memory.scan_started(scanner.grant)
@@ -193,18 +194,18 @@ class Scanners:
             self.charged_bytes += scanner.request_bytes + held_bytes - scanner.charged_bytes
             scanner.charged_bytes = scanner.request_bytes + held_bytes
 
-    def start(self, scanner: Scanner, work: Callable[[], _Result]) -> asyncio.Future[_Result]:
+    def start(self, scanner: ServerScanner, work: Callable[[], _Result]) -> asyncio.Future[_Result]:
         """Run work for the scanner in a worker thread. Raises TabletRefusal if it has ended (S1)."""
         scanner.require_alive()
         return self._workers.run(scanner.tablet.tablet_id, work)
 
-    def touch(self, scanner: Scanner) -> None:
+    def touch(self, scanner: ServerScanner) -> None:
         """Restart the scanner's time to live."""
         scanner.idle_since = self._loop.time()
         if self._sweep is None:
             self._sweep_later()
 
-    def end(self, scanner: Scanner, outcome: Outcome | None = Outcome.FAILED) -> None:
+    def end(self, scanner: ServerScanner, outcome: Outcome | None = Outcome.FAILED) -> None:
         """Unregister the scanner and release its scan. Idempotent. Without an outcome it is not remembered."""
         if scanner.ended:
             return
@@ -240,7 +241,7 @@ class Scanners:
         self._end_those(lambda scanner: scanner.idle_since is not None and scanner.idle_since <= before
                         and scanner.peer is not None and scanner.peer.is_closed, Outcome.EXPIRED)
 
-    def _end_those(self, is_meant: Callable[[Scanner], bool], outcome: Outcome = Outcome.FAILED) -> None:
+    def _end_those(self, is_meant: Callable[[ServerScanner], bool], outcome: Outcome = Outcome.FAILED) -> None:
         for scanner in list(filter(is_meant, self._open.values())):
             self.end(scanner, outcome)
 
@@ -252,7 +253,7 @@ class Scanners:
                                if scanner.tablet.tablet_id == tablet_id))
         await self._workers.until_done_with(tablet_id)
 
-    async def _detach(self, scanner: Scanner) -> None:
+    async def _detach(self, scanner: ServerScanner) -> None:
         try:
             if scanner.scan is not None:
                 await self.start(scanner, scanner.scan.open_files)

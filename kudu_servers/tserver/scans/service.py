@@ -26,7 +26,7 @@ from kudu_servers.tserver.scans.new_scan import NewScan, must_catch_up
 from kudu_servers.tserver.scans.options import ScanOptions
 from kudu_servers.tserver.scans.ports import Readable
 from kudu_servers.tserver.scans.refusals import READ_ERRORS, busy, invalid, refusing
-from kudu_servers.tserver.scans.scanners import FinishedScan, Outcome, Scanner, Scanners, expired
+from kudu_servers.tserver.scans.scanners import FinishedScan, Outcome, Scanners, ServerScanner, expired
 from kudu_servers.tserver.scans.selections import key_of
 from kudu_storage.common.durations import Durations
 from kudu_storage.common.hybrid_clock import HybridClock
@@ -34,7 +34,7 @@ from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.protos import message_class, pb
 from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Response, parse_message
 from kudu_storage.tablet.scans.served_scan import Batch
-from kudu_storage.tablet.scans.wire_blocks import RowwiseAnswer, Sidecar
+from kudu_storage.tablet.scans.wire_blocks import RowwiseResponse, Sidecar
 
 # A larger request is checked by a worker: its lists may have a million values.
 _SMALL_REQUEST_BYTES: Final = 8 * KIB
@@ -43,7 +43,7 @@ _AHEAD_BYTES_MIN: Final = 64 * KIB
 # A connection with this many bytes of unsent responses gets no more rows.
 UNSENT_BYTES_MAX: Final = 256 * MIB
 # A wait ends this long before the RPC's deadline, so that the client receives the reason.
-_ANSWER_S: Final = 0.01
+_RESPONSE_S: Final = 0.01
 _DEFAULTS: Final = ScanOptions()
 
 
@@ -110,7 +110,7 @@ class ScanService:
         """Return the lifetimes of the scanners that have ended."""
         return self._scanners.durations.copy()
 
-    def open_scanners(self) -> list[Scanner]:
+    def open_scanners(self) -> list[ServerScanner]:
         return self._scanners.all()
 
     def finished_scans(self) -> list[FinishedScan]:
@@ -149,7 +149,7 @@ class ScanService:
         _count(tablet.scan_counts, batch, len(asked.projected_columns))
         if at is not None:
             response.snap_timestamp = at
-        return _Attempt(self._answer(batch, received_ns, response), None)
+        return _Attempt(self._fill_response(batch, received_ns, response), None)
 
     async def _scan(self, call: Request, request: pb.ScanRequestPB, response: pb.ScanResponsePB,
                     new: NewScan | None) -> Sequence[Sidecar]:
@@ -161,9 +161,9 @@ class ScanService:
             batch = await self._begin(call, request, request.new_scan_request, response, is_checksum=False, new=new)
         else:
             batch = await self._continue(call, request, request.scanner_id, is_checksum=False)
-        return self._answer(batch, received_ns, response)
+        return self._fill_response(batch, received_ns, response)
 
-    def _answer(self, batch: Batch, received_ns: int, response: pb.ScanResponsePB) -> Sequence[Sidecar]:
+    def _fill_response(self, batch: Batch, received_ns: int, response: pb.ScanResponsePB) -> Sequence[Sidecar]:
         _describe(batch, received_ns, response)
         response.propagated_timestamp = self._clock.timestamp()
         if batch.last_key:
@@ -171,7 +171,7 @@ class ScanService:
         if batch.rows is None:
             return []
         self.rows_returned_count += batch.rows.row_count
-        batch.rows.describe(response.data if isinstance(batch.rows, RowwiseAnswer) else response.columnar_data)
+        batch.rows.describe(response.data if isinstance(batch.rows, RowwiseResponse) else response.columnar_data)
         return batch.rows.sidecars
 
     async def _checksum(self, call: Request, request: pb.ChecksumRequestPB,
@@ -211,7 +211,7 @@ class ScanService:
         call.trace = (tablet.tablet_id, ())
         return tablet
 
-    def _new_scanner(self, call: Request, tablet_id: bytes) -> Scanner:
+    def _new_scanner(self, call: Request, tablet_id: bytes) -> ServerScanner:
         return self._scanners.add(self._tablet(call, tablet_id), call.peer, len(call.message))
 
     async def _begin(self, call: Request, request: pb.ScanRequestPB | pb.ChecksumRequestPB, asked: pb.NewScanRequestPB,
@@ -240,7 +240,7 @@ class ScanService:
             response.snap_timestamp = at
         return batch
 
-    async def _open(self, scanner: Scanner, asked: pb.NewScanRequestPB, call: Request,
+    async def _open(self, scanner: ServerScanner, asked: pb.NewScanRequestPB, call: Request,
                     new: NewScan | None, size_bytes: int) -> int | None:
         """Open the scanner's scan. Returns the snapshot's timestamp, or None for the latest rows."""
         tablet, is_small = scanner.tablet, len(call.message) <= _SMALL_REQUEST_BYTES
@@ -268,7 +268,7 @@ class ScanService:
     def _waits_s(self, deadline: float | None) -> tuple[float, float]:
         """Return two limits on a new scan's wait: --scanner_max_wait_ms, and the RPC's remaining time."""
         wait_s = self._options.scanner_max_wait_ms / 1000
-        return wait_s, wait_s if deadline is None else deadline - _ANSWER_S - asyncio.get_running_loop().time()
+        return wait_s, wait_s if deadline is None else deadline - _RESPONSE_S - asyncio.get_running_loop().time()
 
     async def _until_clean(self, tablet: Readable, at: int, deadline: float | None) -> None:
         """Wait until the tablet's clean time reaches `at`. Raises TabletRefusal.
@@ -304,7 +304,7 @@ class ScanService:
             return Batch()
         raise expired(scanner_id)
 
-    async def _next_batch(self, scanner: Scanner, request: pb.ScanRequestPB | pb.ChecksumRequestPB,
+    async def _next_batch(self, scanner: ServerScanner, request: pb.ScanRequestPB | pb.ChecksumRequestPB,
                           size_bytes: int) -> Batch:
         if request.call_seq_id != scanner.call_seq_id:
             raise invalid(TabletError.INVALID_SCAN_CALL_SEQ_ID,
@@ -327,7 +327,7 @@ class ScanService:
         self._end_call(scanner, batch, size_bytes)
         return batch
 
-    def _end_call(self, scanner: Scanner, batch: Batch, size_bytes: int) -> None:
+    def _end_call(self, scanner: ServerScanner, batch: Batch, size_bytes: int) -> None:
         if scanner.scan is None or not batch.has_more:
             scanner.scan = None         # after its last batch it holds no stores
             self._scanners.end(scanner, Outcome.COMPLETE)
@@ -340,7 +340,7 @@ class ScanService:
         if size_bytes >= _AHEAD_BYTES_MIN and self._scanners.has_memory:        # C3
             scanner.ahead = self._scanners.start(scanner, self._reading(scanner, size_bytes))
 
-    def _reading(self, scanner: Scanner, size_bytes: int, rows_min: int | None = None) -> Callable[[], Batch]:
+    def _reading(self, scanner: ServerScanner, size_bytes: int, rows_min: int | None = None) -> Callable[[], Batch]:
         scanner.require_alive()
         assert scanner.scan is not None
         rows_min = self._options.scanner_batch_size_rows if rows_min is None else rows_min
@@ -384,7 +384,7 @@ def _is_first_of(request: Message, first: str, second: str) -> bool:
     return has_first
 
 
-def _short_batch(scanner: Scanner, size_bytes: int) -> Batch | None:
+def _short_batch(scanner: ServerScanner, size_bytes: int) -> Batch | None:
     """Serve a short scan in the event loop (C2) after it has waited for its snapshot. A worker reports any error."""
     if scanner.has_waited and scanner.scan is not None:
         with suppress(*READ_ERRORS):

@@ -40,7 +40,7 @@ cdef enum:
     APPLY_RESULT_COUNT = -3     # the COMMIT has fewer or more results than there are rows
     APPLY_CONTRADICTION = -4    # it says that a row changed which cannot have
     APPLY_INVALID = -5          # the same of a row that any server refuses; `trouble.detail`: its RowFault
-    APPLY_NO_HEIR = -6          # a row's second place was not found: a bug
+    APPLY_NO_OUTPUT = -6        # a row's second place was not found: a bug
     APPLY_RAISED = -9
 
 cdef struct WriteOperation:
@@ -93,8 +93,8 @@ cdef class Applier:
     cdef MemRowSet rows
     cdef MemRowSet frozen           # takes changes of its live rows, no new ones; or None
     cdef RowStores stores
-    cdef RowStores frozen_heirs     # the rowsets that `frozen` becomes: changes of its rows go there as well; or None
-    cdef RowStores heirs            # the same for the inherited ones of `stores`
+    cdef RowStores frozen_outputs   # the rowsets that `frozen` becomes: changes of its rows go there as well; or None
+    cdef RowStores outputs          # the same for the inherited ones of `stores`
     cdef StoreTag rows_tag
     cdef StoreTag frozen_tag
     cdef RowLayout layout

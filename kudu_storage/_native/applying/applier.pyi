@@ -14,14 +14,14 @@ class Applier:
 
     def __init__(self, rows: MemRowSet, layout: RowLayout, *, store_id: int = 0, failures_max: int = ...) -> None: ...
     def place(self, rows: MemRowSet, store_id: int, *, frozen: MemRowSet | None = None, frozen_id: int = -1,
-              frozen_heirs: RowStores | None = None, stores: RowStores | None = None,
-              heirs: RowStores | None = None) -> None:
+              frozen_outputs: RowStores | None = None, stores: RowStores | None = None,
+              outputs: RowStores | None = None) -> None:
         """From now on new rows go to `rows`.
 
         Args:
             frozen: a MemRowSet that is being flushed: its rows are changed there.
-            frozen_heirs: the rowsets that it becomes, from its flush's second half on (A5).
-            stores: the flushed rowsets. heirs: the output rowsets of those that are being compacted (A5).
+            frozen_outputs: the rowsets that it becomes, from its flush's second half on (A5).
+            stores: the flushed rowsets. outputs: the output rowsets of those that are being compacted (A5).
         """
     def take_failures(self) -> list[FailedRow]:
         """Rows refused since the last call, up to failures_max a write."""

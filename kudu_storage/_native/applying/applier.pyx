@@ -72,12 +72,12 @@ cdef class Applier:
         return self.scratch.reserve(max(layout.info.column_count, 1))
 
     def place(self, MemRowSet rows not None, int64_t store_id, *, MemRowSet frozen=None, int64_t frozen_id=-1,
-              RowStores frozen_heirs=None, RowStores stores=None, RowStores heirs=None):
-        if (frozen is None) != (frozen_id < 0) or (frozen is None and frozen_heirs is not None):
+              RowStores frozen_outputs=None, RowStores stores=None, RowStores outputs=None):
+        if (frozen is None) != (frozen_id < 0) or (frozen is None and frozen_outputs is not None):
             raise InternalError("a MemRowSet must have an id and output rowsets if and only if it is being flushed")
         self.rows, self.frozen = rows, frozen
         self.stores = RowStores() if stores is None else stores
-        self.frozen_heirs, self.heirs = frozen_heirs, RowStores() if heirs is None else heirs
+        self.frozen_outputs, self.outputs = frozen_outputs, RowStores() if outputs is None else outputs
         self.rows_tag = memrowset_tag(store_id)
         if frozen is not None:
             self.frozen_tag = memrowset_tag(frozen_id)
@@ -103,7 +103,7 @@ cdef class Applier:
             raise BadFormat(f"the write of operation {term}.{index} cannot be parsed")
         if status == APPLY_RESULT_COUNT or status == APPLY_CONTRADICTION or status == APPLY_INVALID:
             raise Contradiction(f"operation {term}.{index}: its COMMIT does not match the rows of the write")
-        if status == APPLY_NO_HEIR:
+        if status == APPLY_NO_OUTPUT:
             raise InternalError(f"operation {term}.{index}: a row is missing in the rowset that is being written")
         return 0
 
@@ -440,13 +440,13 @@ cdef int _change_row(Applier self, const WriteOperation* write, const DecodedRow
         return APPLY_MEMORY
     if found.place == PLACE_FROZEN:
         status = _change_memory(self.frozen, write, &found.frozen_position, row, verdict)
-        if status == APPLIED and self.frozen_heirs is not None:
-            return _change_heir(self, self.frozen_heirs, write, row, &self.frozen_tag, verdict)
+        if status == APPLIED and self.frozen_outputs is not None:
+            return _change_output(self, self.frozen_outputs, write, row, &self.frozen_tag, verdict)
         put_changed(self.commit, &self.frozen_tag, NULL)
         return status
     status = _change_store(self, write, found.store.store, found.row, verdict)
     if status == APPLIED and found.store.inherited:
-        return _change_heir(self, self.heirs, write, row, &(<RowStore> found.store.store).tag, verdict)
+        return _change_output(self, self.outputs, write, row, &(<RowStore> found.store.store).tag, verdict)
     if not write.has_commit:
         put_changed(self.commit, &(<RowStore> found.store.store).tag, NULL)
     return status
@@ -470,13 +470,13 @@ cdef inline int _change_store(Applier self, const WriteOperation* write, void* s
     return APPLIED
 
 
-cdef int _change_heir(Applier self, RowStores heirs, const WriteOperation* write, const DecodedRow* row,
-                      const StoreTag* first, Verdict verdict) except APPLY_RAISED nogil:
+cdef int _change_output(Applier self, RowStores outputs, const WriteOperation* write, const DecodedRow* row,
+                        const StoreTag* first, Verdict verdict) except APPLY_RAISED nogil:
     """`first`: the store that has been changed already."""
     cdef int64_t at = -1
-    cdef StorePlace* heir = NULL
-    heirs.find(row.key, row.key_size, city_hash64(row.key, row.key_size), True, &heir, &at)
-    if heir == NULL:
-        return APPLY_NO_HEIR
-    put_changed(self.commit, first, &(<RowStore> heir.store).tag)
-    return _change_store(self, write, heir.store, at, verdict)
+    cdef StorePlace* output = NULL
+    outputs.find(row.key, row.key_size, city_hash64(row.key, row.key_size), True, &output, &at)
+    if output == NULL:
+        return APPLY_NO_OUTPUT
+    put_changed(self.commit, first, &(<RowStore> output.store).tag)
+    return _change_store(self, write, output.store, at, verdict)

@@ -48,7 +48,7 @@ cdef inline void put_flushed(CommitWriter commit) noexcept nogil:
     buffer_append(&commit.results, <const uint8_t*> b"\x0a\x02\x08\x01", 4)
 
 
-cdef inline void put_changed(CommitWriter commit, const StoreTag* store, const StoreTag* heir) noexcept nogil:
+cdef inline void put_changed(CommitWriter commit, const StoreTag* store, const StoreTag* output) noexcept nogil:
     """The row changed in that store, and, unless it is NULL, in the one that it is being copied to."""
     cdef uint8_t* out = buffer_room(&commit.results, RESULT_BYTES_MAX)
     cdef uint8_t* end
@@ -57,8 +57,8 @@ cdef inline void put_changed(CommitWriter commit, const StoreTag* store, const S
     end = out + 2
     memcpy(end, store.data, sizeof(store.data))             # all of it: copies of known sizes cost no call
     end += store.size
-    if heir != NULL:
-        memcpy(end, heir.data, sizeof(heir.data))
-        end += heir.size
+    if output != NULL:
+        memcpy(end, output.data, sizeof(output.data))
+        end += output.size
     out[0], out[1] = 0x0A, <uint8_t> (end - out - 2)        # two stores take less than 64 bytes
     commit.results.size += <size_t> (end - out)

@@ -27,7 +27,7 @@ cdef struct Run:
     uint64_t newest             # F4: the highest one of the tablet; 0: late writes are applied too
     bint stopped                # before a schema change or a late write
     ByteBuffer commits
-    ByteBuffer answers          # for each operation an Answer, then its WriteResponsePB
+    ByteBuffer replies          # for each operation a ReplyHeader, then its WriteResponsePB
 
 cdef class LogFollower:
     cdef LoggedWrites writes

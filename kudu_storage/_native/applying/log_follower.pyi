@@ -12,7 +12,7 @@ class Applied(NamedTuple):
     ordered: int        # the highest timestamp that no later operation can be below; 0: none
     stopped: bool       # before a schema change or a late write
     # (term, first index, a WriteResponsePB or None for each) of each row of operations of one term
-    answers: list[tuple[int, int, list[bytes | None]]]
+    replies: list[tuple[int, int, list[bytes | None]]]
 
 class LogFollower:
     """Applies a log's operations through `writes`, under one schema. `results` tracks the responses."""

@@ -15,13 +15,13 @@ from kudu_storage._native.wal.entry cimport (
 
 from collections import namedtuple
 
-Applied = namedtuple("Applied", "last timestamp commits ordered stopped answers")
+Applied = namedtuple("Applied", "last timestamp commits ordered stopped replies")
 cdef object new_tuple = getattr(tuple, "__new__")       # a named tuple's own is Python
 
 cdef enum:
     SCRATCH_BYTES_KEPT = 256 << 10
 
-cdef struct Answer:
+cdef struct ReplyHeader:
     int64_t term
     uint64_t timestamp
     Slice request_id            # points into the batch
@@ -50,11 +50,11 @@ cdef class LogFollower:
             self.writes.raise_trouble(status, run.term, run.next)
             commits = PyBytes_FromStringAndSize(<const char*> run.commits.data, <Py_ssize_t> run.commits.size)
             return new_tuple(Applied, (run.next - 1, run.timestamp, commits, run.ordered, run.stopped,
-                                       _answers(self.results, &run.answers, first)))
+                                       _replies(self.results, &run.replies, first)))
         finally:
             PyBuffer_Release(&view)
             buffer_free(&run.commits)
-            buffer_free(&run.answers)
+            buffer_free(&run.replies)
             _free_if_large(&self.writes.applier.commit.results)
             _free_if_large(&self.writes.applier.commit.failures)
 
@@ -82,7 +82,7 @@ cdef class LogFollower:
                     return status
                 self.writes.applier.commit.put_entry(&run.commits, entry.op_type, entry.term, entry.index)
                 _note(self, run, &entry)
-                if run.commits.failed or run.answers.failed:
+                if run.commits.failed or run.replies.failed:
                     return APPLY_MEMORY
                 run.next += 1
             run.entries = behind
@@ -108,41 +108,41 @@ cdef inline void _free_if_large(ByteBuffer* scratch) noexcept:
 
 cdef void _note(LogFollower self, Run* run, const LogEntry* entry) noexcept nogil:
     """The times and the response of the operation that was applied just now."""
-    cdef Answer answer
+    cdef ReplyHeader header
     cdef Slice results
-    cdef size_t at = run.answers.size
+    cdef size_t at = run.replies.size
     run.timestamp = max(run.timestamp, entry.timestamp)
     if is_in_timestamp_order(entry.op_type, entry.request):
         run.ordered = max(run.ordered, entry.timestamp)
-    memset(&answer, 0, sizeof(Answer))
-    answer.term, answer.timestamp = entry.term, entry.timestamp
-    if buffer_append(&run.answers, <const uint8_t*> &answer, sizeof(Answer)) or entry.op_type != OP_WRITE:
+    memset(&header, 0, sizeof(ReplyHeader))
+    header.term, header.timestamp = entry.term, entry.timestamp
+    if buffer_append(&run.replies, <const uint8_t*> &header, sizeof(ReplyHeader)) or entry.op_type != OP_WRITE:
         return
     results.data = self.writes.applier.commit.results.data
     results.size = self.writes.applier.commit.results.size if self.writes.applier.commit.failed_count else 0
-    put_response(&run.answers, results, entry.timestamp, &self.writes.applier.metrics)
-    answer.request_id, answer.size = request_id_of(entry.message), run.answers.size - at - sizeof(Answer)
-    memcpy(run.answers.data + at, &answer, sizeof(Answer))
+    put_response(&run.replies, results, entry.timestamp, &self.writes.applier.metrics)
+    header.request_id, header.size = request_id_of(entry.message), run.replies.size - at - sizeof(ReplyHeader)
+    memcpy(run.replies.data + at, &header, sizeof(ReplyHeader))
 
 
-cdef list _answers(WriteResults results, const ByteBuffer* answers, int64_t index):
+cdef list _replies(WriteResults results, const ByteBuffer* replies, int64_t index):
     """(term, first index, responses) for each row of operations of one term. `results` remembers the responses."""
     cdef list runs = [], responses = None
     cdef int64_t term = -1
     cdef size_t at = 0
-    cdef Answer answer
+    cdef ReplyHeader header
     cdef bytes response
-    while at < answers.size:
-        memcpy(&answer, answers.data + at, sizeof(Answer))
-        at += sizeof(Answer)
-        if responses is None or answer.term != term:
-            term, responses = answer.term, []
+    while at < replies.size:
+        memcpy(&header, replies.data + at, sizeof(ReplyHeader))
+        at += sizeof(ReplyHeader)
+        if responses is None or header.term != term:
+            term, responses = header.term, []
             runs.append((term, index, responses))
         response = None
-        if answer.size:
-            response = PyBytes_FromStringAndSize(<const char*> answers.data + at, <Py_ssize_t> answer.size)
-            results.note(answer.request_id, answer.timestamp, response)
+        if header.size:
+            response = PyBytes_FromStringAndSize(<const char*> replies.data + at, <Py_ssize_t> header.size)
+            results.note(header.request_id, header.timestamp, response)
         responses.append(response)
-        at += answer.size
+        at += header.size
         index += 1
     return runs

@@ -76,7 +76,7 @@ cdef int64_t real_pwritev(void* context, int fd, const iovec* parts, int count, 
 
 
 cdef void real_start_writing(void* context, int fd, int64_t offset, int64_t size) noexcept nogil:
-    sync_file_range(fd, offset, size, SYNC_FILE_RANGE_WRITE)       # what fails is told by the next sync
+    sync_file_range(fd, offset, size, SYNC_FILE_RANGE_WRITE)       # a failure is reported by the next sync
 
 
 cdef int real_sync(void* context, int fd) noexcept nogil:

@@ -141,21 +141,21 @@ class StepCondition(threading.Condition):
         waiter.acquire()
         self._waiters.append(waiter)
         saved = self._release_save()
-        cdef bint told = False
+        cdef bint woken = False
         try:
             open_window()
             try:
                 if timeout is None:
-                    told = waiter.acquire()
+                    woken = waiter.acquire()
                 else:
-                    told = waiter.acquire(True, timeout) if timeout > 0 else waiter.acquire(False)
+                    woken = waiter.acquire(True, timeout) if timeout > 0 else waiter.acquire(False)
             finally:
                 close_window()
         finally:
             self._acquire_restore(saved)
-            if not told and waiter in self._waiters:
+            if not woken and waiter in self._waiters:
                 self._waiters.remove(waiter)
-        return told
+        return woken
 
 
 class StepEvent(threading.Event):

@@ -86,7 +86,7 @@ cdef class ColumnCursor:
         cdef bint from_disk = False
         if self.block != NULL and self.pointer.offset == pointer.offset:
             return 0
-        block = self.reader.fetch_told(pointer, &from_disk)
+        block = self.reader.fetch_with_source(pointer, &from_disk)
         try:
             _match_dictionary(self, block)
             self.block, block = block, self.block

@@ -55,7 +55,7 @@ cdef class CFileReader:
     # The block's body, verified and decompressed, with a reference for the caller.
     cdef CachedBlock* fetch(self, BlockPointer pointer) except NULL nogil
     # Also says (unless NULL) that it was not in the cache.
-    cdef CachedBlock* fetch_told(self, BlockPointer pointer, bint* from_disk) except NULL nogil
+    cdef CachedBlock* fetch_with_source(self, BlockPointer pointer, bint* from_disk) except NULL nogil
     # The block's verified body, valid until the next call with `run`. A miss also reads the blocks up to offset `until`.
     cdef int fetch_in_run(self, BlockPointer pointer, uint64_t until, BlockRun* run, Slice* body) except -1 nogil
     # A block for dictionary_of(), with a reference for the caller. The file must be dictionary-encoded.

@@ -548,9 +548,9 @@ cdef class CFileReader:
 
     # -- blocks --------------------------------------------------------------------------------------------------------
     cdef CachedBlock* fetch(self, BlockPointer pointer) except NULL nogil:
-        return self.fetch_told(pointer, NULL)
+        return self.fetch_with_source(pointer, NULL)
 
-    cdef CachedBlock* fetch_told(self, BlockPointer pointer, bint* from_disk) except NULL nogil:
+    cdef CachedBlock* fetch_with_source(self, BlockPointer pointer, bint* from_disk) except NULL nogil:
         global thread_hit_bytes
         cdef CachedBlock* block
         _check_pointer(self, pointer)

@@ -145,7 +145,7 @@ cdef bint _read_status(Slice message, Id* last, Id* ours, int64_t* committed) no
     return seen == (1 << LAST_RECEIVED | 1 << LAST_COMMITTED | 1 << LAST_OF_LEADER)
 
 
-def update_answer(data):
+def update_response(data):
     """See consensus_fields.pyi."""
     cdef Py_buffer view
     cdef Cursor cursor
@@ -233,8 +233,8 @@ def make_update_head(bytes names not None, int64_t term, preceding, int64_t comm
     return made
 
 
-def make_update_answer(bytes uuid not None, int64_t term, last_received, of_leader, int64_t committed_index,
-                       uint64_t time_floor, bint quiescing=False):
+def make_update_response(bytes uuid not None, int64_t term, last_received, of_leader, int64_t committed_index,
+                         uint64_t time_floor, bint quiescing=False):
     """See consensus_fields.pyi."""
     cdef uint8_t[STATUS_BYTES] status
     cdef size_t uuid_bytes = <size_t> PyBytes_GET_SIZE(uuid), status_bytes, size

@@ -78,7 +78,7 @@ cdef class RowSetSource:
     cdef ByteBuffer last_key
     cdef size_t left                    # UNDOs made from REDOs of the row in hand that are not written yet
     cdef bint ghost                     # its cells are to be written as a REINSERT
-    cdef uint64_t born                  # when the row in hand came to life last, as far as its UNDOs say
+    cdef uint64_t inserted_at           # when the row in hand came to life last, as far as its UNDOs say
 
     def __cinit__(self, BaseRows base not None, DeltaMerge undo not None, DeltaMerge redo not None,
                   DeltaMemStore memory=None):
@@ -350,7 +350,7 @@ cdef int _lead_chain(RowSetMerge self, int32_t count, DeltaFault* fault) except 
     if count == 1:
         return FINE
     for i in range(count):
-        status = _note_birth(<RowSetSource> self.chain[i])
+        status = _note_insert_time(<RowSetSource> self.chain[i])
         if status != FINE:
             return status
     for i in range(1, count):
@@ -363,27 +363,27 @@ cdef int _lead_chain(RowSetMerge self, int32_t count, DeltaFault* fault) except 
     return FINE
 
 
-cdef int _note_birth(RowSetSource self) except -8 nogil:
+cdef int _note_insert_time(RowSetSource self) except -8 nogil:
     """When the row came to life: where its newest UNDO is not a DELETE nothing is known, and nothing need be."""
     cdef const Delta* found
     self.undo.peek(&found)
-    self.born = 0
+    self.inserted_at = 0
     while found != NULL and <int64_t> found.row < self.row:
         self.undo.step()
         self.undo.peek(&found)
     if found != NULL and <int64_t> found.row == self.row and found.change_bytes \
             and found.change[0] == CHANGE_DELETE:
-        self.born = found.timestamp
+        self.inserted_at = found.timestamp
     return FINE
 
 
 cdef inline bint _is_newer(RowSetSource a, RowSetSource b) noexcept nogil:
-    """A row that was born and died by one operation is newer than one that died by the same."""
+    """A row that one operation inserted and deleted is newer than one that it only deleted."""
     if a.history.dead != b.history.dead:
         return not a.history.dead
     if a.history.deleted_at != b.history.deleted_at:
         return a.history.deleted_at > b.history.deleted_at
-    return a.born > b.born
+    return a.inserted_at > b.inserted_at
 
 
 # -- out ---------------------------------------------------------------------------------------------------------------
@@ -419,7 +419,7 @@ cdef int _write_undos(RowSetMerge self, int32_t count, uint32_t row, DeltaCells 
     """The UNDOs of all rows of the key, newest first; stepped over if not kept.
 
     The lives of a key do not overlap, but those that one input has may lie between those of another. Where two inputs
-    have UNDOs of one time, that is one's birth and the other's death: the DELETE comes before the REINSERT.
+    have UNDOs of one time, one inserted the row and the other deleted it: the DELETE comes before the REINSERT.
     """
     cdef int32_t i, first
     cdef uint64_t timestamp, best = 0

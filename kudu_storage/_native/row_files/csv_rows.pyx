@@ -210,7 +210,7 @@ cdef class CsvRows(TextRows):
         self.found_end = self.starts[row]
         self.row_count = row
         if row:
-            self.row_fault = ROW_FOUND          # it is told when that row is the next one
+            self.row_fault = ROW_FOUND          # it is reported when that row is the next one
 
 
 def first_rows(bytes text not None, bytes separator not None, int32_t count, bint skip_blanks=False):

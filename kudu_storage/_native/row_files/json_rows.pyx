@@ -250,4 +250,4 @@ cdef class JsonRows(TextRows):
         self.found_end = self.starts[row]
         self.row_count = row
         if row:
-            self.row_fault = ROW_FOUND          # it is told when that row is the next one
+            self.row_fault = ROW_FOUND          # it is reported when that row is the next one

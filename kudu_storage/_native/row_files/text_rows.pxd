@@ -3,7 +3,8 @@
  T1  A row is in the block whole or not at all, and rows are in the order of the text.
  T2  `window` holds no more than what one row needs and a piece. Behind its bytes lie a line end, which stops every search, and
      readable ones (WINDOW_PADDING).
- T3  The next row to be read is always the first of its group: what is wrong with a row is told when all rows before it are put.
+ T3  The next row to be read is always the first of its group: what is wrong with a row is reported when all rows before
+     it are put.
 """
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t

@@ -53,7 +53,7 @@ class TextRows:
         """Look at rows without reading them, for what they tell about how columns are written.
 
         Args:
-            known: for each column the signs that are not to be told again, as bits. 0xFFFFFFFF: do not look at it.
+            known: for each column the signs that are not to be reported again, as bits. 0xFFFFFFFF: do not look at it.
         Returns:
             A column, its new signs, the line and the text that has them; "fault" for a name that is new ("new key");
             "more" or "end" when the text is used up. Rows that cannot be read are passed over.

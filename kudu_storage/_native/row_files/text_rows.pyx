@@ -286,7 +286,7 @@ cdef class TextRows:
                 drop_cells(&self.block.columns[i], self.block_rows + count, self.block_rows + self.row_count)
             self.found_end = self.starts[count]
             if count:
-                self.cell_fault = CELL_PUT          # it is told when that row is the next one (T3)
+                self.cell_fault = CELL_PUT          # it is reported when that row is the next one (T3)
         self.block_rows += count
         self.block_bytes += self.found_end - self.next
         self.next = self.found_end

@@ -11,7 +11,7 @@ cdef struct HeldBloom:
     CachedBlock* block
     int64_t index
 
-cdef enum BloomAnswer:
+cdef enum BloomResult:
     BLOOM_NO = 0                # the key is certainly not there
     BLOOM_MAYBE = 1
     BLOOM_WAITS = 2             # its filter is not in memory, and the caller would not wait for the disk

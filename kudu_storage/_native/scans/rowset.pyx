@@ -111,15 +111,15 @@ cdef class KeyFinder:
         self.index.prefetch(first, end - first)
 
     cdef int64_t find_next(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits) except -2 nogil:
-        cdef int answer
+        cdef int verdict
         cdef int64_t row
         if compare_bytes(key, size, self.low, self.low_bytes) < 0 or compare_bytes(key, size, self.high, self.high_bytes) > 0:
             return KEY_ABSENT
         if self.bloom is not None and not self.was_found:
-            answer = self.bloom.ask(key, size, key_hash, &self.filter, waits)
-            if answer != BLOOM_MAYBE:
-                self.bloom_misses += answer == BLOOM_NO
-                return KEY_ABSENT if answer == BLOOM_NO else KEY_WAITS
+            verdict = self.bloom.ask(key, size, key_hash, &self.filter, waits)
+            if verdict != BLOOM_MAYBE:
+                self.bloom_misses += verdict == BLOOM_NO
+                return KEY_ABSENT if verdict == BLOOM_NO else KEY_WAITS
         row = self.find_in_index(key, size, waits)
         self.was_found = row >= 0
         return row

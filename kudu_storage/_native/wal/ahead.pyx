@@ -11,7 +11,7 @@ from kudu_storage._native.base.posix cimport (
 )
 from kudu_storage._native.base.thread_pool cimport pool_is_wanted, pool_run_aside, pool_run_at
 from kudu_storage._native.wal.segment_files cimport (
-    FIRST_ALLOCATION, PATH_BYTES, header_bytes, is_no_space, is_own_folder, make_file, of_sync, segment_name,
+    FIRST_ALLOCATION, PATH_BYTES, header_bytes, is_no_space, is_own_directory, make_file, of_sync, segment_name,
 )
 from kudu_storage._native.wal.state cimport (
     AHEAD_BUSY, AHEAD_NONE, AHEAD_READY, AHEAD_WANTED, DURABILITY_OS, core_retain,
@@ -142,7 +142,7 @@ cdef int _step(LogCore* core) noexcept nogil:
     cdef int status
     if core.ahead.fd < 0:
         # Another log's segment may have this name there, which it will take for its own.
-        status = _temporary_name(core, name) if is_own_folder(core) else -ESTALE
+        status = _temporary_name(core, name) if is_own_directory(core) else -ESTALE
         if status == 0:
             status = make_file(core, name, core.ahead.sequence)
         if status < 0:
@@ -171,7 +171,7 @@ cdef void _remove_file(LogCore* core) noexcept nogil:
         return
     core.ops.close(core.disk, core.ahead.fd)
     core.ahead.fd = -1
-    if is_own_folder(core) and _temporary_name(core, name) == 0:
+    if is_own_directory(core) and _temporary_name(core, name) == 0:
         core.ops.unlink(core.disk, name)
 
 

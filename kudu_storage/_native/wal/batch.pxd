@@ -25,7 +25,7 @@ cdef struct Epoch:
     int64_t last_serial     # when ended: batches above it are gone
     int64_t last_index      # when ended: the last operation that is in the log
     int32_t error           # errno
-    bint is_told            # one of its tokens has raised the error to a caller; under the log's mutex
+    bint is_reported        # one of its tokens has raised the error to a caller; under the log's mutex
 
 cdef struct Batch:
     int64_t references

@@ -34,9 +34,9 @@ cdef TokenState core_wait(LogCore* core, const Epoch* epoch, int64_t serial, int
                           int64_t slice_us) noexcept nogil
 # A caller has heard that the log holds everything up to this ended epoch's last index. That tells of all that was lost behind
 # that very index so far, and of no other loss; a second look at the epoch's tokens tells of nothing.
-cdef void core_note_told(LogCore* core, Epoch* epoch) noexcept nogil
-# The index behind which the oldest loss is that no caller has heard of, or -1. Afterwards all count as told.
-cdef int64_t core_take_untold(LogCore* core) noexcept nogil
+cdef void core_note_reported(LogCore* core, Epoch* epoch) noexcept nogil
+# The index behind which the oldest loss is that no caller has heard of, or -1. Afterwards all count as reported.
+cdef int64_t core_take_unreported(LogCore* core) noexcept nogil
 cdef int core_close(LogCore* core, bint seal) noexcept nogil
 # Nothing is acknowledged any more. `what` must live for ever.
 cdef void core_poison(LogCore* core, int error, const char* what) noexcept nogil

@@ -42,7 +42,7 @@ from kudu_storage._native.wal.groups cimport (
 from kudu_storage._native.wal.index_writer cimport index_drop, index_flush
 from kudu_storage._native.wal.segment_files cimport FIRST_ALLOCATION, OUT_OF_MEMORY, cut_segment, is_no_space
 from kudu_storage._native.wal.state cimport (
-    AHEAD_NONE, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, UNTOLD_MAX, core_retain,
+    AHEAD_NONE, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, UNREPORTED_MAX, core_retain,
 )
 from kudu_storage._native.wal.truncations cimport truncations_add, truncations_release
 
@@ -191,30 +191,31 @@ cdef void _fail_queue(LogCore* core, int error) noexcept nogil:
     cache_drop_unwritten(&core.cache, core.written_serial)
     core.refusals += 1
     core.refusal_errno = error
-    if core.untold_count == 0 or (core.untold_count < UNTOLD_MAX and core.untold[core.untold_count - 1] != core.written_index):
-        core.untold[core.untold_count] = core.written_index
-        core.untold_count += 1
+    if core.unreported_count == 0 or (core.unreported_count < UNREPORTED_MAX
+                                      and core.unreported[core.unreported_count - 1] != core.written_index):
+        core.unreported[core.unreported_count] = core.written_index
+        core.unreported_count += 1
     if error != ENOMEM:
         core.no_space_count += 1
 
 
-cdef void core_note_told(LogCore* core, Epoch* epoch) noexcept nogil:
+cdef void core_note_reported(LogCore* core, Epoch* epoch) noexcept nogil:
     cdef int i, kept = 0
     pthread_mutex_lock(&core.mutex)
-    if not epoch.is_told:
-        epoch.is_told = True
-        for i in range(core.untold_count):
-            if core.untold[i] != epoch.last_index:
-                core.untold[kept] = core.untold[i]
+    if not epoch.is_reported:
+        epoch.is_reported = True
+        for i in range(core.unreported_count):
+            if core.unreported[i] != epoch.last_index:
+                core.unreported[kept] = core.unreported[i]
                 kept += 1
-        core.untold_count = kept
+        core.unreported_count = kept
     pthread_mutex_unlock(&core.mutex)
 
 
-cdef int64_t core_take_untold(LogCore* core) noexcept nogil:
+cdef int64_t core_take_unreported(LogCore* core) noexcept nogil:
     pthread_mutex_lock(&core.mutex)
-    cdef int64_t index = core.untold[0] if core.untold_count else -1
-    core.untold_count = 0
+    cdef int64_t index = core.unreported[0] if core.unreported_count else -1
+    core.unreported_count = 0
     pthread_mutex_unlock(&core.mutex)
     return index
 
@@ -304,7 +305,7 @@ cdef void _announce(LogCore* core) noexcept nogil:
     if core.sync_waiters:
         pthread_cond_broadcast(&core.progress)
     if core.async_waiters and core.event_fd >= 0:
-        core.async_waiters = 0          # told once; the event loop asks again if it still waits
+        core.async_waiters = 0          # signalled once; the event loop asks again if it still waits
         c_write(core.event_fd, &one, 8)
 
 

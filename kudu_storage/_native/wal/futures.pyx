@@ -61,7 +61,8 @@ cdef class Waiters:
                 raise LogClosed("the log is closed")
             if queue is None or queue.loop is not loop:
                 queue = self._bind(loop, writer)
-            # Also if the queue has tokens: a KeyboardInterrupt may have cut off the callback that would have kept F1.
+            # Arm the writer even if the queue has tokens. It should be armed for the first of them already (F1),
+            # but a KeyboardInterrupt may have interrupted the callback that arms it.
             if _arm(writer, token):
                 return None
             queue.tokens.append(token)

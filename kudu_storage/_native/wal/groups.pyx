@@ -20,7 +20,7 @@ from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
 from kudu_storage._native.wal.index_writer cimport index_batch, index_flush
 from kudu_storage._native.wal.segment_files cimport (
-    FIRST_ALLOCATION, OUT_OF_MEMORY, PATH_BYTES, cut_segment, header_bytes, is_no_space, is_own_folder, is_unlinked,
+    FIRST_ALLOCATION, OUT_OF_MEMORY, PATH_BYTES, cut_segment, header_bytes, is_no_space, is_own_directory, is_unlinked,
     make_segment, of_sync, segment_name, write_all, zero_ahead,
 )
 from kudu_storage._native.wal.state cimport (
@@ -33,7 +33,7 @@ cdef enum:
     SCRATCH_BYTES_MAX = 8 << 20         # room for a compressed group
     BULK_BYTES = 256 << 10              # maintenance does not give way to groups of this size, nor to COMMITs alone
     CODEC_LZ4 = 3
-    TELLING_BYTES = 4 << 10             # a smaller batch says little of whether a log's payloads can be compressed
+    SAMPLE_BYTES_MIN = 4 << 10          # a smaller batch says little of whether a log's payloads can be compressed
     VAIN_TRIES = 8
 
 
@@ -121,7 +121,7 @@ cdef int _open_segment(LogCore* core) noexcept nogil:
     cdef int64_t sequence = core.sequence + 1
     cdef int64_t header = header_bytes(core, sequence), allocated = header
     cdef int status = 0, fd
-    if not is_own_folder(core):
+    if not is_own_directory(core):
         return -ESTALE              # wal/core.K8
     fd = ahead_take(core, sequence, &allocated)
     if fd < 0:
@@ -150,7 +150,7 @@ cdef void drop_segment(LogCore* core) noexcept nogil:
     segment_name(core, core.sequence, name)
     core.ops.close(core.disk, core.fd)
     core.fd = -1
-    if is_own_folder(core) and core.ops.unlink(core.disk, name) == 0:
+    if is_own_directory(core) and core.ops.unlink(core.disk, name) == 0:
         core.sequence -= 1
 
 
@@ -197,7 +197,7 @@ cdef Py_ssize_t _compress(LogCore* core, const Batch* batch, uint8_t* out, size_
     cdef const uint8_t* body = batch.bytes + ENTRY_HEADER_BYTES
     cdef size_t size = batch.body_bytes
     cdef Py_ssize_t stored
-    if size < TELLING_BYTES or batch.kind != ENTRY_REPLICATE:
+    if size < SAMPLE_BYTES_MIN or batch.kind != ENTRY_REPLICATE:
         return lz4_compress(body, size, out, room)
     core.unshrunk_batches += 1
     if core.unshrunk_batches > VAIN_TRIES and core.unshrunk_batches % VAIN_TRIES:

@@ -6,7 +6,7 @@ from libc.stdlib cimport free, malloc
 
 from kudu_storage._native.base.disk cimport iovec
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
-from kudu_storage._native.wal.segment_files cimport PATH_BYTES, is_own_folder
+from kudu_storage._native.wal.segment_files cimport PATH_BYTES, is_own_directory
 
 cdef extern from "<fcntl.h>" nogil:
     enum: O_RDWR
@@ -31,7 +31,7 @@ cdef void index_flush(LogCore* core) noexcept nogil:
             if core.index_fd >= 0:
                 core.ops.close(core.disk, core.index_fd)
             snprintf(name, PATH_BYTES, b"%s/index.%09lld", core.directory, <long long> chunk)
-            core.index_fd = core.ops.open(core.disk, name, O_RDWR | O_CREAT) if is_own_folder(core) else -ESTALE
+            core.index_fd = core.ops.open(core.disk, name, O_RDWR | O_CREAT) if is_own_directory(core) else -ESTALE
             core.index_chunk = chunk
             if core.index_fd >= 0:
                 core.ops.truncate(core.disk, core.index_fd, CHUNK_SLOTS * SLOT_BYTES)

@@ -24,7 +24,7 @@ cdef int64_t header_bytes(const LogCore* core, int64_t sequence) noexcept nogil
 # PATH_BYTES are enough for each name of a log that was opened.
 cdef void segment_name(const LogCore* core, int64_t sequence, char* name) noexcept nogil
 # Whether the directory still is the one that was locked: it may have been deleted or moved, and another one made in its place.
-cdef bint is_own_folder(const LogCore* core) noexcept nogil
+cdef bint is_own_directory(const LogCore* core) noexcept nogil
 # Whether the segment being written lost its name: no reader will find what is in it.
 cdef bint is_unlinked(const LogCore* core) noexcept nogil
 # A new file `temporary` with the segment's header, neither synced nor renamed: its descriptor, -errno or OUT_OF_MEMORY.

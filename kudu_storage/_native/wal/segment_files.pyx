@@ -98,7 +98,7 @@ cdef int cut_segment(LogCore* core, int64_t size) noexcept nogil:
 
 
 # -- whose directory it is -----------------------------------------------------------------------------------------
-cdef bint is_own_folder(const LogCore* core) noexcept nogil:
+cdef bint is_own_directory(const LogCore* core) noexcept nogil:
     cdef char name[PATH_BYTES]
     cdef c_stat found
     if core.lock_inode == 0:

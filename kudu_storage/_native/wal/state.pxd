@@ -41,7 +41,7 @@ cdef struct Ahead:
     int64_t allocated
     bint asked                  # for space
 
-# An eventfd that is told once, when the operation is acknowledged, or never will be by this core.
+# An eventfd that is signalled once, when the operation is acknowledged, or never will be by this core.
 cdef struct Listener:
     Listener* next
     int64_t index
@@ -53,7 +53,7 @@ cdef enum:
     BOUND_COUNT = 21
 
 cdef enum:
-    UNTOLD_MAX = 16             # with so many losses that no caller knows of, one more need not be remembered
+    UNREPORTED_MAX = 16         # with so many losses that no caller knows of, one more need not be remembered
 
 cdef struct Durations:
     int64_t counts[BOUND_COUNT + 1]
@@ -119,8 +119,9 @@ cdef struct LogCore:
     int64_t rolls_ahead             # took a segment that was made ahead
     int64_t refusals                # times that all that was queued failed, and appending went on
     int refusal_errno               # why, the last time
-    int64_t untold[UNTOLD_MAX]      # for each such failure that no caller knows of, the log's last index then; oldest first
-    int untold_count
+    # for each such failure that no caller knows of, the log's last index then; oldest first
+    int64_t unreported[UNREPORTED_MAX]
+    int unreported_count
     BatchCache cache
     int64_t bytes_written
     int64_t groups
@@ -158,7 +159,7 @@ cdef struct LogCore:
     Job sync_job                    # sync what an interval has left
     Job idle_job                    # see whether the log is idle
     Listener* listeners             # under the mutex
-    int event_fd                    # told once a group while async_waiters > 0; -1: none
+    int event_fd                    # signalled once a group while async_waiters > 0; -1: none
     Durations append_durations      # of compressing and writing a group
     Durations sync_durations
 

@@ -17,7 +17,7 @@ cdef class Append:
     cdef readonly int64_t last_index
     cdef readonly int64_t term
     cdef int _state(self) except -1
-    cdef bint _tell(self, int state) except -1
+    cdef bint _outcome(self, int state) except -1
     cdef bint _settle(self, int state) except -1
 
 cdef class LogWriter:
@@ -26,8 +26,8 @@ cdef class LogWriter:
     cdef readonly str path
     cdef readonly Truncations truncations       # what was cut off or replaced
     cdef readonly object waiters    # makes the futures of awaited tokens (wal/log_waiters.py)
-    cdef public bint follows_tokens         # the log's owner does, and hears of each loss by them: tell_loss() is silent
-    cdef public object folder_lock          # goes after this, which writes until it goes
+    cdef public bint follows_tokens    # the log's owner does, and hears of each loss by them: raise_if_lost() is silent
+    cdef public object directory_lock       # goes after this, which writes until it goes
     cdef public object waiter_factory       # makes them when the first token is awaited
     cdef bint compresses_here
     cdef bint is_left_alone         # appends wake no thread: their caller goes on with write_here() or hurry()

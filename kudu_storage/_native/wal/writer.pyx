@@ -25,7 +25,8 @@ from kudu_storage._native.wal.ahead cimport ahead_prepare
 from kudu_storage._native.wal.core cimport (
     APPEND_FULL, APPEND_MUCH, APPEND_OK, APPEND_POISONED, TOKEN_CLOSED, TOKEN_DONE, TOKEN_NO_SPACE, TOKEN_PENDING,
     TOKEN_POISONED, AppendStatus, TokenState, core_append, core_close, core_forget, core_listen, core_new,
-    core_note_told, core_poison, core_pump, core_release, core_schedule, core_take_untold, core_token_state, core_wait,
+    core_note_reported, core_poison, core_pump, core_release, core_schedule, core_take_unreported, core_token_state,
+    core_wait,
 )
 from kudu_storage._native.wal.state cimport (
     AHEAD_BUSY, AHEAD_READY, BOUND_COUNT, DURABILITY_OS, Durability, Durations, Listener, LogCore,
@@ -84,7 +85,7 @@ cdef class Append:
     @property
     def done(self):
         """Whether it is acknowledged: durable as the log's durability says. Raises what wait() would."""
-        return self._tell(self._state())
+        return self._outcome(self._state())
 
     def wait(self, timeout=None):
         """Until acknowledged. Returns self.
@@ -98,15 +99,15 @@ cdef class Append:
         if timeout is not None:
             _seconds(timeout)           # what is no timeout is refused, whether or not there is anything to wait for
         # To let go of the GIL and ask for it back may take as long as the write did, where other threads want it.
-        if self._tell(self._state()):
+        if self._outcome(self._state()):
             return self
-        if not self._tell(self.writer._wait(self.epoch, self.serial, 0, timeout)):
+        if not self._outcome(self.writer._wait(self.epoch, self.serial, 0, timeout)):
             raise WaitTimeout(f"operation {self.last} is not acknowledged after {timeout} s",
                               advice="wait again; the operation may still be acknowledged")
         return self
 
     def __await__(self):
-        while not self._tell(self._state()):
+        while not self._outcome(self._state()):
             if self.writer.waiters is None:
                 self.writer.waiter_factory(self.writer)         # calls set_async
             future = self.writer.waiters.future_of(self)
@@ -125,10 +126,10 @@ cdef class Append:
         pthread_mutex_unlock(&self.writer.core.mutex)
         return state
 
-    cdef bint _tell(self, int state) except -1:
+    cdef bint _outcome(self, int state) except -1:
         """_settle(), where its error goes to the token's holder."""
         if state == TOKEN_NO_SPACE:
-            core_note_told(self.writer.core, self.epoch)
+            core_note_reported(self.writer.core, self.epoch)
         return self._settle(state)
 
     cdef bint _settle(self, int state) except -1:
@@ -261,7 +262,7 @@ cdef class LogWriter:
     cpdef Append append_many(self, list payloads, uint64_t timestamp=0):
         """Queue opaque entries as one batch. Returns an Append at once; never waits for the disk.
 
-        timestamp: of the entries; 0: now, but after all before.
+        timestamp: The entries' timestamp. 0 means the current time, raised above that of every earlier entry.
 
         With durability "os", when much is queued and no thread writes it, it gives that to the kernel before it returns.
 
@@ -473,7 +474,7 @@ cdef class LogWriter:
             return token
         batch_release(batch)
         if lost:
-            after._tell(TOKEN_NO_SPACE)         # raises
+            after._outcome(TOKEN_NO_SPACE)      # raises
         if moved:
             return None
         if status == APPEND_FULL:
@@ -694,7 +695,10 @@ cdef class LogWriter:
             raise LogClosed("the log is closed", path=self.path)
 
     def flush(self, timeout=None):
-        """Until all that is queued is acknowledged. Raises as Append.wait(); of what failed earlier, tell_loss() does."""
+        """Wait until all that is queued is acknowledged.
+
+        Raises as Append.wait() does. Earlier failures are raised by raise_if_lost().
+        """
         cdef Append token = Append.__new__(Append)
         self._check_usable()
         token.writer = self
@@ -707,9 +711,9 @@ cdef class LogWriter:
         pthread_mutex_unlock(&self.core.mutex)
         token.wait(timeout)
 
-    def tell_loss(self):
+    def raise_if_lost(self):
         """Raises NoSpace or OutOfMemory, once, if batches failed so and none of their tokens has raised it to a caller."""
-        cdef int64_t index = -1 if self.follows_tokens or self.is_foreign() else core_take_untold(self.core)
+        cdef int64_t index = -1 if self.follows_tokens or self.is_foreign() else core_take_unreported(self.core)
         if index >= 0:
             what, error = self._shortage()
             raise error(f"no {what} for the entries that were appended after index {index}", path=self.path,
@@ -730,8 +734,11 @@ cdef class LogWriter:
         if state == TOKEN_PENDING:
             raise WaitTimeout(f"operation {index} was not written within {timeout} s")
 
-    def tell_written(self, int event_fd, int64_t index):
-        """Have this eventfd told once when wait_written(index) would not wait any more. True: it would not now, nothing is told."""
+    def notify_written(self, int event_fd, int64_t index):
+        """Signal this eventfd once, as soon as wait_written(index) would not wait.
+
+        Returns True, and signals nothing, if that is so already.
+        """
         cdef Listener* listener
         cdef bint settled
         if self.is_foreign():

@@ -107,8 +107,8 @@ def ksck(masters: tuple[Address, ...], connection: Connection, checksum_scan: bo
     sums = ChecksumSettings(
         checksum_snapshot, checksum_snapshot_timestamp or None, checksum_scan_concurrency, checksum_cache_blocks,
         checksum_timeout_sec, checksum_idle_timeout_sec, connection.timeout_s) if checksum_scan else None
-    told = _ProgressLines(None if is_json else out)
-    report, checksums = connection.run(masters, lambda found: _checked(found, settings, sums, told))
+    progress = _ProgressLines(None if is_json else out)
+    report, checksums = connection.run(masters, lambda found: _checked(found, settings, sums, progress))
     shown = SECTIONS if "*" in wanted else wanted
     if is_json:
         out.write(json_text(health_json(report, checksums, shown), pretty=ksck_format == "json_pretty"))
@@ -123,16 +123,16 @@ def ksck(masters: tuple[Address, ...], connection: Connection, checksum_scan: bo
 
 
 async def _checked(found: Cluster, settings: Any, sums: ChecksumSettings | None,
-                   told: _ProgressLines) -> tuple[Report, TableChecksums | None]:
+                   progress: _ProgressLines) -> tuple[Report, TableChecksums | None]:
     from kudu_storage.admin.checksums import checksum_tables
     from kudu_storage.admin.health import judge
     from kudu_storage.admin.survey import survey
 
-    answers = await survey(found, settings)
-    report = judge(answers, categories=settings.categories, check_consensus=settings.check_consensus)
-    if sums is None or answers.stopped_by is not None:
+    surveyed = await survey(found, settings)
+    report = judge(surveyed, categories=settings.categories, check_consensus=settings.check_consensus)
+    if sums is None or surveyed.stopped_by is not None:
         return report, None
-    checksums = await checksum_tables(found, answers, sums, told)
+    checksums = await checksum_tables(found, surveyed, sums, progress)
     if checksums.trouble is not None:
         report.errors.append(checksums.trouble.within("checksum scan error"))
     return report, checksums

@@ -22,11 +22,11 @@ def masters_of(given: str) -> str:
     """Return the master addresses, resolving a cluster name if one is given. Raises NotFound, InvalidArgument."""
     if not given.startswith("@"):
         return given
-    folder = os.environ.get("KUDU_CONFIG")
-    if not folder:
+    directory = os.environ.get("KUDU_CONFIG")
+    if not directory:
         raise NotFound(f"cluster {given}: ${{KUDU_CONFIG}} is missing",
                        advice="set KUDU_CONFIG to the directory that holds the file kudurc")
-    path = Path(folder) / "kudurc"
+    path = Path(directory) / "kudurc"
     if not path.is_file():
         raise NotFound(f"configuration file {path} was not found")
     found: str | Mapping[str, str | Maps] = read_maps(path.read_text(encoding="utf-8"), str(path))

@@ -73,14 +73,14 @@ def _ending_as_kudu_does() -> Iterator[None]:
         error.show()
         sys.exit(1)
     except KuduStorageError as error:
-        tell(error)
+        print_error(error)
         sys.exit(1)
     except UnicodeEncodeError as error:         # names are UTF-8 in Kudu; arguments may have any bytes
-        tell(InvalidArgument(f"{error.object!r:.200} is not UTF-8"))
+        print_error(InvalidArgument(f"{error.object!r:.200} is not UTF-8"))
         sys.exit(1)
 
 
-def tell(error: Exception) -> None:
+def print_error(error: Exception) -> None:
     """Print an error and its advice to standard error."""
     from kudu_storage.cli.output import ByteExactOutput
     from kudu_storage.errors import KuduStorageError

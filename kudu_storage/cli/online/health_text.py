@@ -84,16 +84,16 @@ class HealthText:
     def _server_table(self, servers: Sequence[SurveyedServer]) -> str:
         headers = ["UUID", "Address", "Status", "Location"]
         rows = [[server.uuid, server.address, server.health.name, server.location or "<none>"] for server in servers]
-        told = [server.quiescing for server in servers]
+        states = [server.quiescing for server in servers]
         columns: list[tuple[str, Callable[..., str]]] = []
-        if any(one is not None and one.is_quiescing for one in told):
+        if any(one is not None and one.is_quiescing for one in states):
             columns.append(("Quiescing", lambda one: str(one.is_quiescing).lower()))
-        if any(told):
+        if any(states):
             columns += [("Tablet Leaders", lambda one: f"{one.leaders:7}"),
                         ("Active Scanners", lambda one: f"{one.scanners:7}")]
         for header, text_of in columns:
             headers.append(header)
-            for row, one in zip(rows, told, strict=True):
+            for row, one in zip(rows, states, strict=True):
                 row.append("n/a" if one is None else text_of(one))
         return self._table(headers, rows)
 

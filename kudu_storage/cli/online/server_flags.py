@@ -82,8 +82,8 @@ async def _set_flag(cluster: Cluster, timeout_s: float, entries: Any, kind: str,
         if warning:
             warn(f"{address}: {warning}")
 
-    told = [entry.registration.rpc_addresses[0] for entry in entries]
-    await asyncio.gather(*(set_on(Address(one.host, one.port)) for one in told))
+    addresses = [entry.registration.rpc_addresses[0] for entry in entries]
+    await asyncio.gather(*(set_on(Address(one.host, one.port)) for one in addresses))
     if errors:
         raise statuses.cluster_error(statuses.RUNTIME_ERROR, f"Some {kind} set flag failed! It was set on "
-                                     f"{len(told) - len(errors)} of {len(told)}.", advice=errors[0].advice)
+                                     f"{len(addresses) - len(errors)} of {len(addresses)}.", advice=errors[0].advice)

@@ -20,8 +20,8 @@ def responding(servers: Iterable[Any], warn: Callable[[str], None]) -> list[Any]
     return found
 
 
-def _addresses(told: Iterable[Any]) -> str:
-    return ",".join(f"{one.host}:{one.port}" for one in told)
+def _addresses(addresses: Iterable[Any]) -> str:
+    return ",".join(f"{one.host}:{one.port}" for one in addresses)
 
 
 def _start_time(server: Any) -> str:

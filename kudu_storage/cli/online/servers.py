@@ -58,10 +58,10 @@ for added in (add_master, authz_cache, remove_master, set_flag_of_masters):
 def _ask(connection: Connection, server: Address, ask: Callable[[SingleServer], Awaitable[Any]]) -> Any:
     from kudu_storage.admin.single_server import SingleServer
 
-    async def answer(cluster: Cluster) -> Any:
+    async def fetch(cluster: Cluster) -> Any:
         return await ask(SingleServer(cluster.servers, server, connection.timeout_s))
 
-    return connection.run((server,), answer)
+    return connection.run((server,), fetch)
 
 
 # -- one server --------------------------------------------------------------------------------------------------------
@@ -84,9 +84,9 @@ def get_flags(server: Address, connection: Connection, all_flags: bool, flags: s
     from kudu_storage.cli.table import table_text
 
     names, tags = ([part for part in given.split(",") if part] for given in (flags, flag_tags))
-    told = _ask(connection, server, lambda one: one.flags(all_flags=all_flags, names=names, tags=tags))
+    response = _ask(connection, server, lambda one: one.flags(all_flags=all_flags, names=names, tags=tags))
     rows = [(flag.name, flag.value, "true" if flag.is_default_value else "false", ",".join(sorted(flag.tags)))
-            for flag in sorted(told, key=lambda flag: flag.name)]
+            for flag in sorted(response, key=lambda flag: flag.name)]
     ByteExactOutput().write(table_text(("flag", "value", "default value?", "tags"), rows, form))
 
 
@@ -226,11 +226,11 @@ def _print_list(masters: tuple[Address, ...], connection: Connection, method: st
 
     names = [name for name in columns.split(",") if name]
 
-    async def told(cluster: Cluster) -> Any:
+    async def fetch(cluster: Cluster) -> Any:
         request = cluster.masters.request(method, **wanted)
         return await cluster.masters.call(method, request, connection.deadline())
 
-    servers = responding(getattr(connection.run(masters, told), field), warn)
+    servers = responding(getattr(connection.run(masters, fetch), field), warn)
     for name in names:
         if name.lower().replace("_", "-") not in known:
             raise InvalidArgument(f"unknown column (--columns): {name}", advice=", ".join(known))

@@ -106,11 +106,11 @@ def list_in_flight(masters: tuple[Address, ...], connection: Connection, list_fo
     from kudu_storage.cli.output import ByteExactOutput
     from kudu_storage.protos import enum_name, pb
 
-    told: pb.ListInFlightTablesResponsePB = connection.run(masters, lambda cluster: cluster.masters.call(
+    response: pb.ListInFlightTablesResponsePB = connection.run(masters, lambda cluster: cluster.masters.call(
         "ListInFlightTables", pb.ListInFlightTablesRequestPB(), connection.deadline()))
     shown = [{"name": one.name, "num_tablets": one.num_tablets, "num_tablets_in_flight": one.num_tablets_in_flight,
               "state": enum_name("kudu.master.SysTablesEntryPB.State", one.state), "id": one.id.decode()}
-             for one in told.tables]
+             for one in response.tables]
     line = ("id:{id} name:{name}, num_tablets:{num_tablets} num_tablets_in_flight:{num_tablets_in_flight} "
             "state:{state}\n")
     ByteExactOutput().write("".join(map(line.format_map, shown)) if list_format == "pretty" else
@@ -133,17 +133,17 @@ def describe(masters: tuple[Address, ...], table_name: str, connection: Connecti
     from kudu_storage.cli.online.table_text import avro_schema, description
     from kudu_storage.cli.output import ByteExactOutput
 
-    async def told(cluster: Cluster) -> str:
+    async def fetch(cluster: Cluster) -> str:
         deadline = connection.deadline()
         found = await cluster.open_table(table_name, deadline)
         if show_avro_format_schema:
             leader = await cluster.masters.leader(deadline)
-            return json_text(avro_schema(found.name, leader.told.cluster_id, found.schema), pretty=True)
+            return json_text(avro_schema(found.name, leader.response.cluster_id, found.schema), pretty=True)
         tablets = await tablets_of(cluster.masters, found.id, deadline)
         return description(found, [tablet.partition for tablet in tablets], attributes=show_attributes,
                            comments=show_column_comment, ids=show_column_id)
 
-    ByteExactOutput().write(connection.run(masters, told))
+    ByteExactOutput().write(connection.run(masters, fetch))
 
 
 @table.command()
@@ -202,12 +202,12 @@ def statistics(masters: tuple[Address, ...], table_name: str, connection: Connec
     from kudu_storage.cli.online.table_text import statistics_text
     from kudu_storage.cli.output import ByteExactOutput
 
-    async def told(cluster: Cluster) -> str:
+    async def fetch(cluster: Cluster) -> str:
         deadline = connection.deadline()
         found = await cluster.open_table(table_name, deadline)
         return statistics_text(table_name, await cluster.catalog.statistics(found.id, deadline))
 
-    ByteExactOutput().write(connection.run(masters, told))
+    ByteExactOutput().write(connection.run(masters, fetch))
 
 
 @table.command("locate_row")

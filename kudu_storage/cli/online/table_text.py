@@ -109,10 +109,10 @@ def _avro_field(column: ColumnSchema) -> dict[str, Any]:
     return {"name": column.name, "type": kind} | default
 
 
-def statistics_text(name: str, told: Any) -> str:
+def statistics_text(name: str, response: Any) -> str:
     """Format a kudu.master.GetTableStatisticsResponsePB."""
     def value(field: str) -> str:
-        return str(getattr(told, field)) if told.HasField(field) else "N/A"
+        return str(getattr(response, field)) if response.HasField(field) else "N/A"
 
     return (f"TABLE {name}\non disk size: {value('on_disk_size')}\nlive row count: {value('live_row_count')}\n"
             f"on disk size limit: {value('disk_size_limit')}\nlive row count limit: {value('row_count_limit')}\n\n")

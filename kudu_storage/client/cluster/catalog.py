@@ -65,20 +65,20 @@ class Catalog:
         request = pb.ListTablesRequestPB(show_soft_deleted=soft_deleted)
         if containing:
             request.name_filter = containing
-        told: pb.ListTablesResponsePB = await self._masters.call("ListTables", request, deadline)
+        response: pb.ListTablesResponsePB = await self._masters.call("ListTables", request, deadline)
         return [ListedTable(
             table.id.decode(), table.name, table.live_row_count if table.HasField("live_row_count") else None,
             table.num_tablets if table.HasField("num_tablets") else None,
-            table.num_replicas if table.HasField("num_replicas") else None) for table in told.tables]
+            table.num_replicas if table.HasField("num_replicas") else None) for table in response.tables]
 
     async def tablet_servers(self, deadline: Deadline) -> list[ListedServer]:
-        told: pb.ListTabletServersResponsePB = await self._masters.call(
+        response: pb.ListTabletServersResponsePB = await self._masters.call(
             "ListTabletServers", pb.ListTabletServersRequestPB(), deadline)
         return [ListedServer(
             server.instance_id.permanent_uuid.decode(),
             tuple(Address(a.host, a.port) for a in server.registration.rpc_addresses),
             server.millis_since_heartbeat / 1000, server.location, server.registration.software_version)
-            for server in told.servers]
+            for server in response.servers]
 
     async def has_table(self, name: str, deadline: Deadline) -> bool:
         """Return whether the table exists. A soft-deleted table does."""
@@ -159,16 +159,16 @@ class Catalog:
         """Return the table's size on disk and its live row count."""
         request = pb.GetTableStatisticsRequestPB()
         request.table.table_id = table_id.encode()
-        told: pb.GetTableStatisticsResponsePB = await self._masters.call("GetTableStatistics", request, deadline)
-        return told
+        response: pb.GetTableStatisticsResponsePB = await self._masters.call("GetTableStatistics", request, deadline)
+        return response
 
     # -- how -----------------------------------------------------------------------------------------------------------
     async def _until_done(self, method: str, table_id: str, deadline: Deadline) -> Any:
         request = self._masters.request(method)
         request.table.table_id = table_id.encode()
-        while not (told := await self._masters.call(method, request, deadline)).done:
+        while not (response := await self._masters.call(method, request, deadline)).done:
             await deadline.pause("the tablets are not ready", method, at_most_s=_POLL_S_MAX)
-        return told
+        return response
 
 
 def _with_context(error: ClusterError, context: str) -> ClusterError:

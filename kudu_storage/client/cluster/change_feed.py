@@ -63,7 +63,7 @@ class ChangeFeed:
         self._timeout_s, self._poll_interval_s = timeout_s, poll_interval_s
         self._watch = ChangeWatch(cluster, table)
         self._tablets: dict[str, Tablet] = {}
-        self._schema: Schema | None = None  # as the master last told it
+        self._schema: Schema | None = None  # as the master last reported it
         self._schema_version = 0
         self._schema_time = 0               # a hybrid time after the alterations that led to it
         self._reading: _Reading | None = None

@@ -97,9 +97,9 @@ class ChangeWatch:
         for server, (led, response) in list(self._waiting.items()):
             if response.done():
                 del self._waiting[server]
-                if not response.cancelled() and (told := response.result()) is not None:
+                if not response.cancelled() and (reply := response.result()) is not None:
                     # The RPC may have been sent before the last round, which has then delivered the change.
-                    self._woken.update(tablet.id for tablet, last in zip(led, told.last_changes, strict=False)
+                    self._woken.update(tablet.id for tablet, last in zip(led, reply.last_changes, strict=False)
                                        if last >= since)
         return bool(self._woken)
 
@@ -107,8 +107,9 @@ class ChangeWatch:
         """Return the tablets, without those that certainly have no operation from `since` up to `until`."""
         by_server = await self._by_server(tablets)
         responses = await asyncio.gather(*(self._call(server, led, since, until) for server, led in by_server.items()))
-        unchanged = {tablet.id for led, told in zip(by_server.values(), responses, strict=True) if told is not None
-                     for tablet, last in zip(led, told.last_changes, strict=False) if last < since}
+        unchanged = {tablet.id for led, response in zip(by_server.values(), responses, strict=True)
+                     if response is not None
+                     for tablet, last in zip(led, response.last_changes, strict=False) if last < since}
         return [tablet for tablet in tablets if tablet.id not in unchanged]
 
     def close(self) -> None:
@@ -153,7 +154,7 @@ class ChangeWatch:
         if token := cluster.authz_token(self._table.id):
             request.authz_token.ParseFromString(token)
         try:
-            told: pb.WatchTabletsResponsePB = (await cluster.servers.proxy(server.address, _SERVICE).call(
+            response: pb.WatchTabletsResponsePB = (await cluster.servers.proxy(server.address, _SERVICE).call(
                 "WatchTablets", request, CallOptions(wait_s + _RESPONSE_S))).message
         except (RpcError, ClusterError) as error:
             self._note(server, None)
@@ -161,5 +162,5 @@ class ChangeWatch:
                 with suppress(ClusterError):
                     await cluster.open_table(self._table.name, Deadline(_RESPONSE_S), table_id=self._table.id)
             return None
-        cluster.observe(told.timestamp)
-        return told
+        cluster.observe(response.timestamp)
+        return response

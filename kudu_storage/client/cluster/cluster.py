@@ -118,14 +118,14 @@ class Cluster:
         while True:
             proxy = self.servers.proxy(server.address, CLOCK)
             try:
-                answer = await proxy.call("ServerClock", None, CallOptions(timeout_s))
+                response = await proxy.call("ServerClock", None, CallOptions(timeout_s))
             except RpcError as error:
                 if after_call(error) is not Next.AUTHENTICATE:
                     raise
                 await self.masters.renew_token(deadline)
                 await deadline.pause(error, "ServerClock")
             else:
-                return int(answer.message.timestamp)
+                return int(response.message.timestamp)
 
     async def open_table(self, name: str, deadline: Deadline, *, table_id: str | None = None) -> TableInfo:
         """Fetch a table's current metadata, by name or by id. Raises KuduNotFound."""
@@ -134,9 +134,10 @@ class Cluster:
             request.table.table_name = name
         else:
             request.table.table_id = table_id.encode()
-        told: pb.GetTableSchemaResponsePB = await self.masters.call("GetTableSchema", request, deadline)
-        info = table_info(told)
-        self._authz_tokens[info.id] = told.authz_token.SerializeToString() if told.HasField("authz_token") else b""
+        response: pb.GetTableSchemaResponsePB = await self.masters.call("GetTableSchema", request, deadline)
+        info = table_info(response)
+        self._authz_tokens[info.id] = response.authz_token.SerializeToString() \
+            if response.HasField("authz_token") else b""
         return info
 
     def authz_token(self, table_id: str) -> bytes:
@@ -171,7 +172,7 @@ class Cluster:
     def by_distance(self, servers: Sequence[TabletServer]) -> list[TabletServer]:
         """Sort servers: those on this machine first, then those in the client's location."""
         leader = self.masters.known_leader
-        location = leader.told.client_location if leader is not None else ""
+        location = leader.response.client_location if leader is not None else ""
         return sorted(servers, key=lambda server: (server.address.host not in _LOCAL_HOSTS,
                                                    not location or server.location != location))
 

@@ -53,7 +53,7 @@ class Leader(NamedTuple):
 
     proxy: Proxy
     address: Address
-    told: pb.ConnectToMasterResponsePB
+    response: pb.ConnectToMasterResponsePB
 
 
 class Masters:
@@ -116,23 +116,23 @@ class Masters:
 
     async def _ask_all(self) -> Leader:
         asked = {asyncio.ensure_future(self._ask(address)): address for address in self._candidates()}
-        unanswered = set(asked)
+        outstanding = set(asked)
         polls: set[asyncio.Task[Leader | None]] = set()
         troubles: list[RpcError] = []
         try:
-            while unanswered:
-                done, _ = await asyncio.wait(unanswered | polls, return_when=asyncio.FIRST_COMPLETED)
-                unanswered -= done
-                for answered in [one for one in (*asked, *polls) if one in done]:
+            while outstanding:
+                done, _ = await asyncio.wait(outstanding | polls, return_when=asyncio.FIRST_COMPLETED)
+                outstanding -= done
+                for finished in [one for one in (*asked, *polls) if one in done]:
                     try:
-                        found = answered.result()
+                        found = finished.result()
                     except RpcError as error:
                         troubles.append(error)
                         continue
                     if found is not None:
                         self._leader = found
                         return found
-                    polls.add(asyncio.ensure_future(self._poll(asked[answered])))
+                    polls.add(asyncio.ensure_future(self._poll(asked[finished])))
         finally:
             for one in (*asked, *polls):
                 one.cancel()
@@ -159,12 +159,12 @@ class Masters:
     async def _ask(self, address: Address) -> Leader | None:
         """Ask a master for its role, and return it if it is the leader, otherwise None. Raises RpcError."""
         try:
-            told = await self._connect_to_master(self._servers.proxy(address, MASTER))
+            response = await self._connect_to_master(self._servers.proxy(address, MASTER))
         except RpcError as error:
             if after_call(error) is not Next.AUTHENTICATE:
                 raise
             return await self._ask_without_token(address)
-        return self._leader_of(address, told)
+        return self._leader_of(address, response)
 
     async def _poll(self, address: Address) -> Leader | None:
         """Ask a follower until it leads. It may win the election while the search waits for the silent old leader."""
@@ -179,30 +179,30 @@ class Masters:
         """Like _ask(), on a new connection without a token. Only such a connection gets a new token from the leader."""
         channel = Channel(*address, replace(self._servers.options, show_token=False))
         try:
-            told = await self._connect_to_master(Proxy(channel, MASTER))
+            response = await self._connect_to_master(Proxy(channel, MASTER))
         finally:
             await channel.close()
         credentials = self._servers.options.credentials
-        if credentials is not None and _leads(told) and not told.HasField("authn_token"):
+        if credentials is not None and _leads(response) and not response.HasField("authn_token"):
             credentials.forget_token()
-        return self._leader_of(address, told)
+        return self._leader_of(address, response)
 
     async def _connect_to_master(self, master: Proxy) -> pb.ConnectToMasterResponsePB:
         options = CallOptions(min(_ASK_S, self.rpc_timeout_s), required_flags=(CONNECT_TO_MASTER,))
-        told: pb.ConnectToMasterResponsePB = (await master.call("ConnectToMaster", None, options)).message
-        return told
+        response: pb.ConnectToMasterResponsePB = (await master.call("ConnectToMaster", None, options)).message
+        return response
 
-    def _leader_of(self, address: Address, told: pb.ConnectToMasterResponsePB) -> Leader | None:
-        members = tuple(Address(one.host, one.port) for one in told.master_addrs)
+    def _leader_of(self, address: Address, response: pb.ConnectToMasterResponsePB) -> Leader | None:
+        members = tuple(Address(one.host, one.port) for one in response.master_addrs)
         if self._first_members:
             self._added += [member for member in members if member not in (*self._first_members, *self._candidates())]
-        if not _leads(told):
+        if not _leads(response):
             self._all_there_are = members
             return None
         self._first_members = self._first_members or members
         if self._servers.options.credentials is not None:
-            self._servers.options.credentials.adopt(told)
-        return Leader(self._servers.proxy(address, MASTER), address, told)
+            self._servers.options.credentials.adopt(response)
+        return Leader(self._servers.proxy(address, MASTER), address, response)
 
     async def renew_token(self, deadline: Deadline) -> None:
         """Try to replace an expired authentication token. Raises ClusterError."""
@@ -271,9 +271,9 @@ class Masters:
         return message_class(f"kudu.master.{method}RequestPB")(**fields)
 
 
-def _leads(told: pb.ConnectToMasterResponsePB) -> bool:
+def _leads(response: pb.ConnectToMasterResponsePB) -> bool:
     """Whether the master that sent this response is the leader."""
-    return not told.HasField("error") and told.role == _LEADER
+    return not response.HasField("error") and response.role == _LEADER
 
 
 def refusal(error: RpcError) -> ClusterError:

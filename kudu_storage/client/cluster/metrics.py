@@ -12,7 +12,7 @@ class Metrics:
 
     totals: dict[str, int] = field(default_factory=dict)
 
-    def add(self, told: pb.ResourceMetricsPB) -> None:
+    def add(self, reported: pb.ResourceMetricsPB) -> None:
         """Add the metrics of one response."""
-        for described, value in told.ListFields():
+        for described, value in reported.ListFields():
             self.totals[described.name] = self.totals.get(described.name, 0) + value

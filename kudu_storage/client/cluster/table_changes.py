@@ -96,8 +96,8 @@ class TableChange:
 
     async def _schema_version(self, table_id: bytes) -> int | None:
         """Return the table's schema version, or None if there is no such table. It rises as soon as an alter begins."""
-        told = await self._ask_about("IsAlterTableDone", {"table_id": table_id})
-        return None if told is None else int(told.schema_version)
+        response = await self._ask_about("IsAlterTableDone", {"table_id": table_id})
+        return None if response is None else int(response.schema_version)
 
     async def _ask_about(self, method: str, table: dict[str, str | bytes]) -> Any:
         try:
@@ -107,8 +107,8 @@ class TableChange:
 
     async def _is_soft_deleted(self, table_id: bytes, name: str = "") -> bool:
         request = pb.ListTablesRequestPB(show_soft_deleted=True, name_filter=name)
-        told: pb.ListTablesResponsePB = await self._masters.call("ListTables", request, self._deadline)
-        return any(table.id == table_id for table in told.tables)
+        response: pb.ListTablesResponsePB = await self._masters.call("ListTables", request, self._deadline)
+        return any(table.id == table_id for table in response.tables)
 
 
 def _matches(described: pb.GetTableSchemaResponsePB, request: pb.CreateTableRequestPB) -> bool:

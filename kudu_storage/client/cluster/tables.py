@@ -44,24 +44,24 @@ class TableInfo:
         return sum(not column.auto_incrementing for column in self.schema.key_columns)
 
 
-def table_info(told: pb.GetTableSchemaResponsePB) -> TableInfo:
+def table_info(response: pb.GetTableSchemaResponsePB) -> TableInfo:
     """Convert the master's response. Raises Unsupported for a column type that this version does not know."""
-    schema = Schema.from_pb(told.schema)
+    schema = Schema.from_pb(response.schema)
     return TableInfo(
-        id=told.table_id.decode(), name=told.table_name, schema=schema,
-        partition_schema=PartitionSchema.from_pb(told.partition_schema, schema), num_replicas=told.num_replicas,
-        owner=told.owner, comment=told.comment, extra_configs=dict(told.extra_configs),
-        partitions_bytes=told.partition_schema.SerializeToString())
+        id=response.table_id.decode(), name=response.table_name, schema=schema,
+        partition_schema=PartitionSchema.from_pb(response.partition_schema, schema), num_replicas=response.num_replicas,
+        owner=response.owner, comment=response.comment, extra_configs=dict(response.extra_configs),
+        partitions_bytes=response.partition_schema.SerializeToString())
 
 
-def table_info_of_token(told: pb.TableMetadataPB) -> TableInfo:
+def table_info_of_token(response: pb.TableMetadataPB) -> TableInfo:
     """Convert the table metadata of a scan token."""
-    schema = Schema.from_pb(told.schema)
+    schema = Schema.from_pb(response.schema)
     return TableInfo(
-        id=told.table_id, name=told.table_name, schema=schema,
-        partition_schema=PartitionSchema.from_pb(told.partition_schema, schema), num_replicas=told.num_replicas,
-        owner=told.owner, comment=told.comment, extra_configs=dict(told.extra_configs),
-        partitions_bytes=told.partition_schema.SerializeToString())
+        id=response.table_id, name=response.table_name, schema=schema,
+        partition_schema=PartitionSchema.from_pb(response.partition_schema, schema), num_replicas=response.num_replicas,
+        owner=response.owner, comment=response.comment, extra_configs=dict(response.extra_configs),
+        partitions_bytes=response.partition_schema.SerializeToString())
 
 
 def partitions_message(table: TableInfo) -> pb.PartitionSchemaPB:

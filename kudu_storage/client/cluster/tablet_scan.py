@@ -143,7 +143,7 @@ class TabletScan:
 
     async def next_response(self, deadline: Deadline) -> ColumnBlock:
         """Return the rows of the next response, possibly none. Do not call it once `is_over`. Raises ClusterError."""
-        block = self._taken(await self._answer(deadline))
+        block = self._taken(await self._next_response(deadline))
         self._rows += len(block)
         return block
 
@@ -155,7 +155,7 @@ class TabletScan:
     async def open(self) -> None:
         """Open a scanner if there is none yet, so that `snapshot` and `server` are known."""
         if self.server is None and not self._over:
-            await self._answer(Deadline(self.spec.timeout_s))
+            await self._next_response(Deadline(self.spec.timeout_s))
 
     async def keep_alive(self) -> None:
         """Send a keep-alive for the scanner. Raises ClusterError if the scan cannot continue."""
@@ -198,7 +198,7 @@ class TabletScan:
     def _proxy(self, server: TabletServer) -> Proxy:
         return self._cluster.servers.proxy(server.address, TABLET_SERVER)
 
-    async def _answer(self, deadline: Deadline) -> Answer:
+    async def _next_response(self, deadline: Deadline) -> Answer:
         """Return the next successful response, failing over between replicas as needed. It stays in `_ahead`."""
         what = f"scanning tablet {self.tablet.id} of {self._table.name}"
         while True:
@@ -209,20 +209,20 @@ class TabletScan:
                 call = self._send(server, deadline)
             server = call.server
             try:
-                answer = await self._within(call, deadline, what)
+                response = await self._within(call, deadline, what)
             except RpcError as error:
                 call.response.cancel()
                 self._ahead = None
                 await self._after_rpc_error(error, server, deadline, what)
                 continue
-            if not answer.message.HasField("error"):
-                return answer
-            self._ahead, told = None, answer.message.error
-            next_ = after_tablet_error(told.code, told.status.code)
+            if not response.message.HasField("error"):
+                return response
+            self._ahead, reply = None, response.message.error
+            next_ = after_tablet_error(reply.code, reply.status.code)
             if server is not None and not self._scanner and await self._cluster.propagation.was_too_far_ahead(
-                    self._propagated, told.status, self.tablet, server):
+                    self._propagated, reply.status, self.tablet, server):
                 next_ = Next.AGAIN
-            await self._go_on_after(next_, statuses.error_of(told.status), server, deadline, what)
+            await self._go_on_after(next_, statuses.error_of(reply.status), server, deadline, what)
 
     def _require_not_closed(self) -> None:
         if self._over:
@@ -330,19 +330,19 @@ class TabletScan:
             self._calls = 0
             flags = self._put_new_scan(request.new_scan_request, server)
             if self.snapshot is not None and self.snapshot < self.spec.schema_time:
-                answer = await self._ask_for_schema_time(server, request.new_scan_request, deadline)
-                if answer.message.HasField("error"):
-                    return answer
+                response = await self._ask_for_schema_time(server, request.new_scan_request, deadline)
+                if response.message.HasField("error"):
+                    return response
         if (batch_bytes := self.spec.batch_bytes) is None:
             batch_bytes = LATER_BATCH_BYTES if self._calls else BATCH_BYTES
         request.call_seq_id, request.batch_size_bytes = self._calls, batch_bytes
         channel = self._cluster.servers.channel(server.address)
-        answer = await Proxy(channel, TABLET_SERVER).call("Scan", request, CallOptions(
+        response = await Proxy(channel, TABLET_SERVER).call("Scan", request, CallOptions(
             None if deadline is None else deadline.left_s, required_flags=flags))
         self._calls += 1
-        if not answer.message.HasField("error"):
-            self._note(server, channel, answer.message)
-        return answer
+        if not response.message.HasField("error"):
+            self._note(server, channel, response.message)
+        return response
 
     async def _ask_for_schema_time(self, server: TabletServer, new: pb.NewScanRequestPB,
                                    deadline: Deadline | None) -> Answer:
@@ -429,32 +429,32 @@ class TabletScan:
         scanner, self._scanner, self._keep_alive = self._scanner, b"", None
         return scanner
 
-    def _note(self, server: TabletServer, channel: Channel, told: pb.ScanResponsePB) -> None:
+    def _note(self, server: TabletServer, channel: Channel, response: pb.ScanResponsePB) -> None:
         """Record what a response says about the scanner as soon as it arrives; its rows may be taken much later."""
         self.server = server
         if self._awaited is not None:
             self._cluster.writes.followed(self.tablet.id, self._awaited, server.uuid)
             self._awaited = None
         scanner = self._forget_scanner()
-        if told.has_more_results:
-            self._scanner = told.scanner_id or scanner      # only the first response has the id
+        if response.has_more_results:
+            self._scanner = response.scanner_id or scanner  # only the first response has the id
             self._keep_alive = KeepAlive(self._cluster.servers, channel, self._scanner)
-        if told.HasField("snap_timestamp") and (self.spec.read_mode != LATEST or self.spec.by_key):
-            self.snapshot = told.snap_timestamp
+        if response.HasField("snap_timestamp") and (self.spec.read_mode != LATEST or self.spec.by_key):
+            self.snapshot = response.snap_timestamp
 
-    def _taken(self, answer: Answer) -> ColumnBlock:
+    def _taken(self, response: Answer) -> ColumnBlock:
         self._ahead = None
-        told: pb.ScanResponsePB = answer.message
-        if told.HasField("propagated_timestamp"):
-            self._cluster.observe(told.propagated_timestamp)
-        if told.HasField("resource_metrics"):
-            self._metrics.add(told.resource_metrics)
-        if told.last_primary_key:
-            self._last_key = told.last_primary_key
-        self._over = not told.has_more_results
+        reply: pb.ScanResponsePB = response.message
+        if reply.HasField("propagated_timestamp"):
+            self._cluster.observe(reply.propagated_timestamp)
+        if reply.HasField("resource_metrics"):
+            self._metrics.add(reply.resource_metrics)
+        if reply.last_primary_key:
+            self._last_key = reply.last_primary_key
+        self._over = not reply.has_more_results
         if self._scanner and self.server is not None:
             self._send(self.server, None)
-        return block_of(self.spec.columns, told, answer.sidecars)
+        return block_of(self.spec.columns, reply, response.sidecars)
 
 
 @lru_cache(64)
@@ -476,10 +476,10 @@ def _seen(task: asyncio.Task[Answer]) -> None:
         task.exception()
 
 
-def block_of(columns: Schema, told: pb.ScanResponsePB, sidecars: Sequence[memoryview]) -> ColumnBlock:
+def block_of(columns: Schema, response: pb.ScanResponsePB, sidecars: Sequence[memoryview]) -> ColumnBlock:
     """Decode the rows of a scan response, in either layout."""
-    if told.HasField("columnar_data"):
-        block = told.columnar_data
+    if response.HasField("columnar_data"):
+        block = response.columnar_data
 
         def part(column: Any, name: str) -> memoryview | None:
             return sidecars[getattr(column, name)] if column.HasField(name) else None
@@ -487,7 +487,7 @@ def block_of(columns: Schema, told: pb.ScanResponsePB, sidecars: Sequence[memory
         return decode_columnar(columns, block.num_rows, [
             (sidecars[column.data_sidecar], part(column, "varlen_data_sidecar"),
              part(column, "non_null_bitmap_sidecar")) for column in block.columns])
-    rows = told.data
+    rows = response.data
     cells = sidecars[rows.rows_sidecar] if rows.num_rows and len(columns) else b""
     return decode_rowwise(columns, rows.num_rows, cells,
                           sidecars[rows.indirect_data_sidecar] if rows.HasField("indirect_data_sidecar") else None)

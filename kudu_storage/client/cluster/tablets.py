@@ -106,8 +106,8 @@ class Locations:
         loop = asyncio.get_running_loop()
         asked_at = loop.time()
         tablets: dict[str, Tablet] = {}
-        async for told in location_pages(self._masters, table.id, deadline):
-            for tablet in _tablets_of(told, len(tablets)):
+        async for response in location_pages(self._masters, table.id, deadline):
+            for tablet in _tablets_of(response, len(tablets)):
                 tablets.setdefault(tablet.id, tablet)
         found = [*tablets.values()]
         for number, tablet in enumerate(found):
@@ -138,8 +138,8 @@ class Locations:
         """Refresh the tablet's replicas from the master. Returns False if it does not know the tablet."""
         request = pb.GetTabletLocationsRequestPB(tablet_ids=[tablet.id.encode()],
                                                  intern_ts_infos_in_response=True)
-        told: pb.GetTabletLocationsResponsePB = await self._masters.call("GetTabletLocations", request, deadline)
-        for found in _tablets_of(told, 0):
+        response: pb.GetTabletLocationsResponsePB = await self._masters.call("GetTabletLocations", request, deadline)
+        for found in _tablets_of(response, 0):
             if found.id == tablet.id:
                 tablet.replicas, tablet.leader = found.replicas, found.leader
                 tablet.avoided.clear()
@@ -156,10 +156,10 @@ async def location_pages(masters: Masters, table_id: str, deadline: Deadline,
     request.partition_key_start = b""
     last_id = b""
     while True:
-        told: pb.GetTableLocationsResponsePB = await masters.call("GetTableLocations", request, deadline)
-        yield told
-        last = told.tablet_locations[-1] if told.tablet_locations else None
-        if last is None or not last.partition.partition_key_end or len(told.tablet_locations) < _PAGE \
+        response: pb.GetTableLocationsResponsePB = await masters.call("GetTableLocations", request, deadline)
+        yield response
+        last = response.tablet_locations[-1] if response.tablet_locations else None
+        if last is None or not last.partition.partition_key_end or len(response.tablet_locations) < _PAGE \
                 or last.tablet_id == last_id:
             return
         last_id, partition = last.tablet_id, last.partition
@@ -169,12 +169,12 @@ async def location_pages(masters: Masters, table_id: str, deadline: Deadline,
         request.partition_key_start = partition.partition_key_end
 
 
-def _tablets_of(told: pb.GetTableLocationsResponsePB | pb.GetTabletLocationsResponsePB,
+def _tablets_of(response: pb.GetTableLocationsResponsePB | pb.GetTabletLocationsResponsePB,
                 first_number: int) -> list[Tablet]:
     """Convert a response's tablet_locations and ts_infos to tablets, numbered from `first_number`."""
-    servers = [TabletServer(info.permanent_uuid.decode(), _address(info), info.location) for info in told.ts_infos]
+    servers = [TabletServer(info.permanent_uuid.decode(), _address(info), info.location) for info in response.ts_infos]
     tablets = []
-    for number, location in enumerate(told.tablet_locations, first_number):
+    for number, location in enumerate(response.tablet_locations, first_number):
         replicas = [(servers[replica.ts_info_idx], replica.role) for replica in location.interned_replicas]
         tablets.append(Tablet(
             location.tablet_id.decode(), number, Partition.from_pb(location.partition), tuple(s for s, _ in replicas),

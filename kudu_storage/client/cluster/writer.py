@@ -132,7 +132,7 @@ class Writer:
             return ()
         request = self._cluster.request_ids.begin()
         try:
-            response = await self._answered(table, tablet, part, request, deadline)
+            response = await self._response_to(table, tablet, part, request, deadline)
         except ClusterError as error:
             if place is not None:
                 place.end(error)
@@ -152,8 +152,8 @@ class Writer:
                                 for row in response.per_row_errors]
         return ()
 
-    async def _answered(self, table: TableInfo, tablet: Tablet, part: RoutedRows, request: int,
-                        deadline: Deadline) -> pb.WriteResponsePB | None:
+    async def _response_to(self, table: TableInfo, tablet: Tablet, part: RoutedRows, request: int,
+                           deadline: Deadline) -> pb.WriteResponsePB | None:
         """Retry until the tablet responds without an error. Returns None if it no longer exists. Raises ClusterError.
         """
         cluster = self._cluster

@@ -11,7 +11,7 @@ C4  Space is freed after the DELETE record is durable. Bytes that a record ever 
 C5  The data file is removed before the metadata file, with a directory sync in between, so no data exists without
     records.
 C6  A rewritten metadata file is durably renamed before a record is appended to it.
-C7  If records are corrupt, `damage` is set. The intact ones still locate their blocks, but neither file is written
+C7  If records are corrupt, `corruption` is set. The intact ones still locate their blocks, but neither file is written
     until a check finds that no tablet is missing a block and rewrites the metadata.
 
 `lock` guards the metadata and the counters. Only the writer that reserved the container writes beyond `next_offset`.
@@ -58,7 +58,7 @@ class Container:
     id_max: int = 0                 # highest id ever recorded here
     id_max_extent: Extent | None = None
     timestamp_us_max: int = 0
-    damage: KuduStorageError | None = None      # why not all of its records are known (C7)
+    corruption: KuduStorageError | None = None  # why not all of its records are known (C7)
     reserved: bool = False          # a writer is at work behind next_offset; guarded by the manager's lock
     lock: Any = field(default_factory=lambda: StepLock("a block manager operation"), repr=False)
     path: str = field(init=False)   # without a suffix, as Kudu's messages name it

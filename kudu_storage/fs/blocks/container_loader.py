@@ -99,7 +99,7 @@ def load_directory(directory: DataDirectory, disk: Disk, options: BlockOptions, 
 
 def _lost(container: Container, loaded: Loaded, trouble: KuduStorageError) -> None:
     """Record a container as corrupt, with no known blocks."""
-    container.live, container.damage = {}, trouble
+    container.live, container.corruption = {}, trouble
     loaded.containers.append(container)
     loaded.damaged.append(CorruptContainer(container.path, trouble))
 
@@ -143,21 +143,21 @@ def _load(container: Container, loaded: Loaded) -> bool:
     container.data_end, container.metadata_end = data_size, records.offsets[-1]
     if folded.malformed:
         loaded.malformed += (MalformedRecord(container.path, record) for record in folded.malformed)
-        container.damage = CorruptionError(f"{len(folded.malformed)} malformed block records",
-                                           path=container.metadata_path)
+        container.corruption = CorruptionError(f"{len(folded.malformed)} malformed block records",
+                                               path=container.metadata_path)
     if records.error is not None:
         loaded.partial[container.path] = PartialRecord(container.path, records.offsets[-1])
     return True
 
 
 def _take_survivors(container: Container, loaded: Loaded, records: PbContainer | None, metadata: bytes,
-                    damage: KuduStorageError) -> None:
+                    corruption: KuduStorageError) -> None:
     """Load a corrupt container's intact records. A block whose DELETE record is lost reappears, unreferenced."""
     folded = fold(survivors(records, metadata), lambda: _size(container.data_path) or 0, container.metadata_path)
     container.take(folded)
     container.data_end, container.metadata_end = _size(container.data_path) or 0, len(metadata)
-    container.damage = damage
-    loaded.damaged.append(CorruptContainer(container.path, damage))
+    container.corruption = corruption
+    loaded.damaged.append(CorruptContainer(container.path, corruption))
 
 
 def _size(path: str) -> int | None:
@@ -178,7 +178,7 @@ def _bytes(path: str) -> bytes | None:
 def _examine(container: Container, loaded: Loaded, options: BlockOptions) -> None:
     """Record misaligned blocks, and the excess space of a full container."""
     size = container.directory.block_size
-    if container.damage is not None:
+    if container.corruption is not None:
         return
     loaded.misaligned += ((container.path, block_id) for block_id, extent in container.live.items()
                           if extent.offset % size)
@@ -216,7 +216,7 @@ def repair(loaded: Loaded, options: BlockOptions, id_max: int) -> None:
 
 
 def _sound(loaded: Loaded) -> list[Container]:
-    return [container for container in loaded.containers if container.damage is None]
+    return [container for container in loaded.containers if container.corruption is None]
 
 
 def _repair_full(container: Container) -> None:

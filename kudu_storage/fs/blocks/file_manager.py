@@ -119,7 +119,7 @@ class FileBlockManager(BlockStore):
         self._lock = StepLock("a block manager operation")
         # Directories below `data` whose names we synced. A killed process may have created others.
         # Replaced under _lock, read by all.
-        self._durable_folders: frozenset[str] = frozenset()
+        self._durable_directories: frozenset[str] = frozenset()
 
     @classmethod
     def open(cls, directories: DataDirectories) -> FileBlockManager:
@@ -134,10 +134,10 @@ class FileBlockManager(BlockStore):
         """Remove blocks that were being written."""
         disk = self.directories.disk
         try:
-            for folder, _, names in os.walk(directory.path, onerror=_raise):
+            for path, _, names in os.walk(directory.path, onerror=_raise):
                 for name in names:
                     if TEMPORARY_INFIX in name:
-                        disk.unlink(os.path.join(folder, name))
+                        disk.unlink(os.path.join(path, name))
         except OSError as error:
             directory.classify(error)      # notes a failed directory; what else went wrong only costs space
 
@@ -168,11 +168,11 @@ class FileBlockManager(BlockStore):
                 raise directory.classify(error) from error
             return FileWritableBlock(self, directory, block_id, fd, temporary)
 
-    def _make_directories(self, folder: str) -> None:
+    def _make_directories(self, directory: str) -> None:
         missing = []
-        while not os.path.isdir(folder):
-            missing.append(folder)
-            folder = os.path.dirname(folder)
+        while not os.path.isdir(directory):
+            missing.append(directory)
+            directory = os.path.dirname(directory)
         for path in reversed(missing):
             try:
                 self.directories.disk.make_dir(path)
@@ -210,16 +210,16 @@ class FileBlockManager(BlockStore):
         wanted: dict[str, DataDirectory] = {}
         new: set[str] = set()
         for block in blocks:
-            folder, top = os.path.dirname(block.path), str(block.directory.path)
-            wanted[folder] = block.directory
-            while folder != top and folder not in self._durable_folders:
-                new.add(folder)
-                folder = os.path.dirname(folder)
-                wanted[folder] = block.directory
-        for folder, directory in wanted.items():
-            self._classified(directory, "sync_dir", folder)
+            path, top = os.path.dirname(block.path), str(block.directory.path)
+            wanted[path] = block.directory
+            while path != top and path not in self._durable_directories:
+                new.add(path)
+                path = os.path.dirname(path)
+                wanted[path] = block.directory
+        for path, directory in wanted.items():
+            self._classified(directory, "sync_dir", path)
         with uninterrupted, self._lock:
-            self._durable_folders = self._durable_folders | new
+            self._durable_directories = self._durable_directories | new
 
     def open_block(self, block_id: int) -> ReadableBlock:
         self._check_open()
@@ -238,7 +238,7 @@ class FileBlockManager(BlockStore):
     def delete_blocks(self, block_ids: Iterable[int]) -> tuple[int, ...]:
         self._check_writable()
         deleted: list[int] = []
-        folders: dict[str, DataDirectory] = {}
+        directories: dict[str, DataDirectory] = {}
         for block_id in dict.fromkeys(block_ids):
             if block_id in self._kept:
                 continue
@@ -254,10 +254,10 @@ class FileBlockManager(BlockStore):
                 if error.errno == errno.ENOENT:
                     continue
                 raise directory.classify(error) from error
-            folders[os.path.dirname(path)] = directory
+            directories[os.path.dirname(path)] = directory
             deleted.append(block_id)
-        for folder, directory in folders.items():
-            self._classified(directory, "sync_dir", folder)
+        for root, directory in directories.items():
+            self._classified(directory, "sync_dir", root)
         self.note_named(deleted)
         return tuple(deleted)
 
@@ -327,11 +327,11 @@ def _own(block: WritableBlock) -> FileWritableBlock:
 
 def _blocks_in(directory: DataDirectory) -> Iterator[tuple[int, int]]:
     """Yield the (id, length) of each block file that is at the right path for its id. Raises OSError."""
-    for folder, _, names in os.walk(directory.path, onerror=_raise):
+    for path, _, names in os.walk(directory.path, onerror=_raise):
         for name in names:
             if name.isdecimal() and name.isascii() and int(name) < 1 << 64 \
-                    and block_path(directory, int(name)) == os.path.join(folder, name):
-                yield int(name), os.stat(os.path.join(folder, name)).st_size
+                    and block_path(directory, int(name)) == os.path.join(path, name):
+                yield int(name), os.stat(os.path.join(path, name)).st_size
 
 
 def _raise(error: OSError) -> None:

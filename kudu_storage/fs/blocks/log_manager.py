@@ -223,11 +223,11 @@ class LogBlockManager(BlockStore):
             directories.all[0].check()
         # Intact containers first: they decide about the blocks that corrupt ones also list.
         found = [(part, container) for part in loaded for container in part.containers]
-        for part, container in sorted(found, key=lambda pair: pair[1].damage is not None):
+        for part, container in sorted(found, key=lambda pair: pair[1].corruption is not None):
             part.malformed += manager._adopt(container)
         for part in loaded:
             merge(manager.report, part, options)
-        if len(loaded) < directories.count or manager.damaged():
+        if len(loaded) < directories.count or manager.corrupt_containers():
             manager._next_id += _IDS_UNKNOWN
         if not directories.read_only:
             for part in loaded:
@@ -261,15 +261,15 @@ class LogBlockManager(BlockStore):
                 self._blocks[block_id] = container, extent
                 continue
             del container.live[block_id]
-            if container.damage is None:
+            if container.corruption is None:
                 twice.append(MalformedRecord(container.path, _as_message(block_id, extent)))
                 self._ambiguous.add(block_id)
                 involved += (container, self._blocks[block_id][0])
         for one in involved:
-            if one.damage is None:
-                one.damage = CorruptionError("the container has a block id that another container also has",
-                                             path=one.path)
-                self.report.damaged.append(CorruptContainer(one.path, one.damage))
+            if one.corruption is None:
+                one.corruption = CorruptionError("the container has a block id that another container also has",
+                                                 path=one.path)
+                self.report.damaged.append(CorruptContainer(one.path, one.corruption))
         self._containers[container.path] = container
         self._id_recorded_max = max(self._id_recorded_max, container.id_max)
         self._next_id = max(self._next_id, self._id_recorded_max + 1)
@@ -277,28 +277,29 @@ class LogBlockManager(BlockStore):
 
     def _offer_containers(self) -> None:
         for container in self._containers.values():
-            if not is_full(container, self.options) and container.damage is None:
+            if not is_full(container, self.options) and container.corruption is None:
                 self._available[container.directory.uuid].append(container)
 
-    def damaged(self) -> list[Container]:
+    def corrupt_containers(self) -> list[Container]:
         """Return the containers with corrupt records (L6)."""
         with uninterrupted, self._lock:
-            return [container for container in self._containers.values() if container.damage is not None]
+            return [container for container in self._containers.values() if container.corruption is not None]
 
     def rewrite_corrupt_records(self) -> None:
         # An unreadable container may be intact: another user, or a later attempt, may be able to read it.
-        mended = [container for container in self.damaged() if not isinstance(container.damage, DiskError)]
-        paths = {container.path for container in mended}
+        repaired = [container for container in self.corrupt_containers()
+                    if not isinstance(container.corruption, DiskError)]
+        paths = {container.path for container in repaired}
         with uninterrupted, self._lock:
             for block_id in self._ambiguous:        # which of the two was meant cannot be told any more
                 container, _ = self._blocks.pop(block_id)
                 del container.live[block_id]
             self._ambiguous.clear()
-        for container in mended:
+        for container in repaired:
             with container.lock:
                 if container.live:
                     container.compact(_now_us())
-                    container.damage = None
+                    container.corruption = None
                 else:
                     container.remove_files()
                     with uninterrupted, self._lock:
@@ -529,7 +530,7 @@ class LogBlockManager(BlockStore):
 
     def _delete_in(self, container: Container, wanted: list[int]) -> list[int]:
         container.directory.check()
-        if container.damage is not None:        # they stay until a check has rewritten the records
+        if container.corruption is not None:    # they stay until a check has rewritten the records
             return []
         with container.lock:
             ids = [block_id for block_id in wanted if block_id in container.live]
@@ -565,7 +566,7 @@ class LogBlockManager(BlockStore):
         with uninterrupted, self._lock:
             idle = is_full(container, self.options) and not container.reserved \
                 and not self._pending.get(container.path) and container.path in self._containers \
-                and container.damage is None
+                and container.corruption is None
             dead = idle and not container.live and container.id_max != self._id_recorded_max
             if dead:
                 del self._containers[container.path]
@@ -640,11 +641,11 @@ class LogBlockManager(BlockStore):
         failed = next((directory for directory in self.directories.all if directory.failure is not None), None)
         if failed is not None:
             failed.check()      # it may lie there
-        damaged = found[0] if found else \
-            next((container for container in self._containers.values() if container.damage is not None), None)
-        if damaged is not None:
+        corrupt = found[0] if found else \
+            next((container for container in self._containers.values() if container.corruption is not None), None)
+        if corrupt is not None:
             raise NoSuchBlock(f"block {block_name(block_id)} was not found: the metadata records of this container are "
-                              f"corrupt ({damaged.damage})", path=damaged.path,
+                              f"corrupt ({corrupt.corruption})", path=corrupt.path,
                               advice="another replica of the tablet; kudu-storage fs check lists the missing blocks")
         raise NoSuchBlock(f"block {block_name(block_id)} was not found", path=str(self.directories.all[0].path),
                           advice="kudu-storage fs check")

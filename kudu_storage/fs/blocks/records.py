@@ -163,8 +163,8 @@ def torn_tail(container: PbContainer, data: bytes) -> bool:
         return False
     rest = list(_records_behind(data, start))
     times = {_parsed(pb.BlockRecordPB, body, "").timestamp_us for _, body in rest}
-    damage_end = min((offset for offset, _ in rest), default=len(data))
-    return len(times) <= 1 and _has_lost_sector(data, start, damage_end)
+    corruption_end = min((offset for offset, _ in rest), default=len(data))
+    return len(times) <= 1 and _has_lost_sector(data, start, corruption_end)
 
 
 def survivors(container: PbContainer | None, data: bytes) -> list[bytes]:

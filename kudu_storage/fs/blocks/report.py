@@ -102,12 +102,12 @@ class FsReport:
         """Raise CorruptionError for what cannot be repaired."""
         if not self.has_fatal_errors:
             return
-        damaged = [entry for entry in self.damaged if not entry.repaired]
+        corrupt = [entry for entry in self.damaged if not entry.repaired]
         places = [*self.broken(), *(error.path for error in self.unreadable)]
         raise CorruptionError(
             "found at least one fatal error in block manager on-disk state: "
             f"{len(self.missing or ())} missing blocks, {len(self.malformed or ())} malformed records"
-            + (f", {len(damaged)} corrupt containers" if damaged else "")
+            + (f", {len(corrupt)} corrupt containers" if corrupt else "")
             + (f", {len(self.unreadable)} unreadable superblocks" if self.unreadable else ""),
             path=places[0] if places else None,
             advice="kudu-storage fs check to list them, then copy the affected tablets from other replicas")

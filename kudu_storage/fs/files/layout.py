@@ -75,13 +75,13 @@ def is_tablet_id(name: str) -> bool:
 
 def superblocks_in(metadata_root: Path) -> list[Path]:
     """All superblocks, by tablet id. Raises NotFound, DiskError."""
-    folder = metadata_root / TABLET_META
+    directory = metadata_root / TABLET_META
     try:
-        return [folder / name for name in sorted(os.listdir(folder)) if is_tablet_id(name)]
+        return [directory / name for name in sorted(os.listdir(directory)) if is_tablet_id(name)]
     except FileNotFoundError:
-        raise NotFound("no such directory", path=str(folder), advice="--fs_metadata_dir=DIR") from None
+        raise NotFound("no such directory", path=str(directory), advice="--fs_metadata_dir=DIR") from None
     except OSError as error:
-        raise DiskError(f"cannot list the directory: {error.strerror}", path=str(folder)) from error
+        raise DiskError(f"cannot list the directory: {error.strerror}", path=str(directory)) from error
 
 
 def find_tablets(folder: str | os.PathLike[str], *, metadata_dir: str | os.PathLike[str] | None = None
@@ -139,15 +139,15 @@ def _tablets_of(wal_root: Path, metadata_root: Path) -> Iterator[TabletFiles]:
         yield _files(tablet_id, wals / tablet_id, metadata_root, wal_root)
 
 
-def _tablet_of(folder: Path, metadata_root: Path | None) -> TabletFiles:
+def _tablet_of(directory: Path, metadata_root: Path | None) -> TabletFiles:
     """Find a tablet by its log directory, which may also be a recovery directory or a copy of one."""
-    tablet_id = folder.name.partition(RECOVERY_SUFFIX)[0]
-    root = folder.parent.parent if folder.parent.name == WALS else None
-    found = _files(tablet_id, folder, metadata_root or root, root)
-    if folder.name == tablet_id:
+    tablet_id = directory.name.partition(RECOVERY_SUFFIX)[0]
+    root = directory.parent.parent if directory.parent.name == WALS else None
+    found = _files(tablet_id, directory, metadata_root or root, root)
+    if directory.name == tablet_id:
         return found
     # Named on purpose, so it is the log to read, whatever stands beside it.
-    return TabletFiles(tablet_id, folder, None, found.cmeta_path, found.superblock_path, found.instance_path)
+    return TabletFiles(tablet_id, directory, None, found.cmeta_path, found.superblock_path, found.instance_path)
 
 
 def _files(tablet_id: str, wal_dir: Path, metadata_root: Path | None, wal_root: Path | None) -> TabletFiles:
@@ -167,17 +167,17 @@ def _if_file(path: Path | None) -> Path | None:
     return path if path is not None and path.is_file() else None
 
 
-def _names_if_there(folder: Path) -> list[str]:
-    return _names(folder) if folder.is_dir() else []
+def _names_if_there(directory: Path) -> list[str]:
+    return _names(directory) if directory.is_dir() else []
 
 
-def _names(folder: Path) -> list[str]:
+def _names(directory: Path) -> list[str]:
     try:
-        return os.listdir(folder)
+        return os.listdir(directory)
     except FileNotFoundError:
-        raise NotFound("no such directory", path=str(folder)) from None
+        raise NotFound("no such directory", path=str(directory)) from None
     except NotADirectoryError:
-        raise NotFound("not a directory", path=str(folder),
+        raise NotFound("not a directory", path=str(directory),
                        advice="the directory that holds it, or `wal dump` for one segment file") from None
     except OSError as error:
-        raise DiskError(f"cannot list the directory: {error.strerror}", path=str(folder)) from error
+        raise DiskError(f"cannot list the directory: {error.strerror}", path=str(directory)) from error

@@ -67,8 +67,8 @@ def _renamed_at_the_end(target: str) -> Iterator[BinaryIO]:
 
 
 def _temporary_beside(target: str) -> tuple[str, int]:
-    folder, base = os.path.split(target)
-    temporary = os.path.join(folder, f".{base[:_NAME_CHARACTERS_KEPT]}.{secrets.token_hex(4)}.tmp")
+    directory, base = os.path.split(target)
+    temporary = os.path.join(directory, f".{base[:_NAME_CHARACTERS_KEPT]}.{secrets.token_hex(4)}.tmp")
     return temporary, os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o666)
 
 

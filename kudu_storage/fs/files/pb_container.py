@@ -344,9 +344,9 @@ def replace_file(path: str, data: bytes, *, durable: bool = True, disk: Disk | N
     Raises DiskError, with the system's `errno`.
     """
     disk = Disk() if disk is None else disk
-    folder, base = os.path.split(path)
-    folder = folder or "."
-    temporary = os.path.join(folder, base + _TEMPORARY_INFIX + os.urandom(4).hex())
+    directory, base = os.path.split(path)
+    directory = directory or "."
+    temporary = os.path.join(directory, base + _TEMPORARY_INFIX + os.urandom(4).hex())
     descriptor = disk.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
     try:
         try:
@@ -360,19 +360,19 @@ def replace_file(path: str, data: bytes, *, durable: bool = True, disk: Disk | N
         _remove_quietly(disk, temporary)
         raise
     if durable:
-        disk.sync_dir(folder)
+        disk.sync_dir(directory)
 
 
-def sync_directory(folder: str) -> None:
+def sync_directory(directory: str) -> None:
     """Make a directory's entries durable. Raises DiskError."""
     try:
-        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
     except OSError as error:
-        raise DiskError(f"cannot sync the directory: {error.strerror}", path=folder) from error
+        raise DiskError(f"cannot sync the directory: {error.strerror}", path=directory) from error
 
 
 def _remove_quietly(disk: Disk, path: str) -> None:

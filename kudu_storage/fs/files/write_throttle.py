@@ -36,7 +36,8 @@ class Pace:
     def __init__(self, clock: Callable[[], float] = time.monotonic,
                  sleep: Callable[[float], object] = time.sleep) -> None:
         self._clock, self._sleep = clock, sleep
-        self._took_s = (0.0,) * _SLICES_REMEMBERED     # the least counts, so that one stall changes nothing
+        # The durations of the latest slices. Only the shortest is used, so that a single stall has no effect.
+        self._took_s = (0.0,) * _SLICES_REMEMBERED
         self._free_at_s = 0.0
 
     @property

@@ -44,11 +44,11 @@ class FoundLog:
         self.close()
 
 
-def find_log(folder: Path | None) -> FoundLog:
-    """Open the log. `folder` is None if the replica has no log directory. Raises NotFound, DiskError for the directory.
+def find_log(directory: Path | None) -> FoundLog:
+    """Open the log. `directory` is None if the replica has none. Raises NotFound, DiskError for the directory.
     """
     while True:
-        files = [] if folder is None else list_segments(folder)
+        files = [] if directory is None else list_segments(directory)
         found, is_whole = _open_all(files)
         if is_whole:
             return found

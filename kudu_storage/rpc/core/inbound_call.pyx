@@ -106,11 +106,11 @@ cdef class Requests(Incoming):
             self.connection.settle(len(listed), self.size_bytes, [frames], len(frames))
             self.connection.log_end(self.call_ids[0], None)
             return
-        for at, answer in enumerate(listed):
-            if isinstance(answer, Exception):
-                self.single(at).set_exception(answer)
+        for at, response in enumerate(listed):
+            if isinstance(response, Exception):
+                self.single(at).set_exception(response)
             else:
-                self.single(at).set_result(answer)
+                self.single(at).set_result(response)
 
     def set_exception(self, error):
         """Refuse all of them."""
@@ -255,7 +255,7 @@ cdef class Serving(Side):
             return 0
         if PyObject_CheckBuffer(result) or isinstance(result, (tuple, list)):
             return self.reply(request, result, ())
-        self._answer_when_done(request, result)
+        self._respond_when_done(request, result)
         return 0
 
     cdef object handler_of(self, Request request):
@@ -278,7 +278,7 @@ cdef class Serving(Side):
             self.together[requests.service, requests.method](requests)
         except Exception as error:
             if requests.answered:
-                self._tell_of_bug(requests, error)
+                self._report_bug(requests, error)
             else:
                 requests.set_exception(error)
         return 0

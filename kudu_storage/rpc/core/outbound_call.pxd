@@ -27,5 +27,5 @@ cdef class Calling(Side):
     # start_call() for native callers.
     cdef Call start(self, method, message, on_done, timeout_s, sidecars=*, required_flags=*, request_id=*)
     cdef int advance_call_id(self) except -1
-    cdef int answered(self, call_id, outcome) except -1
-    cdef int tell(self, Call call, outcome) except -1
+    cdef int on_outcome(self, call_id, outcome) except -1
+    cdef int complete(self, Call call, outcome) except -1

@@ -64,6 +64,6 @@ class Calling(Side):
         """
     def send_probe(self, method: Method) -> None:
         """Send an empty request that is no call: no limit applies to it, and its response is dropped."""
-    def _answered(self, call_id: int, outcome: Reply | RpcError) -> None:
+    def _on_outcome(self, call_id: int, outcome: Reply | RpcError) -> None:
         """End a call with what the peer said. Raises BadFrame (rpc/connection.C6)."""
-    def _tell(self, call: Call, outcome: Reply | RpcError) -> None: ...
+    def _complete(self, call: Call, outcome: Reply | RpcError) -> None: ...

@@ -120,13 +120,13 @@ cdef class Calling(Side):
         cdef tuple response = self._reader.next_response() if self.state is OPEN else None
         if response is None:
             return Side.take_next(self)
-        self.answered(response[0], new_tuple(REPLY, response[1]))
+        self.on_outcome(response[0], new_tuple(REPLY, response[1]))
         return True
 
-    def _answered(self, call_id, outcome):
-        self.answered(call_id, outcome)
+    def _on_outcome(self, call_id, outcome):
+        self.on_outcome(call_id, outcome)
 
-    cdef int answered(self, call_id, outcome) except -1:
+    cdef int on_outcome(self, call_id, outcome) except -1:
         cdef Call call = self._calls.pop(call_id, None)
         if call is None:
             if call_id < 0 or (call_id >= self.next_call_id and not self.has_wrapped):
@@ -136,15 +136,15 @@ cdef class Calling(Side):
             self._deadlines.discard(call_id, call.tick)
         if not call.started:
             call.dropped = True
-        self.tell(call, outcome)
+        self.complete(call, outcome)
         if self._room_waiters or self.state is CLOSING:
             self._call_gone()
         return 0
 
-    def _tell(self, Call call not None, outcome):
-        self.tell(call, outcome)
+    def _complete(self, Call call not None, outcome):
+        self.complete(call, outcome)
 
-    cdef int tell(self, Call call, outcome) except -1:
+    cdef int complete(self, Call call, outcome) except -1:
         try:
             call.on_done(outcome)
         except Exception as error:      # one caller's bug must not take the others' responses with it

@@ -24,7 +24,7 @@ cdef class Stream:
     cdef list queue                 # of Outgoing, not started
     cdef list offered               # bytes, and views of our own, which the kernel has not taken all of
     cdef Py_ssize_t taken_bytes     # of the first of them
-    cdef bint is_corked             # the owner is being told of received bytes; its responses leave together afterwards
+    cdef bint is_corked         # the owner is being notified of received bytes; its responses leave together afterwards
     cdef bint is_scheduled          # a flush is due
 
     cdef int put(self, Outgoing out, bint now) except -1

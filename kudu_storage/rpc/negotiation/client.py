@@ -154,7 +154,7 @@ class ClientNegotiation:
     def _shake_hands(self, data: bytes) -> bytes:
         assert self._tls is not None
         try:
-            answer = self._tls.shake_hands(data)
+            response = self._tls.shake_hands(data)
         except ssl.SSLCertVerificationError as error:
             raise ServerNotTrusted(
                 f"{self.peer_text} has a certificate that no trusted CA has signed, or that is not valid now: "
@@ -163,7 +163,7 @@ class ClientNegotiation:
         except ssl.SSLError as error:
             why = error.reason or error
             raise NegotiationFailed(f"the TLS handshake with {self.peer_text} failed: {why}") from None
-        reply = _encode(negotiate_pb(step=TLS_HANDSHAKE, tls_handshake=answer)) if answer else b""
+        reply = _encode(negotiate_pb(step=TLS_HANDSHAKE, tls_handshake=response)) if response else b""
         if not self._tls.is_ready:
             if not reply:
                 raise NegotiationFailed(f"{self.peer_text} sent a TLS handshake message that does not advance the "

@@ -182,12 +182,12 @@ class ServerNegotiation:
         tls = self._tls
         assert tls is not None
         try:
-            answer = tls.shake_hands(message.tls_handshake)
+            response = tls.shake_hands(message.tls_handshake)
         except ssl.SSLCertVerificationError as error:
             raise AuthenticationRefused(f"the client's certificate is not trusted: {error.verify_message}") from None
         except ssl.SSLError as error:
             raise NegotiationFailed(f"the TLS handshake failed: {error.reason or error}") from None
-        reply = negotiate_pb(step=TLS_HANDSHAKE, tls_handshake=answer) if answer else None
+        reply = negotiate_pb(step=TLS_HANDSHAKE, tls_handshake=response) if response else None
         if not tls.is_ready:
             if reply is None:
                 raise NegotiationFailed("the client sent a TLS handshake message that does not advance the handshake")

@@ -13,7 +13,7 @@ from kudu_storage._native.base.uninterrupted import interruptible
 from kudu_storage.errors import TabletClosed
 
 _threads: list[int] = []        # once for each step
-_told: set[int] = set()         # threads whose step is to end
+_cancelled: set[int] = set()    # threads whose step is to end
 
 
 @contextlib.contextmanager
@@ -25,7 +25,7 @@ def step() -> Iterator[int]:
         yield me
     finally:
         _threads.remove(me)
-        _told.discard(me)
+        _cancelled.discard(me)
 
 
 def is_in_step() -> bool:
@@ -36,12 +36,12 @@ def is_in_step() -> bool:
 
 def cancel(threads: list[int]) -> None:
     """Cancel these threads' operations at their next check()."""
-    _told.update(threads)
+    _cancelled.update(threads)
 
 
 def withdraw_cancel(threads: list[int]) -> None:
     """Withdraw the cancellation, after these threads' operations have ended."""
-    _told.difference_update(threads)
+    _cancelled.difference_update(threads)
 
 
 def check() -> None:
@@ -49,6 +49,6 @@ def check() -> None:
     cancelled.
     """
     interruptible.check()
-    if _told and threading.get_ident() in _told:
+    if _cancelled and threading.get_ident() in _cancelled:
         raise TabletClosed("the maintenance operation was cancelled because the tablet is closing",
                            advice="Tablet.open()")

@@ -20,7 +20,7 @@ F5  Each step is one `uninterrupted` block. A signal handler's exception is rais
     two chunks of output that no superblock lists yet. F1 then holds, as for any error. Recording is atomic.
 F6  A reentrant call from within a step of the same thread raises CalledWithin instead of waiting for that step.
 
-May not touch: the log, except through its LogKeeper.
+May not touch: the log, except through its LogOwner.
 """
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ from kudu_storage.tablet.maintenance.rowset_rewrite import NewBlocks, Rewrite
 from kudu_storage.tablet.maintenance.rowset_writer import TARGET_ROWSET_BYTES, flush_mem_rowset, write_missed
 from kudu_storage.tablet.stores.flushed import with_files, with_new_memory
 from kudu_storage.tablet.stores.metadata import RowSetEdit, SchemaChange, SuperblockChange, TabletMetadata, apply_change
-from kudu_storage.tablet.stores.ports import LogKeeper
+from kudu_storage.tablet.stores.ports import LogOwner
 from kudu_storage.tablet.stores.view import FlushedRowSet, MemStore, OutputRowSets, View
 from kudu_storage.tablet.writes.sole_leader import Alteration, SoleLeader
 
@@ -86,7 +86,7 @@ class Done:
 class Maintenance:
     """The maintenance operations of one open tablet."""
 
-    def __init__(self, leader: LogKeeper, metadata: TabletMetadata, blocks: BlockManager, cache: BlockCache, *,
+    def __init__(self, leader: LogOwner, metadata: TabletMetadata, blocks: BlockManager, cache: BlockCache, *,
                  target_rowset_bytes: int = TARGET_ROWSET_BYTES) -> None:
         self._leader = leader
         self._rows = leader.rows
@@ -115,12 +115,12 @@ class Maintenance:
             self.require_outside()
             with self._idle:
                 self._closed = True
-                told = list(self._running) if at_once else []
-                cancellation.cancel(told)
+                cancelled = list(self._running) if at_once else []
+                cancellation.cancel(cancelled)
                 try:
                     self._idle.wait_for(lambda: not self._running)
                 finally:
-                    cancellation.withdraw_cancel(told)
+                    cancellation.withdraw_cancel(cancelled)
             if self._metadata.failed is None:
                 self.delete_orphans()
 
@@ -171,18 +171,20 @@ class Maintenance:
         view = self._rows.view
         frozen, layout = view.memory[0], view.layout
         mark = self._rows.move_history_mark()
-        seen = self._rows.latest()             # what is applied: every insert into `frozen` among it
-        with self._new_blocks(lambda heirs: replace(heirs, of_memory=None)) as new_blocks:
+        snapshot = self._rows.latest()         # includes every insert into `frozen`
+        with self._new_blocks(lambda outputs: replace(outputs, of_memory=None)) as new_blocks:
             rewrite = self._begin(new_blocks, lambda transaction: flush_mem_rowset(
-                frozen.rows, layout, seen, transaction, self._metadata.take_rowset_id, history_mark=mark,
+                frozen.rows, layout, snapshot, transaction, self._metadata.take_rowset_id, history_mark=mark,
                 target_bytes=self._target_bytes))
-            until = self._rows.swap(lambda view: replace(view, heirs=replace(view.heirs, of_memory=rewrite.heirs)))
-            missed = MissedChanges(frozen.rows, layout, seen, until, history_mark=mark)
+            duplicated_from = self._rows.swap(
+                lambda view: replace(view, outputs=replace(view.outputs, of_memory=rewrite.outputs)))
+            missed = MissedChanges(frozen.rows, layout, snapshot, duplicated_from, history_mark=mark)
             rewrite.finish(lambda transaction: write_missed(missed, rewrite.written, transaction))
             added = tuple(rowset.message for rowset in rewrite.written)
             self._record(SuperblockChange(add=added, durable_mrs_id=frozen.id), new_blocks, sync_log=True)
         self._install(lambda view: replace(
-            view.with_rowsets(rewrite.rowsets()), memory=view.memory[1:], heirs=replace(view.heirs, of_memory=None)))
+            view.with_rowsets(rewrite.rowsets()), memory=view.memory[1:],
+            outputs=replace(view.outputs, of_memory=None)))
         self._rows.note_flushed()
         self._count_written(rewrite)
         return Done("flush_memrowset", f"memrowset {frozen.id}", tuple(rowset.id for rowset in rewrite.written))
@@ -381,20 +383,20 @@ class Maintenance:
         ids = frozenset(flushed.id for flushed in inputs)
         layout = self._rows.view.layout
         mark = self._rows.move_history_mark()
-        seen = self._rows.latest()             # what is applied: all that the inputs' files hold among it
+        snapshot = self._rows.latest()         # includes all changes in the inputs' files
         compaction = RowSetCompaction([MergeInput(self._files(flushed), flushed.disk.memory) for flushed in inputs],
-                                      layout, seen, history_mark=mark)
-        none_left = OutputRowSets()
+                                      layout, snapshot, history_mark=mark)
+        no_outputs = OutputRowSets()
         self.orphans.protect(inputs)
-        with self._new_blocks(lambda heirs: replace(none_left, of_memory=heirs.of_memory)) as new_blocks:
+        with self._new_blocks(lambda outputs: replace(no_outputs, of_memory=outputs.of_memory)) as new_blocks:
             rewrite = self._begin(new_blocks, lambda transaction: compaction.write(
                 transaction, self._metadata.take_rowset_id, target_bytes=self._target_bytes))
-            until = self._rows.swap(
-                lambda view: replace(view, heirs=OutputRowSets(view.heirs.of_memory, rewrite.heirs, ids)))
-            rewrite.finish(lambda transaction: compaction.write_missed(until, transaction))
+            duplicated_from = self._rows.swap(
+                lambda view: replace(view, outputs=OutputRowSets(view.outputs.of_memory, rewrite.outputs, ids)))
+            rewrite.finish(lambda transaction: compaction.write_missed(duplicated_from, transaction))
             self._record(compaction.change(), new_blocks, sync_log=True)
         self._install(lambda view: replace(view.with_rowsets(rewrite.rowsets(), ids),
-                                           heirs=OutputRowSets(view.heirs.of_memory)))
+                                           outputs=OutputRowSets(view.outputs.of_memory)))
         for rowset_id in ids:
             self._rowset_locks.pop(rowset_id, None)
         self._count_written(rewrite)
@@ -402,7 +404,7 @@ class Maintenance:
                     tuple(rowset.id for rowset in rewrite.written))
 
     # -- forgetting ----------------------------------------------------------------------------------------------------
-    def forget_undos(self, rowset_id: int) -> Done | None:
+    def delete_ancient_undos(self, rowset_id: int) -> Done | None:
         """Drop the UNDO files that only snapshots below the history mark need. Returns None if there are none."""
         with self._step(), self._locked([rowset_id]):
             flushed = self._rows.view.rowset(rowset_id)
@@ -419,6 +421,8 @@ class Maintenance:
         self.clean_up()
         return Done("undo_gc", f"rowset {rowset_id}", (rowset_id,))
 
+    forget_undos = delete_ancient_undos     # the name in releases up to 0.3.0
+
     def forget_rowset(self, rowset_id: int) -> Done | None:
         """Drop a rowset if all its rows were deleted before the history mark. Otherwise returns None."""
         with self._step(), self._locked([rowset_id]):
@@ -429,7 +433,7 @@ class Maintenance:
                 return None
             self.orphans.protect([flushed])
             del flushed     # or it would protect its blocks from the clean-up below
-            with self._new_blocks(lambda heirs: heirs) as new_blocks:
+            with self._new_blocks(lambda outputs: outputs) as new_blocks:
                 self._record(drop_rowsets([rowset_id]), new_blocks, sync_log=True)
             self._install(lambda view: view.with_rowsets((), frozenset([rowset_id])))
             self._rowset_locks.pop(rowset_id, None)
@@ -470,7 +474,7 @@ class Maintenance:
             found = self.forget_rowset(rowset_id)
             if found is None:
                 found = self.compact_columns(rowset_id) or self.compact_redos(rowset_id)
-            steps = (found, self.forget_undos(rowset_id), self.drop_garbage(rowset_id))
+            steps = (found, self.delete_ancient_undos(rowset_id), self.drop_garbage(rowset_id))
             done += [step for step in steps if step is not None]
         return done
 
@@ -580,7 +584,7 @@ class Maintenance:
             if failure is not None:             # F2
                 self._rows.fail(f"writing the superblock failed, so it is unknown which version is on disk: {failure}")
                 raise
-            self._rows.swap(lambda view: replace(view, heirs=without(view.heirs)))
+            self._rows.swap(lambda view: replace(view, outputs=without(view.outputs)))
             new_blocks.drop()
             if isinstance(error, InvalidArgument):      # of a policy or a change that does not fit: ours
                 raise InternalError("a maintenance operation made an invalid change to the "
@@ -604,7 +608,7 @@ class Maintenance:
               flushed_memory: bool = False) -> None:
         """Replace some of a rowset's files. The caller holds its lock, and keeps the old files alive via `flushed`."""
         self.orphans.protect([flushed])
-        with self._new_blocks(lambda heirs: heirs) as new_blocks:
+        with self._new_blocks(lambda outputs: outputs) as new_blocks:
             edit = make(self._files(flushed), new_blocks.transaction)
             new_blocks.commit()
             change = SuperblockChange(edit={flushed.id: edit})

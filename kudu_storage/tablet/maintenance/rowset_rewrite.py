@@ -81,7 +81,7 @@ class Rewrite:
         return cls(written, new, new_blocks)
 
     @property
-    def heirs(self) -> tuple[RowStore, ...]:
+    def outputs(self) -> tuple[RowStore, ...]:
         """The output rowsets, to which changes are duplicated in the second phase."""
         return tuple(rowset.store for rowset in self._new)
 

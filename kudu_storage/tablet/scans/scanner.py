@@ -33,7 +33,7 @@ from kudu_storage.tablet.scans.open_scan import DELETED_COLUMN, OpenScan, Wanted
 from kudu_storage.tablet.scans.scan_cursor import Reading
 from kudu_storage.tablet.scans.scan_position import ScanPosition
 from kudu_storage.tablet.scans.tablet_scan import scan_stores
-from kudu_storage.tablet.scans.wire_blocks import ColumnarAnswers, RowwiseAnswers
+from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses
 from kudu_storage.tablet.stores.ports import ReadClock
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
@@ -65,7 +65,7 @@ class Scanner:
         self._resumed: ScanPosition | None = None
         self._scan: OpenScan | None = None
         self._passage: Reading | None = None            # of has_more_rows() and next_batch()
-        self._told: Reading | None = None               # the one that handed out the last row
+        self._reading_in_use: Reading | None = None     # the one that handed out the last row
         self._closed = False
 
     # -- what is wanted ------------------------------------------------------------------------------------------------
@@ -283,18 +283,18 @@ class Scanner:
         blocks = self._streamed(scan.reading(outlives_close=True) if rest is None else rest)
         return ArrowStream(scan.schema, blocks).__arrow_c_stream__(requested_schema)
 
-    def rowwise_answers(self, *, pad_unixtime: bool = False) -> RowwiseAnswers:
+    def rowwise_answers(self, *, pad_unixtime: bool = False) -> RowwiseResponses:
         """Encode `blocks()` in the row-wise layout of Kudu's scan responses; see wire_blocks.
 
         With `pad_unixtime`, each UNIXTIME_MICROS takes 16 bytes.
         """
         self._opened()
-        return RowwiseAnswers(self, pad_unixtime=pad_unixtime)
+        return RowwiseResponses(self, pad_unixtime=pad_unixtime)
 
-    def columnar_answers(self) -> ColumnarAnswers:
+    def columnar_answers(self) -> ColumnarResponses:
         """Encode `blocks()` in the columnar layout of Kudu's scan responses; see wire_blocks."""
         self._opened()
-        return ColumnarAnswers(self)
+        return ColumnarResponses(self)
 
     def to_polars(self) -> Any:
         """Return `to_arrow()` as a polars.DataFrame. Raises MissingExtra."""
@@ -332,7 +332,7 @@ class Scanner:
                                   advice="ordered() before opening the scanner")
         scan = self._opened() if self._scan is None else self._scan     # also when it is closed
         return ScanPosition.of(self._rows.tablet_id, scan.op_index, scan.moment, self._since,
-                               scan.last_key(self._told))
+                               scan.last_key(self._reading_in_use))
 
     @property
     def schema(self) -> Schema:
@@ -352,8 +352,8 @@ class Scanner:
         self._closed, self._passage = True, None
         if self._scan is not None:
             self._scan.close()
-        if self._told is not None:
-            self._told = self._told.stopped()
+        if self._reading_in_use is not None:
+            self._reading_in_use = self._reading_in_use.stopped()
 
     def __repr__(self) -> str:
         state = "closed" if self._closed else "not open" if self._scan is None else "open"
@@ -366,7 +366,7 @@ class Scanner:
 
     def __iter__(self) -> Iterator[tuple[Any, ...]]:
         """Iterate over all rows, or those that `next_batch()` left."""
-        reading = self._told = self._whole()
+        reading = self._reading_in_use = self._whole()
         return reading.tuples()
 
     def __enter__(self) -> Scanner:
@@ -409,13 +409,13 @@ class Scanner:
     def _next_block(self, reading: Reading) -> ColumnBlock | None:
         block = reading.take()
         if block is not None and not self._closed:
-            self._told = reading
+            self._reading_in_use = reading
         return block
 
     def _hand_out(self, reading: Reading) -> None:
         """Mark all peeked blocks as returned to the caller."""
         reading.take_all()
-        self._told = reading
+        self._reading_in_use = reading
 
     # -- opening -------------------------------------------------------------------------------------------------------
     def _opened(self) -> OpenScan:

@@ -38,10 +38,10 @@ from kudu_storage.tablet.scans.tablet_scan import TabletScan, open_rowset_files
 from kudu_storage.tablet.scans.wire_blocks import (
     Blocks,
     Checksums,
-    ColumnarAnswer,
-    ColumnarAnswers,
-    RowwiseAnswer,
-    RowwiseAnswers,
+    ColumnarResponse,
+    ColumnarResponses,
+    RowwiseResponse,
+    RowwiseResponses,
 )
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
@@ -99,7 +99,7 @@ class Batch:
     """The result of one RPC: `rows` and, if they are ordered, `last_key`; or `row_count` and `checksum`."""
 
     has_more: bool = False
-    rows: RowwiseAnswer | ColumnarAnswer | None = None
+    rows: RowwiseResponse | ColumnarResponse | None = None
     last_key: bytes | None = None
     row_count: int = 0
     checksum: int = 0
@@ -203,7 +203,7 @@ def only_batch(point: ReadPoint, projection: Projection, selection: Selection, f
                 return None
     finally:
         encoded: Any = encoder.take()
-    rows = ColumnarAnswer(*encoded) if form == "columnar" else RowwiseAnswer(*encoded)
+    rows = ColumnarResponse(*encoded) if form == "columnar" else RowwiseResponse(*encoded)
     last_key = _key_of(projection, blocks[0], row_count - 1) if row_count and projection.key_places else None
     hit_bytes, miss_bytes = thread_reads()
     return Batch(False, rows, last_key, cache_hit_bytes=hit_bytes - reads[0], cache_miss_bytes=miss_bytes - reads[1])
@@ -255,14 +255,15 @@ class ServedScan:
         self._point: ReadPoint | None = point       # None after the last batch (V2)
         self._projection, self._selection, self._form = projection, selection, form
         self._cache_blocks = cache_blocks
-        self._answers: RowwiseAnswers | ColumnarAnswers | Checksums | None = None       # until it is planned (V4)
+        self._responses: RowwiseResponses | ColumnarResponses | Checksums | None = None  # until it is planned (V4)
         self._stores_at_once = 0
         self._cursor_bytes = len(projection.names) * _CURSOR_BYTES if point.view.flushed else 0
 
     @property
     def held_bytes(self) -> int:
         """An estimate of the memory that it holds between two batches, without the stores themselves."""
-        return 0 if self._answers is None else self._stores_at_once * (self._cursor_bytes + self._answers.block_bytes)
+        return 0 if self._responses is None \
+            else self._stores_at_once * (self._cursor_bytes + self._responses.block_bytes)
 
     def open_files(self) -> None:
         """Make the scan independent of its tablet, which may then be closed and deleted. The space of its files is
@@ -295,14 +296,14 @@ class ServedScan:
         return batch
 
     def _only_batch(self, size_bytes: int, *, waits: bool) -> Batch | None:
-        if self._point is None or self._answers is not None or self._form == "checksum" or not size_bytes:
+        if self._point is None or self._responses is not None or self._form == "checksum" or not size_bytes:
             return None
         batch = only_batch(self._point, self._projection, self._selection, self._form, size_bytes, waits=waits)
         if batch is not None:
             self._point = None
         return batch
 
-    def _planned(self) -> RowwiseAnswers | ColumnarAnswers | Checksums:
+    def _planned(self) -> RowwiseResponses | ColumnarResponses | Checksums:
         assert self._point is not None
         scan = _scan_of(self._point, self._projection, self._selection, self._cache_blocks)
         self._stores_at_once, places = scan.stores_at_once, self._projection.places
@@ -312,22 +313,22 @@ class ServedScan:
         if self._form == "checksum":
             return Checksums(blocks, places)
         if self._form == "columnar":
-            return ColumnarAnswers(blocks, places=places, shares=True)
-        return RowwiseAnswers(blocks, places=places, pad_unixtime=self._form == "padded")
+            return ColumnarResponses(blocks, places=places, shares=True)
+        return RowwiseResponses(blocks, places=places, pad_unixtime=self._form == "padded")
 
     def _next_of_plan(self, size_bytes: int, rows_min: int, deadline: float) -> Batch:
-        if self._answers is None:
-            self._answers = self._planned()
-        batch, answers, wants_rows = Batch(), self._answers, bool(size_bytes or rows_min)
-        if not isinstance(answers, Checksums):
-            batch.rows = answers.next(size_bytes, rows_max=None if wants_rows else 0, rows_min=rows_min,
-                                      deadline=deadline)
-            if answers.last_row is not None and self._projection.key_places:
-                batch.last_key = _key_of(self._projection, *answers.last_row)
+        if self._responses is None:
+            self._responses = self._planned()
+        batch, responses, wants_rows = Batch(), self._responses, bool(size_bytes or rows_min)
+        if not isinstance(responses, Checksums):
+            batch.rows = responses.next(size_bytes, rows_max=None if wants_rows else 0, rows_min=rows_min,
+                                        deadline=deadline)
+            if responses.last_row is not None and self._projection.key_places:
+                batch.last_key = _key_of(self._projection, *responses.last_row)
         elif wants_rows:
             # A sum takes eight bytes of a response: as in Kudu, a caller that allows no more gets one step at a time.
-            batch.row_count, batch.checksum = answers.next(deadline if size_bytes > 8 else 0)
-        batch.has_more = answers.has_more(deadline)
+            batch.row_count, batch.checksum = responses.next(deadline if size_bytes > 8 else 0)
+        batch.has_more = responses.has_more(deadline)
         if not batch.has_more:
             self._point = None
         return batch

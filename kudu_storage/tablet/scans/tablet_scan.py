@@ -29,7 +29,7 @@ from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.schema import ColumnSchema, Schema, with_deleted_column
 from kudu_storage.table.predicates import Predicate, key_points, key_range, only_key
 from kudu_storage.tablet.scans.read_ahead import ReadAhead, Source, in_any_order, in_order
-from kudu_storage.tablet.scans.wire_blocks import ColumnarAnswers, RowwiseAnswers
+from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet
 
 # A thread's share of a rowset in an unordered scan.
@@ -361,13 +361,13 @@ class TabletScan:
         """The same as iterating over the scan."""
         return iter(self)
 
-    def rowwise_answers(self, *, pad_unixtime: bool = False) -> RowwiseAnswers:
+    def rowwise_answers(self, *, pad_unixtime: bool = False) -> RowwiseResponses:
         """Encode the rows in the row-wise layout of Kudu's scan responses; see wire_blocks."""
-        return RowwiseAnswers(self, pad_unixtime=pad_unixtime)
+        return RowwiseResponses(self, pad_unixtime=pad_unixtime)
 
-    def columnar_answers(self) -> ColumnarAnswers:
+    def columnar_answers(self) -> ColumnarResponses:
         """Encode the rows in the columnar layout of Kudu's scan responses; see wire_blocks."""
-        return ColumnarAnswers(self)
+        return ColumnarResponses(self)
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         from kudu_storage._native.columns.arrow import ArrowStream

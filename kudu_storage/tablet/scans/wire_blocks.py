@@ -1,9 +1,9 @@
 """Encodes scan results in the two layouts of Kudu's wire protocol, as the sidecars of a ScanResponsePB.
 
-    answers = RowwiseAnswers(scan, pad_unixtime=True)          # or ColumnarAnswers(scan)
-    answer = answers.next(request.batch_size_bytes)
-    answer.describe(response.data)                             # or response.columnar_data
-    sidecars, response.has_more_results = answer.sidecars, answers.has_more()
+    batches = RowwiseResponses(scan, pad_unixtime=True)          # or ColumnarResponses(scan)
+    batch = batches.next(request.batch_size_bytes)
+    batch.describe(response.data)                              # or response.columnar_data
+    sidecars, response.has_more_results = batch.sidecars, batches.has_more()
 
 A1  A response ends between two rows, and the next one continues there. wire_rows and wire_columns define its contents.
 A2  Rows are copied from block buffers into sidecars at most once, natively, without the GIL.
@@ -33,7 +33,7 @@ Sidecar: TypeAlias = memoryview | list[memoryview]
 
 
 @dataclass(frozen=True, slots=True)
-class RowwiseAnswer:
+class RowwiseResponse:
     """A RowwiseRowBlockPB: fixed-width rows and their indirect data."""
 
     row_count: int
@@ -57,7 +57,7 @@ class RowwiseAnswer:
 
 
 @dataclass(frozen=True, slots=True)
-class ColumnarAnswer:
+class ColumnarResponse:
     """A ColumnarRowBlockPB: for each column, its values or offsets, variable-length data and non-null bitmap."""
 
     row_count: int
@@ -102,7 +102,7 @@ class _Encoder(Protocol):
     def add(self, block: ColumnBlock, first: int, bytes_max: int, rows_max: int | None = None) -> int: ...
 
 
-_Response = TypeVar("_Response", RowwiseAnswer, ColumnarAnswer)
+_Response = TypeVar("_Response", RowwiseResponse, ColumnarResponse)
 
 
 class BlockCursor:
@@ -194,7 +194,7 @@ class _Responses(BlockCursor, Generic[_Response]):
             yield self.next(batch_size_bytes)
 
 
-class RowwiseAnswers(_Responses[RowwiseAnswer]):
+class RowwiseResponses(_Responses[RowwiseResponse]):
     """Encodes a scan's rows as row-wise responses.
 
     Args:
@@ -209,11 +209,11 @@ class RowwiseAnswers(_Responses[RowwiseAnswer]):
         self._rows = RowwiseEncoder(scan.schema, places=places, pad_unixtime=pad_unixtime, group_rows=group_rows)
         super().__init__(scan, self._rows)
 
-    def _taken(self) -> RowwiseAnswer:
-        return RowwiseAnswer(*self._rows.take())
+    def _taken(self) -> RowwiseResponse:
+        return RowwiseResponse(*self._rows.take())
 
 
-class ColumnarAnswers(_Responses[ColumnarAnswer]):
+class ColumnarResponses(_Responses[ColumnarResponse]):
     """Encodes a scan's rows as columnar responses. Kudu has no padding in this layout.
 
     Args:
@@ -226,5 +226,5 @@ class ColumnarAnswers(_Responses[ColumnarAnswer]):
         self._columns = ColumnarEncoder(scan.schema, places=places, shares=shares)
         super().__init__(scan, self._columns)
 
-    def _taken(self) -> ColumnarAnswer:
-        return ColumnarAnswer(*self._columns.take())
+    def _taken(self) -> ColumnarResponse:
+        return ColumnarResponse(*self._columns.take())

@@ -64,7 +64,7 @@ class RegisteredTablet:
     memory_bytes: int = 0
     log_bytes: int = 0
     due: float = 0.0                # when it is to be asked again (scheduler.S9)
-    has_told: bool = False          # its weight, since it was last asked
+    has_reported: bool = False      # its weight, since it was last asked
 
     def flush_failure(self, now: float) -> Failure | None:
         """Return the failed flush, not yet retried, that keeps memory from being freed, if there is one."""

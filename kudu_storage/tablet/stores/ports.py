@@ -115,7 +115,7 @@ class LogSink(Protocol):
     def close(self) -> None: ...
 
 
-class LogKeeper(Protocol):
+class LogOwner(Protocol):
     """Maintenance's interface to a tablet's rows and log: a SoleLeader, or a replica's KeptLog."""
 
     rows: TabletRows
@@ -136,7 +136,7 @@ class LogKeeper(Protocol):
 class MemoryBudget(Protocol):
     """The memory budget, as a tablet's writers see it. Called without any of the tablet's locks."""
 
-    def weighed(self, memory_bytes: int, log_bytes: int) -> None:
+    def report_usage(self, memory_bytes: int, log_bytes: int) -> None:
         """Report the size of the in-memory stores and of the log. Must be fast: it runs about once for each MiB
         written.
         """

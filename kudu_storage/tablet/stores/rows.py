@@ -271,13 +271,13 @@ class TabletRows:
         if self._writes is None:
             return
         frozen = view.memory[0] if len(view.memory) > 1 else None
-        heirs = view.heirs
+        outputs = view.outputs
         self._writes.applier.place(
             view.memory[-1].rows, view.memory[-1].id,
             frozen=None if frozen is None else frozen.rows, frozen_id=-1 if frozen is None else frozen.id,
-            frozen_heirs=None if heirs.of_memory is None else RowStores(heirs.of_memory),
-            stores=RowStores((flushed.store for flushed in view.flushed), heirs.inherited),
-            heirs=RowStores(heirs.of_rowsets))
+            frozen_outputs=None if outputs.of_memory is None else RowStores(outputs.of_memory),
+            stores=RowStores((flushed.store for flushed in view.flushed), outputs.inherited),
+            outputs=RowStores(outputs.of_rowsets))
 
     # -- what the log must keep ----------------------------------------------------------------------------------------
     @property

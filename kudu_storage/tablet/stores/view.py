@@ -64,7 +64,7 @@ class View:
     schema_version: int
     memory: tuple[MemStore, ...]
     flushed: tuple[FlushedRowSet, ...] = ()
-    heirs: OutputRowSets = field(default_factory=OutputRowSets)
+    outputs: OutputRowSets = field(default_factory=OutputRowSets)
     keyed: KeyedStores = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:

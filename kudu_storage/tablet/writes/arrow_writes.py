@@ -38,7 +38,7 @@ class _Writer:
             self._write(rows, schema)
         except WaitTimeout as error:
             sent = sum(operation.batch.count for operation in self._sent if operation.batch is not None)
-            error.intact = f"{self._told()}, and the next {sent} may still be written"
+            error.intact = f"{self._progress_text()}, and the next {sent} may still be written"
             raise
         return WriteReport(self._written, self._failed, tuple(self._errors))
 
@@ -57,7 +57,7 @@ class _Writer:
             self._complete_all()
         except (InvalidArgument, MemoryBackpressure, SchemaMismatch) as error:
             self._complete_all()
-            error.intact = self._told()
+            error.intact = self._progress_text()
             raise
 
     def _send(self, batch: RowBatch) -> None:
@@ -69,7 +69,7 @@ class _Writer:
                 self._complete_all()          # raises, and says how far rows are written
             raise
 
-    def _told(self) -> str:
+    def _progress_text(self) -> str:
         refused = f", {self._failed} were rejected" if self._failed else ""
         first = f" (the first: {self._errors[0]})" if self._errors else ""
         return f"{self._written} rows before it are written{refused}{first}"

@@ -233,7 +233,7 @@ class Session:
                 else:                   # the tablet's schema is being changed
                     await self._leader.aside(self._leader.wait_oldest)
         while (sent := self._oldest()) is not None:
-            with contextlib.suppress(NoSpace):      # told by settle()
+            with contextlib.suppress(NoSpace):      # reported by settle()
                 await sent.operation.token
             with uninterrupted:
                 self._complete(sent)
@@ -427,7 +427,7 @@ class Session:
                 with interruptible:
                     sent.operation.token.wait(timeout)
             except NoSpace:
-                pass                    # told by settle()
+                pass                    # reported by settle()
         self._complete(sent)
 
     def _complete(self, sent: _Sent) -> None:

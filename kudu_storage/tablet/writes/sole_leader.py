@@ -56,7 +56,7 @@ from kudu_storage.tablet.stores.rows import Columns, TabletRows
 from kudu_storage.tablet.writes.log_messages import alter_commit, alter_schema, no_op, no_op_commit
 
 # A tablet reports its memory and log size to the scheduler after each MiB appended.
-WEIGH_EVERY_BYTES = 1 << 20
+REPORT_EVERY_BYTES = 1 << 20
 # Earlier schemas that sessions may still hold operations for, and that are found again without being made anew.
 FORMER_SCHEMAS_MAX = 8
 
@@ -133,7 +133,7 @@ class SoleLeader:
         self._anchored: dict[str, int] = {}             # by owner; under rows.applying
         self._term = 0                                  # 0: not leading yet
         self._budget: MemoryBudget | None = None
-        self._unweighed_bytes = 0                       # appended since budget was told; under _order
+        self._unreported_bytes = 0                      # appended since the last report to `budget`; under _order
         self._quiet: StepEvent | None = None            # set once `quiesced` ends; under _order
         self._quieting = 0                              # the thread in `quiesced`: its signal handlers may not wait
         # Replaced as a whole: columns of earlier schemas, which sessions may still hold operations for.
@@ -204,7 +204,7 @@ class SoleLeader:
 
     def _report_size(self) -> None:
         if self._budget is not None:
-            self._budget.weighed(self.rows.memory_bytes, self._sink.bytes_from([0])[0])
+            self._budget.report_usage(self.rows.memory_bytes, self._sink.bytes_from([0])[0])
 
     # -- writing -------------------------------------------------------------------------------------------------------
     def append(self, batch: RowBatch, after: InFlight | None = None) -> InFlight:
@@ -236,10 +236,10 @@ class SoleLeader:
                 lambda op_id, at: self._sink.replicate_write(
                     batch, rows.tablet_id.encode(), columns.client_bytes, op_id, at, behind),
                 batch, projection=None if columns is rows.columns else columns.projection)
-            self._unweighed_bytes += batch.size_bytes
-            heavy = self._unweighed_bytes >= WEIGH_EVERY_BYTES
+            self._unreported_bytes += batch.size_bytes
+            heavy = self._unreported_bytes >= REPORT_EVERY_BYTES
             if heavy:
-                self._unweighed_bytes = 0
+                self._unreported_bytes = 0
         if heavy:
             self._report_size()
         return operation
@@ -288,7 +288,7 @@ class SoleLeader:
         try:
             self.wait(oldest, timeout)
         except NoSpace:
-            return                      # its sender is told; there is room now
+            return                      # its sender is notified; there is room now
 
     def oldest(self) -> InFlight | None:
         try:
@@ -303,7 +303,7 @@ class SoleLeader:
         TabletFailed.
         """
         if not operation.settled:
-            with contextlib.suppress(NoSpace):      # told by settle(), which forgets the operation
+            with contextlib.suppress(NoSpace):      # reported by settle(), which forgets the operation
                 operation.token.wait(timeout)
         return self.settle(operation)
 
@@ -410,7 +410,7 @@ class SoleLeader:
             self._quiet = quiet
         try:
             while self.oldest() is not None:
-                with contextlib.suppress(NoSpace), interruptible:   # it is not in the log; its sender is told
+                with contextlib.suppress(NoSpace), interruptible:   # it is not in the log; its sender is notified
                     self.flush_log(timeout)
             yield
         finally:
@@ -529,7 +529,7 @@ class SoleLeader:
         rows.applying.check()
         with uninterrupted:
             if not rows.closed and self._in_flight:
-                with contextlib.suppress(KuduStorageError), interruptible:      # the sending session is told
+                with contextlib.suppress(KuduStorageError), interruptible:      # the sending session is notified
                     self.flush_log()
             with self._order:
                 if rows.closed:

@@ -150,14 +150,14 @@ def open_log(source: str | os.PathLike[str]) -> Iterator[Segment]:
     As in Kudu, a preallocated file without a header is skipped, and so is a file that the log's writer removed
     meanwhile. Raises NotFound if there is no log, and the errors of open_segment().
     """
-    is_folder = os.path.isdir(source)
+    is_directory = os.path.isdir(source)
     name = os.fspath(source)
-    files = list_segments(source) if is_folder else [SegmentFile(name, sequence_of_name(name))]
+    files = list_segments(source) if is_directory else [SegmentFile(name, sequence_of_name(name))]
     if not files and not is_log(source):
         raise no_log(source)
     for file in files:
         try:
-            segment = open_listed(file) if is_folder else open_segment(file.path)
+            segment = open_listed(file) if is_directory else open_segment(file.path)
         except BlankSegment:
             continue
         if segment is None:

@@ -27,7 +27,7 @@ def dump_log(folder: str | os.PathLike[str], out: TextIO | BinaryIO, *, print_en
     parse_print_type(print_entries)
     report = verify(folder)
     problems = list(report.problems)
-    damaged = {problem.segment for problem in problems}
+    corrupt = {problem.segment for problem in problems}
     write = binary_or_text_writer(out)
     for segment in report.segments:
         if segment.status in ("blank", "unreadable"):
@@ -38,7 +38,7 @@ def dump_log(folder: str | os.PathLike[str], out: TextIO | BinaryIO, *, print_en
         except KuduStorageError as error:
             if isinstance(error, NotFound) and not os.path.lexists(segment.path):
                 continue                # the log's writer removed it meanwhile
-            if segment.sequence not in damaged:
+            if segment.sequence not in corrupt:
                 problems.append(Problem.of(error, segment.sequence))
             continue
         if print_meta and not segment.footer:

@@ -56,8 +56,8 @@ class Relay:
 def main(out: Path) -> None:
     kudu = oracle.find_kudu()
     assert kudu is not None, oracle.HOW_TO_GET
-    with tempfile.TemporaryDirectory() as folder, oracle.MiniCluster(
-            kudu, Path(folder), master_flags=PLAIN, tserver_flags=PLAIN) as cluster:
+    with tempfile.TemporaryDirectory() as directory, oracle.MiniCluster(
+            kudu, Path(directory), master_flags=PLAIN, tserver_flags=PLAIN) as cluster:
         cluster.loadgen("--keep_auto_table", "--num_rows_per_thread=20", "--num_threads=1", "--table_num_replicas=1",
                         "--table_num_hash_partitions=2", "--table_num_range_partitions=1", *PLAIN)
         (table,) = cluster.table_names()

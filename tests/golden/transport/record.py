@@ -73,19 +73,19 @@ def call_id(header: bytes, kind: str) -> int:
 
 
 def calls(streams: dict[str, bytearray]) -> list[dict[str, Any]]:
-    answers = {}
+    responses = {}
     for frame in FrameReader().feed(bytes(streams["server"])):
         if call_id(frame.header, "ResponseHeader") >= 0:
             response = parse_response(frame)
-            answers[response.call_id] = (bytes(response.message), response.is_error)
+            responses[response.call_id] = (bytes(response.message), response.is_error)
     found = []
     for frame in FrameReader().feed(bytes(streams["client"][7:])):
         if call_id(frame.header, "RequestHeader") < 0:
             continue
         request = parse_request(frame)
-        if request.service == SERVICE and request.call_id in answers and not answers[request.call_id][1]:
+        if request.service == SERVICE and request.call_id in responses and not responses[request.call_id][1]:
             found.append({"method": request.method, "request": bytes(request.message).hex(),
-                          "response": answers[request.call_id][0].hex()})
+                          "response": responses[request.call_id][0].hex()})
     return found
 
 
@@ -102,8 +102,8 @@ def main(out: Path) -> None:
     kudu = oracle.find_kudu()
     assert kudu is not None, oracle.HOW_TO_GET
     relays = [Relay() for _ in range(3)]
-    with tempfile.TemporaryDirectory() as folder:
-        cluster = oracle.MiniCluster(kudu, Path(folder), 3, master_flags=PLAIN,
+    with tempfile.TemporaryDirectory() as directory:
+        cluster = oracle.MiniCluster(kudu, Path(directory), 3, master_flags=PLAIN,
                                      tserver_flags=[*PLAIN, "--enable_maintenance_manager=false"])
         for server, relay in zip(cluster.tservers, relays, strict=True):
             server.flags += [f"--rpc_bind_addresses=127.0.0.1:{relay.target[1]}",

@@ -64,8 +64,8 @@ _bug("no_reserve", "The flags for reserved disk space have no effect.",
      ("kudu_servers/base/space.py", "in disks if left_bytes <= 0)", "in disks if False)"),
      ("kudu_servers/base/space.py", 'directory.reserved_bytes = self._flags["fs_data_dirs_reserved_bytes"]', "pass"))
 _bug("leaderless_after_rebuild", "The master believes no report about a tablet that unsafe_rebuild stored.",
-     ("kudu_servers/master/rules/reports.py", "return reporter in known.members + told.members",
-      "return bool(known.members) and reporter in known.members + told.members"))
+     ("kudu_servers/master/rules/reports.py", "return reporter in known.members + reported.members",
+      "return bool(known.members) and reporter in known.members + reported.members"))
 _bug("unused_new_disk", "A replaced data disk is never used.",
      ("kudu_servers/base/directories.py", "        _add_new_data_roots(roots, disk)\n", "        pass\n"))
 _bug("kept_blocks", "Replaced blocks are deleted only by a later maintenance step, which a quiet tablet never has.",
@@ -111,10 +111,10 @@ _bug("expired_scanner", "A scanner expires while its reader pauses.",
 _bug("read_ahead_deadline", "The reader's own pauses use up the deadline of the read-ahead.",
      (f"{_CLIENT}/tablet_scan.py", "self._send(self.server, None)",
       "self._send(self.server, None)\n            self._deadline = Deadline(self.spec.timeout_s)"),
-     (f"{_CLIENT}/tablet_scan.py", "block = self._taken(await self._answer(deadline))", """\
+     (f"{_CLIENT}/tablet_scan.py", "block = self._taken(await self._next_response(deadline))", """\
 if getattr(self, "_deadline", deadline).is_over:
             raise deadline.expired(f"scanning tablet {self.tablet.id}")
-        block = self._taken(await self._answer(deadline))"""))
+        block = self._taken(await self._next_response(deadline))"""))
 _bug("keep_alive_raises", "keep_alive() raises on a healthy scan whose last batch is being read ahead.",
      (f"{_CLIENT}/tablet_scan.py", "await asyncio.wait((pending,), timeout=deadline.left_s)", "pass"))
 _bug("waits_for_follower", "A snapshot scan waits for one follower that is cut off, and tries no other replica.",

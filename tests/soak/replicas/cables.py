@@ -37,19 +37,19 @@ class _End(asyncio.Protocol):
         """Read if the bytes may go on."""
         if self.transport is None or self.transport.is_closing():
             return
-        held = self.cable.holds_calls if self.is_caller else self.cable.holds_answers
+        held = self.cable.holds_calls if self.is_caller else self.cable.holds_responses
         if self.other is None or self.other.transport is None or self._full or held:
             self.transport.pause_reading()
         else:
             self.transport.resume_reading()
 
     def pause_writing(self) -> None:
-        self._tell_other(True)
+        self._notify_other(True)
 
     def resume_writing(self) -> None:
-        self._tell_other(False)
+        self._notify_other(False)
 
-    def _tell_other(self, full: bool) -> None:
+    def _notify_other(self, full: bool) -> None:
         if self.other is not None:
             self.other._full = full
             self.other.flow()
@@ -65,7 +65,7 @@ class Cable:
 
     def __init__(self, target: str) -> None:
         self.holds_calls = False
-        self.holds_answers = False
+        self.holds_responses = False
         self.ends: set[_End] = set()
         self._host, _, port = target.rpartition(":")
         self._port = int(port)
@@ -120,10 +120,10 @@ class Cables:
 
     async def start(self) -> dict[str, dict[str, str]]:
         """What each replica is to be told: its own address, and those of the relays to the others."""
-        told = {name: {name: address} for name, address in self.addresses.items()}
+        reported = {name: {name: address} for name, address in self.addresses.items()}
         for (a, b), cable in self._cables.items():
-            told[a][b] = await cable.start()
-        return {name: {peer: told[name][peer] for peer in self.addresses} for name in told}
+            reported[a][b] = await cable.start()
+        return {name: {peer: reported[name][peer] for peer in self.addresses} for name in reported}
 
     def cut(self, a: str, b: str) -> None:
         """Reset the connections between these two."""
@@ -134,7 +134,7 @@ class Cables:
         """Let no byte pass from the first to the second of each pair, or let them pass again."""
         for a, b in ways:
             self._cables[a, b].holds_calls = held
-            self._cables[b, a].holds_answers = held
+            self._cables[b, a].holds_responses = held
             self._cables[a, b].flow()
             self._cables[b, a].flow()
 

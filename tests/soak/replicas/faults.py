@@ -1,7 +1,7 @@
-"""What can happen to a group: each fault begins, lasts for a while, and is mended.
+"""What can happen to a group: each fault begins, lasts for a while, and is repaired.
 
 A fault says whom it takes away and which connections: while a majority of the voters is left that hear each other, the
-group must go on; and always once all is mended.
+group must go on; and always once all is repaired.
 """
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from random import Random
 from typing import ClassVar
 
-from support.waiting import until_answer
+from support.waiting import until_result
 
 from soak.replicas.group import Group
 
@@ -36,7 +36,7 @@ class Fault:
     async def begin(self) -> None:
         raise NotImplementedError
 
-    async def mend(self) -> None:
+    async def repair(self) -> None:
         """All that was taken away is there again."""
 
     def gone(self) -> set[str]:
@@ -62,7 +62,7 @@ class Kill(Fault):
     async def begin(self) -> None:
         await asyncio.gather(*[self.group.kill(name) for name in self.victims() if name in self.group.up])
 
-    async def mend(self) -> None:
+    async def repair(self) -> None:
         await asyncio.gather(*[self.group.start(name) for name in self.victims() if name not in self.group.up])
 
     def gone(self) -> set[str]:
@@ -94,7 +94,7 @@ class Stop(Fault):
     async def begin(self) -> None:
         self._signal(signal.SIGSTOP)
 
-    async def mend(self) -> None:
+    async def repair(self) -> None:
         self._signal(signal.SIGCONT)
 
     def _signal(self, number: signal.Signals) -> None:
@@ -131,7 +131,7 @@ class Isolate(Fault):
     async def begin(self) -> None:
         self.group.cables.hold(self.deaf())
 
-    async def mend(self) -> None:
+    async def repair(self) -> None:
         self.group.cables.hold(self.deaf(), False)
 
     def deaf(self) -> set[tuple[str, str]]:
@@ -191,9 +191,9 @@ class Remove(Fault):
         if leader is not None and leader != self.victim:
             await self.group.ask(leader, "remove", ASK_S, name=self.victim, timeout=ASK_S)
 
-    async def mend(self) -> None:
+    async def repair(self) -> None:
         """Until the active configuration has three voters: also for a change that was begun by somebody who is gone."""
-        await until_answer(self._is_whole, deadline_s=math.inf)     # the caller has a timeout
+        await until_result(self._is_whole, deadline_s=math.inf)     # the caller has a timeout
 
     async def _is_whole(self) -> bool:
         leader = await self.group.leader()

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from support.replicas.replica_process import RemoteError, ReplicaProcess, free_addresses
-from support.waiting import until_answer
+from support.waiting import until_result
 
 from soak.harness import Broken
 from soak.replicas.cables import Cables
@@ -29,9 +29,9 @@ UNSURE: Final = frozenset({"Timeout", "Ended"})
 APPLIED, NOT_APPLIED, UNKNOWN = 1, 2, 3
 
 
-def compare(told: Mapping[int, bytes | bytearray], applied: Mapping[int, bytes]) -> None:
+def compare(reported: Mapping[int, bytes | bytearray], applied: Mapping[int, bytes]) -> None:
     """What each client was told of its numbers, and how often each was applied. Raises Broken."""
-    for client, words in told.items():
+    for client, words in reported.items():
         counts = applied.get(client, b"").ljust(len(words), b"\0")
         if len(counts) > len(words):
             raise Broken(f"client {client} never offered number {len(words)}")
@@ -56,14 +56,14 @@ class Group:
         rest_s: between two numbers of a client.
     """
 
-    def __init__(self, folder: Path, options: dict[str, Any], writers: int = 1, rest_s: float = 0.0) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, options: dict[str, Any], writers: int = 1, rest_s: float = 0.0) -> None:
+        self.folder = directory
         self.options = options
         self.rest_s = rest_s
         self.addresses = free_addresses("abc")
         self.cables = Cables(self.addresses)
         self.up: dict[str, ReplicaProcess] = {}
-        self.told = {client: bytearray() for client in range(3 * writers)}
+        self.verdicts = {client: bytearray() for client in range(3 * writers)}
         self.outcomes: Counter[str] = Counter()
         self.acknowledged = asyncio.Condition()
         self.newest_offer = 0.0         # when the newest number that was acknowledged was offered, in the loop's time
@@ -74,10 +74,10 @@ class Group:
 
     # -- life ----------------------------------------------------------------------------------------------------------
     async def __aenter__(self) -> Group:
-        self._told_addresses = await self.cables.start()
+        self._reported_addresses = await self.cables.start()
         await asyncio.gather(*[self.start(name) for name in self.addresses])
         self._may_write.set()
-        self._tasks = [asyncio.create_task(self._write(client, "abc"[client % 3])) for client in self.told]
+        self._tasks = [asyncio.create_task(self._write(client, "abc"[client % 3])) for client in self.verdicts]
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -90,8 +90,8 @@ class Group:
         self.cables.close()
 
     async def start(self, name: str) -> None:
-        process = ReplicaProcess(self.folder, name, self._told_addresses[name], program=PROGRAM, options=self.options,
-                                 errors=self.folder / f"{name}.log")
+        process = ReplicaProcess(self.folder, name, self._reported_addresses[name], program=PROGRAM,
+                                 options=self.options, errors=self.folder / f"{name}.log")
         await process.start()
         self.up[name] = process
 
@@ -101,7 +101,7 @@ class Group:
     # -- clients -------------------------------------------------------------------------------------------------------
     async def _write(self, client: int, name: str) -> None:
         """One number after the other, each offered once and to this replica: whoever leads has a client."""
-        told = self.told[client]
+        reported = self.verdicts[client]
         while True:
             while not self._may_write.is_set():     # the next check may have begun before this task was woken
                 await self._may_write.wait()
@@ -109,10 +109,10 @@ class Group:
             if process is None:
                 await asyncio.sleep(PAUSE_S)
                 continue
-            told.append(UNKNOWN)
+            reported.append(UNKNOWN)
             self._offers += 1
             try:
-                acknowledged = await self._offer(process, client, len(told) - 1)
+                acknowledged = await self._offer(process, client, len(reported) - 1)
             finally:
                 self._offers -= 1
             await asyncio.sleep(self.rest_s if acknowledged else PAUSE_S)
@@ -130,9 +130,9 @@ class Group:
                 raise
             self.outcomes[error.name] += 1
             if error.name in REFUSED:
-                self.told[client][number] = NOT_APPLIED
+                self.verdicts[client][number] = NOT_APPLIED
             return False
-        self.told[client][number] = APPLIED
+        self.verdicts[client][number] = APPLIED
         self.outcomes["acknowledged"] += 1
         if place <= before:
             raise Broken(f"number {number} of client {client} came at place {place}, but {before} had been "
@@ -166,7 +166,7 @@ class Group:
 
     # -- questions -----------------------------------------------------------------------------------------------------
     async def ask(self, name: str, what: str, patience_s: float = ASK_S, /, **more: Any) -> Any:
-        """None: it does not answer in time, or refuses."""
+        """None: it does not respond in time, or refuses."""
         process = self.up.get(name)
         if process is None:
             return None
@@ -192,16 +192,16 @@ class Group:
 
         async def has_caught_up() -> bool:
             await self._raise_failed()
-            return not self._offers and await self._is_level()
+            return not self._offers and await self._has_caught_up()
 
-        await until_answer(has_caught_up, what="all replicas to catch up", deadline_s=patience_s)
+        await until_result(has_caught_up, what="all replicas to catch up", deadline_s=patience_s)
         found = [await self.ask(name, "counts", 60) for name in self.up]
         if found[0] is None or any(each != found[0] for each in found):
             raise Broken("replicas that have applied the same operations differ")
-        compare(self.told, {int(client): base64.b64decode(counts) for client, counts in found[0][1].items()})
+        compare(self.verdicts, {int(client): base64.b64decode(counts) for client, counts in found[0][1].items()})
         self._may_write.set()
 
-    async def _is_level(self) -> bool:
+    async def _has_caught_up(self) -> bool:
         states = await self.states()
         return len(states) == 3 and all(states.values()) and len(
             {s["applied"] for s in states.values()} | {s["last"] for s in states.values()}) == 1

@@ -18,7 +18,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from support.replicas.replica_process import answer_lines
+from support.replicas.replica_process import serve_lines
 
 from consensus import RaftReplica, StateMachine
 from consensus.raft.configuration import Config
@@ -104,12 +104,12 @@ class Member:
         return {"kib": anonymous, "objects": sum(kinds.values()), "kinds": dict(kinds.most_common(60))}
 
 
-async def serve(folder: str, name: str, peers: Mapping[str, str], options: dict[str, Any]) -> None:
+async def serve(directory: str, name: str, peers: Mapping[str, str], options: dict[str, Any]) -> None:
     """Until the input ends. The addresses of the others may be those of cables (cables.py)."""
     ledger = Ledger()
     value_bytes = options.pop("value_bytes", 100)
-    async with RaftReplica(folder, me=name, peers=peers, sm=ledger, **options) as replica:
-        await answer_lines(Member(replica, ledger, value_bytes).handle)
+    async with RaftReplica(directory, me=name, peers=peers, sm=ledger, **options) as replica:
+        await serve_lines(Member(replica, ledger, value_bytes).handle)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,7 @@
 While a majority is left, and after each fault, the group must acknowledge again within --patience election timeouts;
 nothing that was acknowledged may be lost, nothing be applied twice or after a refusal (group.py). The seed decides the
 faults; what they meet is real time's affair. When the group is silent for too long, each replica's status is told, and
-the folder with their logs stays.
+the directory with their logs stays.
 """
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from soak.replicas.group import Group, leader_of
 
 ELECTION_S = 1.3            # RaftReplica's default
 CHECK_EVERY = 20            # faults
-TOLD_EVERY_S = 60.0
+REPORT_EVERY_S = 60.0
 LEVEL_S = 120.0
 
 
@@ -66,7 +66,7 @@ class Growth:
     def __init__(self) -> None:
         self._first: dict[str, dict[str, Any]] = {}
 
-    async def told(self, group: Group) -> list[str]:
+    async def summary(self, group: Group) -> list[str]:
         lines = []
         for name in sorted(group.up):
             now = await group.ask(name, "memory", 60)
@@ -107,22 +107,22 @@ class Soak:
         await asyncio.sleep(lasts)
         # A change of configuration may need whoever else was taken away.
         for fault in sorted(faults, key=lambda fault: isinstance(fault, Remove)):
-            await self._mend(fault, said)
+            await self._repair(fault, said)
         await self.acknowledges([], leader, f"after: {said}")
         await asyncio.sleep(self.luck.choice((0.0, 0.2, 1.5)) * self.luck.random())
 
-    async def _mend(self, fault: Fault, said: str) -> None:
+    async def _repair(self, fault: Fault, said: str) -> None:
         try:
             async with asyncio.timeout(LEVEL_S):
-                await fault.mend()
+                await fault.repair()
         except TimeoutError:
-            raise Broken(f"{fault} cannot be mended, after: {said}\n{await self.told()}") from None
+            raise Broken(f"{fault} cannot be mended, after: {said}\n{await self.summary()}") from None
 
     async def acknowledges(self, faults: list[Fault], leader: str | None, said: str) -> None:
         silence = await self.group.next_acknowledged(self.patience_s)
         if silence is None:
             raise Broken(f"nothing is acknowledged for {self.patience_s:.0f} s {said}, led by {leader}\n"
-                         f"{await self.told()}")
+                         f"{await self.summary()}")
         whose = "the leader's" if any(fault.victim == leader for fault in faults) else "a follower's"
         self.tally.note(f"{faults[0].name}, {whose}" if len(faults) == 1 else "two faults" if faults else "once mended",
                         silence)
@@ -131,7 +131,7 @@ class Soak:
             print(f"{silence:.1f} s {said}, led by {leader}, {terms - self.term} terms, load {os.getloadavg()[0]:.0f}",
                   flush=True)
 
-    async def told(self) -> str:
+    async def summary(self) -> str:
         """What each replica says of itself."""
         return "\n".join(f"  {name}: {state['text'] if state else 'does not answer'}"
                          for name, state in (await self.group.states()).items())
@@ -150,13 +150,13 @@ class Plan:
     options: Mapping[str, Any] = field(default_factory=dict)
     writers: int = 1
     rest_s: float = 0.0
-    tells_memory: bool = False
+    reports_memory: bool = False
 
 
-async def soak(folder: Path, plan: Plan) -> Tally:
+async def soak(directory: Path, plan: Plan) -> Tally:
     """Raises Broken."""
-    tally, told = Tally(), time.monotonic()
-    async with Group(folder, dict(plan.options), plan.writers, plan.rest_s) as group:
+    tally, reported = Tally(), time.monotonic()
+    async with Group(directory, dict(plan.options), plan.writers, plan.rest_s) as group:
         turns = Soak(group, Random(plan.seed), tally, plan.patience * ELECTION_S, plan.only)
         await turns.acknowledges([], None, "at the start")
         while tally.count < plan.faults and time.monotonic() < plan.until:
@@ -164,10 +164,10 @@ async def soak(folder: Path, plan: Plan) -> Tally:
             await turns.turn()
             if tally.count // CHECK_EVERY > before // CHECK_EVERY:
                 await group.check(LEVEL_S)
-                if plan.tells_memory:
-                    print("\n".join(await turns.growth.told(group)), flush=True)
-            if time.monotonic() - told > TOLD_EVERY_S:
-                told = time.monotonic()
+                if plan.reports_memory:
+                    print("\n".join(await turns.growth.summary(group)), flush=True)
+            if time.monotonic() - reported > REPORT_EVERY_S:
+                reported = time.monotonic()
                 print(f"{time.strftime('%H:%M:%S')}, load {os.getloadavg()[0]:.1f}: {tally.worst()}, "
                       f"{dict(group.outcomes)}", flush=True)
         await group.check(LEVEL_S)

@@ -24,11 +24,11 @@ def test_a_group_goes_on_after_each_fault_and_keeps_its_promises(tmp_path: Path)
 
 
 def test_outcomes_reported_to_clients_are_checked_against_what_was_applied() -> None:
-    told = {0: bytes([APPLIED, NOT_APPLIED, UNKNOWN, UNKNOWN]), 1: b""}
-    compare(told, {0: bytes([1, 0, 1])})
+    reported = {0: bytes([APPLIED, NOT_APPLIED, UNKNOWN, UNKNOWN]), 1: b""}
+    compare(reported, {0: bytes([1, 0, 1])})
     for applied in ([0, 0, 0], [2, 0, 0], [1, 1, 0], [1, 0, 2], [1, 0, 0, 0, 1]):
         with pytest.raises(Broken):
-            compare(told, {0: bytes(applied)})
+            compare(reported, {0: bytes(applied)})
 
 
 def test_a_group_must_go_on_while_two_hear_each_other(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
-"""Requests that are sent to all replicas at once, and again long after they were answered.
+"""Requests that are sent to all replicas at once, and again long after they got a response.
 
 A request inserts its number twice. Carried out once, it has its second row refused; carried out again, both. Every
-answer to it must be the first one, with the same timestamp, whatever happened to leaders and servers in between.
+response to it must be the first one, with the same timestamp, whatever happened to leaders and servers in between.
 """
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from support.real_kudu.oracle import Server
 from kudu_storage.protos import message_class
 from kudu_storage.schema.row_codec import RowOp, encode_row_operations
 from soak.harness import Broken
-from soak.tablet_servers.stage import UNANSWERED, NotYet, Stage, name_of
+from soak.tablet_servers.stage import NO_RESPONSE, NotYet, Stage, name_of
 from soak.tablet_servers.workload import Step, Workload
 
 OPEN_MAX = 100          # the latest requests, which the client calls incomplete so that servers remember them
@@ -26,7 +26,7 @@ class ExactlyOnce(Workload):
         super().__init__(stage, random)
         self._client_id = random.randbytes(16).hex()
         self._attempts = itertools.count()
-        self._timestamps: dict[int, int] = {}       # of the first answer, by request
+        self._timestamps: dict[int, int] = {}       # of the first response, by request
 
     async def create(self) -> None:
         self._table = await self.stage.create_table("once", {})
@@ -61,7 +61,7 @@ class ExactlyOnce(Workload):
                 task.cancel()
 
     async def _ask(self, server: Server, number: int) -> str | None:
-        """Why there is no answer, or None."""
+        """Why there is no response, or None."""
         info = self._table.info
         rows, _ = encode_row_operations([(RowOp.INSERT, {0: number.to_bytes(8, "little")})] * 2, info.client_schema)
         request = message_class("kudu.tserver.WriteRequestPB")(tablet_id=self._tablet.encode(),
@@ -71,15 +71,15 @@ class ExactlyOnce(Workload):
             client_id=self._client_id, seq_no=number, first_incomplete_seq_no=self._open.start,
             attempt_no=next(self._attempts))
         try:
-            told = (await self.stage.call(server, "Write", request, request_id.SerializeToString())).message
-        except UNANSWERED as error:
+            reported = (await self.stage.call(server, "Write", request, request_id.SerializeToString())).message
+        except NO_RESPONSE as error:
             return f"{name_of(server)}: {error}"
         self.stage.counts["answers to repeated requests"] += number in self._timestamps
-        first = self._timestamps.setdefault(number, told.timestamp)
-        refused = [row.row_index for row in told.per_row_errors]
-        if (told.timestamp, refused) != (first, [1]):
+        first = self._timestamps.setdefault(number, reported.timestamp)
+        refused = [row.row_index for row in reported.per_row_errors]
+        if (reported.timestamp, refused) != (first, [1]):
             raise Broken(f"{name_of(server)} answered request {number} to {self._tablet} with timestamp "
-                         f"{told.timestamp} and refused rows {refused}, not with {first} and [1]")
+                         f"{reported.timestamp} and refused rows {refused}, not with {first} and [1]")
         self.stage.client.cluster.observe(first)
         return None
 

@@ -22,7 +22,7 @@ from soak.tablet_servers.workload import Workload
 COPYING = ("copy_replica", "kill_during_copy", "move_replica")
 KINDS = ("kill_leader", "stop_leader", "pause_leader", "kill_followers", "strand_leader", "step_down",
          "restart_everything", "alter", "kill_during_alter", *COPYING)
-WRITES_OF_PROGRESS = 2      # the first one may have been answered before the fault
+WRITES_OF_PROGRESS = 2      # the first one may have succeeded before the fault
 
 
 def kill(servers: Sequence[Server]) -> None:

@@ -50,11 +50,11 @@ def checker() -> Path:
     return unfinished.replace(program)
 
 
-def require_linearizable(history: Sequence[Operation], folder: Path) -> None:
-    """Raises Broken, and leaves the history and a picture of it in the folder. Raises NoChecker."""
+def require_linearizable(history: Sequence[Operation], directory: Path) -> None:
+    """Raises Broken, and leaves the history and a picture of it in the directory. Raises NoChecker."""
     text = json.dumps([operation._asdict() for operation in history])
-    judged = subprocess.run([checker(), folder], input=text, stdout=subprocess.PIPE, text=True, check=True)
+    judged = subprocess.run([checker(), directory], input=text, stdout=subprocess.PIPE, text=True, check=True)
     verdicts = json.loads(judged.stdout)
     if verdicts != {str(operation.key): "Ok" for operation in history}:
-        (folder / "history.json").write_text(text)
+        (directory / "history.json").write_text(text)
         raise Broken(f"the history is not found linearizable; by key: {verdicts}")

@@ -13,7 +13,7 @@ from random import Random
 import kudu_storage.client as kudu
 from kudu_storage.schema.row_codec import RowOp
 from soak.harness import Broken
-from soak.tablet_servers.stage import UNANSWERED, Stage, name_of
+from soak.tablet_servers.stage import NO_RESPONSE, Stage, name_of
 from soak.tablet_servers.workload import Step, Workload
 
 CHAINS = 8
@@ -71,7 +71,7 @@ class LinkedList(Workload):
     async def _look(self) -> None:
         if self._times:
             step = self.random.choice([len(self._times) - 1, self._earlier_step()])
-            with contextlib.suppress(*UNANSWERED):
+            with contextlib.suppress(*NO_RESPONSE):
                 await self._compare(step, self.random.randrange(self.stage.replicas))
 
     async def _compare(self, step: int, member: int) -> None:

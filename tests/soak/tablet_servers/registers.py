@@ -21,7 +21,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.schema.row_codec import RowOp
 from soak.harness import Broken
 from soak.tablet_servers.history import ABSENT, Operation
-from soak.tablet_servers.stage import UNANSWERED, Stage, name_of
+from soak.tablet_servers.stage import NO_RESPONSE, Stage, name_of
 from soak.tablet_servers.workload import Step, Workload
 
 KEYS = range(3)
@@ -60,7 +60,7 @@ class Registers(Workload):
 
     async def _try_to_read(self, server: Server) -> None:
         # A read is given up early, so that a paused leader wakes up to one that began after its successor's writes.
-        with contextlib.suppress(TimeoutError, *UNANSWERED):
+        with contextlib.suppress(TimeoutError, *NO_RESPONSE):
             async with asyncio.timeout(self.random.uniform(0.1, 1.0)):      # wait_for() may swallow the round's end
                 await self._read(server)
 

@@ -3,8 +3,8 @@
     python -m soak tablet_servers --minutes 60 [--rate 8] [--rest 5] [--seed N] [--dir DIR]
 
 A round makes a cluster, goes through the faults in a seeded order, and judges what clients saw, all logs, and the
-replicas' checksums. Rounds take the --shapes in turn. The folder of a round that breaks is kept, with the servers' logs
-and `faults.log`; the next round begins all the same. The seed decides the faults, not the moments that they meet.
+replicas' checksums. Rounds take the --shapes in turn. The directory of a round that breaks is kept, with the servers'
+logs and `faults.log`; the next round begins all the same. The seed decides the faults, not the moments that they meet.
 """
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from support.real_kudu import oracle
 
 from kudu_storage.client import aio
 from soak.harness import Broken, print_counts, round_seeds, run_directory
-from soak.tablet_servers import faults, history, upkeep
+from soak.tablet_servers import faults, history, maintenance
 from soak.tablet_servers.exactly_once import ExactlyOnce
 from soak.tablet_servers.linked_list import LinkedList
 from soak.tablet_servers.logs import LogVerifier
@@ -65,9 +65,9 @@ class Plan:
     tserver_flags: Sequence[str] = ()
 
 
-def run_round(kudu: oracle.KuduBinaries, folder: Path, plan: Plan, counts: Counter[str]) -> list[history.Operation]:
+def run_round(kudu: oracle.KuduBinaries, directory: Path, plan: Plan, counts: Counter[str]) -> list[history.Operation]:
     """Adds to the counts, and gives the history that is still to be judged. Raises AssertionError, also in a group."""
-    cluster = oracle.MiniCluster(kudu, folder, plan.shape.real, ours=plan.shape.ours,
+    cluster = oracle.MiniCluster(kudu, directory, plan.shape.real, ours=plan.shape.ours,
                                  tserver_flags=[*TSERVER_FLAGS, *plan.tserver_flags])
     logs = LogVerifier(server.root for server in cluster.tservers)
     try:
@@ -113,7 +113,8 @@ async def _play(cluster: oracle.MiniCluster, plan: Plan, logs: LogVerifier,
 async def _inject(stage: Stage, injector: faults.Faults, plan: Plan, logs: LogVerifier) -> None:
     random, cluster = Random(plan.seed), stage.cluster
     tablets = [(name, tablet) for name in sorted(stage.tablets) for tablet in stage.tablets[name]]
-    background = upkeep.ReplicaMaintenance((server.root for server in cluster.ours or cluster.tservers), stage.counts)
+    background = maintenance.ReplicaMaintenance((server.root for server in cluster.ours or cluster.tservers),
+                                                stage.counts)
     await injector.progress()
     for kind in plan.faults:
         background.look(stage.groups)
@@ -122,8 +123,8 @@ async def _inject(stage: Stage, injector: faults.Faults, plan: Plan, logs: LogVe
         logs.look(servers_run=True)
         table, tablet = random.choice(tablets)
         group = stage.groups[tablet]
-        with (cluster.folder / "faults.log").open("a") as told:
-            print(datetime.now().time(), kind, table, tablet, *map(name_of, group.members), file=told)
+        with (cluster.folder / "faults.log").open("a") as reported:
+            print(datetime.now().time(), kind, table, tablet, *map(name_of, group.members), file=reported)
         await getattr(injector, kind)(group)
         await injector.progress()
         await stage.settle()
@@ -133,7 +134,7 @@ async def _inject(stage: Stage, injector: faults.Faults, plan: Plan, logs: LogVe
 
     async def kept_up() -> None:
         background.look(stage.groups)
-        if missing := [kind for kind in upkeep.KINDS if not stage.counts[kind]]:
+        if missing := [kind for kind in maintenance.KINDS if not stage.counts[kind]]:
             raise NotYet(f"no {' and no '.join(missing)}")
 
     await stage.until("work in the background", kept_up)

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
 from support.real_kudu.oracle import MiniCluster, Server
-from support.waiting import until_answer
+from support.waiting import until_result
 
 import kudu_storage.client as kudu
 from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
@@ -32,7 +32,7 @@ from soak.harness import Broken
 
 CALL_SECONDS = 10.0
 RETRY_SECONDS = 0.1
-UNANSWERED = (ClusterError, RpcError)       # what a call to a single server may end with while faults go on
+NO_RESPONSE = (ClusterError, RpcError)      # what a call to a single server may end with while faults go on
 
 _Value = TypeVar("_Value")
 
@@ -74,11 +74,11 @@ class Stage:
                 server.raise_if_ended()
             try:
                 return await attempt()
-            except (NotYet, *UNANSWERED) as error:
+            except (NotYet, *NO_RESPONSE) as error:
                 await asyncio.sleep(RETRY_SECONDS)      # an attempt may be many RPCs
                 return error
 
-        return await until_answer(outcome, lambda found: not isinstance(found, Exception), what, self.patience_s)
+        return await until_result(outcome, lambda found: not isinstance(found, Exception), what, self.patience_s)
 
     # -- tables --------------------------------------------------------------------------------------------------------
     async def create_table(self, name: str, columns: Mapping[str, Any], tablets: int = 1) -> aio.Table:
@@ -113,10 +113,10 @@ class Stage:
     async def call(self, server: Server, method: str, request: Any, request_id: bytes = b"") -> Answer:
         """One attempt. Raises one of UNANSWERED."""
         proxy = self.client.cluster.servers.proxy(self.admin(server).address, TABLET_SERVER)
-        answer = await proxy.call(method, request, CallOptions(CALL_SECONDS, request_id=request_id))
-        if answer.message.HasField("error"):
-            raise error_of(answer.message.error.status)
-        return answer
+        response = await proxy.call(method, request, CallOptions(CALL_SECONDS, request_id=request_id))
+        if response.message.HasField("error"):
+            raise error_of(response.message.error.status)
+        return response
 
     async def read(self, server: Server, tablet_id: str, columns: Schema,
                    at: int | None = None) -> tuple[int, list[tuple[Any, ...]]]:
@@ -127,16 +127,16 @@ class Stage:
             "propagated_timestamp": self.client.cluster.latest_timestamp or None})
         for column in columns:
             replace(column, id=None, is_key=False).to_pb(request.new_scan_request.projected_columns.add())
-        first = answer = await self.call(server, "Scan", request)
+        first = response = await self.call(server, "Scan", request)
         rows = []
         while True:
-            if (data := answer.message.data).num_rows:
-                rows += decode_rowwise(columns, data.num_rows, answer.sidecars[data.rows_sidecar], None).to_tuples()
-            if not answer.message.has_more_results:
+            if (data := response.message.data).num_rows:
+                rows += decode_rowwise(columns, data.num_rows, response.sidecars[data.rows_sidecar], None).to_tuples()
+            if not response.message.has_more_results:
                 self.client.cluster.observe(first.message.snap_timestamp)
                 return first.message.snap_timestamp, sorted(rows, key=lambda row: row[0])
             request = scan(scanner_id=first.message.scanner_id, call_seq_id=request.call_seq_id + 1)
-            answer = await self.call(server, "Scan", request)
+            response = await self.call(server, "Scan", request)
 
     async def must_read(self, server: Server, tablet_id: str, columns: Schema,
                         at: int | None = None) -> list[tuple[Any, ...]]:
@@ -167,10 +167,10 @@ class Stage:
                     raise Broken(f"{replica.tablet_id} has failed on {name_of(server)}: {replica.last_status}")
                 if state == "RUNNING":
                     running.add(replica.tablet_id)
-            for told in (await admin.consensus(server.uuid)).tablets:
-                if (tablet := told.tablet_id.decode()) in running:
+            for reported in (await admin.consensus(server.uuid)).tablets:
+                if (tablet := reported.tablet_id.decode()) in running:
                     with contextlib.suppress(KeyError):     # a master replaces a new tablet that is slow to start
-                        states[tablet][server] = told.cstate
+                        states[tablet][server] = reported.cstate
         return {tablet: self._whole_group(tablet, by_server) for tablet, by_server in states.items()}
 
     def _whole_group(self, tablet_id: str, states: Mapping[Server, Any]) -> Group:

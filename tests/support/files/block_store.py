@@ -20,9 +20,9 @@ from kudu_storage.fs.blocks.log_manager import LogBlockManager
 TINY = BlockOptions(preallocate_bytes=16384, buffer_bytes=600, container_bytes_max=40_000, container_records_max=14)
 
 
-def data_roots(folder: Path, kind: str = "log", count: int = 1) -> list[Path]:
+def data_roots(directory: Path, kind: str = "log", count: int = 1) -> list[Path]:
     """New roots with empty data directories, without instance files of a server."""
-    roots = [folder / f"root{number}" for number in range(count)]
+    roots = [directory / f"root{number}" for number in range(count)]
     for root in roots:
         root.mkdir(parents=True)
     create_directories(roots, [f"{number + 1:032x}" for number in range(count)], kind, Disk())

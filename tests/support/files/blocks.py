@@ -98,19 +98,19 @@ def truth_tables(root: Path) -> Sequence[TruthTable]:
             for table in json.loads(path.read_text(encoding="utf-8"))["tables"]]
 
 
-def _truth_column(told: dict[str, Any]) -> ColumnSchema:
-    return ColumnSchema(told["name"], types.BY_NAME[told["wire_type"]], nullable=told["nullable"], is_key=told["key"],
-                        precision=told.get("precision", 0), scale=told.get("scale", 0))
+def _truth_column(reported: dict[str, Any]) -> ColumnSchema:
+    return ColumnSchema(reported["name"], types.BY_NAME[reported["wire_type"]], nullable=reported["nullable"],
+                        is_key=reported["key"], precision=reported.get("precision", 0), scale=reported.get("scale", 0))
 
 
-def truth_value(told: ColumnSchema, value: Any) -> Value:
+def truth_value(reported: ColumnSchema, value: Any) -> Value:
     """A value of a truth file as a block takes it."""
     if value is None:
         return None
-    if told.type.name == "BINARY":
+    if reported.type.name == "BINARY":
         return base64.b64decode(value)
-    if told.type.is_decimal:
+    if reported.type.is_decimal:
         return Decimal(value)
-    if told.type.name in ("FLOAT", "DOUBLE"):
+    if reported.type.name in ("FLOAT", "DOUBLE"):
         return float(value)
     return value    # type: ignore[no-any-return]

@@ -61,18 +61,18 @@ class StoredBlock:
 
 @functools.cache
 def stopped_servers() -> Path | None:
-    """A folder with one unpacked server directory for each archive; None where there are no archives."""
+    """A directory with one unpacked server directory for each archive; None where there are no archives."""
     root = fixtures_root()
     archives = sorted((root / "kudu-fixtures-disk").glob("*.tar.zst")) if root else []
     if not archives or shutil.which("zstd") is None:
         return None
-    folder = Path(tempfile.mkdtemp(prefix="kudu-stopped-"))
-    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    directory = Path(tempfile.mkdtemp(prefix="kudu-stopped-"))
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)
     for archive in archives:
         plain = subprocess.run(["zstd", "-dcq", str(archive)], check=True, capture_output=True).stdout
         with tarfile.open(fileobj=io.BytesIO(plain)) as tar:
-            tar.extractall(folder / archive.name.removesuffix(".tar.zst"), filter="data")
-    return folder
+            tar.extractall(directory / archive.name.removesuffix(".tar.zst"), filter="data")
+    return directory
 
 
 def stored_blocks(root: Path) -> Iterator[StoredBlock]:

@@ -13,7 +13,7 @@ crc32c = crcmod.predefined.mkPredefinedCrcFun("crc-32c")
 
 
 def metadata_files(kind: str) -> list[Path]:
-    """All undamaged files of a kind, by name."""
+    """All intact files of a kind, by name."""
     return sorted(path for path in REPLAY.glob(f"*/*/{kind}/*") if "damaged" not in path.parts)
 
 

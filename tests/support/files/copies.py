@@ -60,7 +60,7 @@ def filled(root: Path, writer: Writer | None = None, rounds: int = 3) -> Tablet:
 
 
 class SpoiledSource:
-    """A server of copies. `calls` counts what came, by method; `change` makes other answers of those that are given."""
+    """A server of copies. `calls` counts what came, by method; `change` alters their responses."""
 
     def __init__(self, tablets: Mapping[str, Any], options: SourceOptions | None = None) -> None:
         self.service = TabletCopyService(tablets.get, SOURCE, options)
@@ -77,12 +77,12 @@ class SpoiledSource:
             self.calls[name] = self.calls.get(name, 0) + 1
             if self.spoil(name, request):
                 return LATER
-            answer = handler(request)
-            return answer if self.change is None else self._changed(name, answer)
+            response = handler(request)
+            return response if self.change is None else self._changed(name, response)
         return call
 
-    async def _changed(self, name: str, answer: Any) -> bytes:
-        found = await answer if inspect.isawaitable(answer) else answer
+    async def _changed(self, name: str, response: Any) -> bytes:
+        found = await response if inspect.isawaitable(response) else response
         assert self.change is not None
         return self.change(name, found if isinstance(found, bytes) else b"".join(found))
 
@@ -105,8 +105,8 @@ async def serving(*tablets: Any, options: SourceOptions | None = None) -> AsyncI
         await server.stop(0)
 
 
-def new_target(folder: Path) -> ServerRoots:
-    roots = server_roots(folder)
+def new_target(directory: Path) -> ServerRoots:
+    roots = server_roots(directory)
     format_file_system(roots)
     return roots
 

@@ -1,8 +1,8 @@
-"""What a crash may leave of a folder that was written through a RecordingDisk.
+"""What a crash may leave of a directory that was written through a RecordingDisk.
 
 The recording is replayed up to the crash. Then everything that no sync covers is in doubt, more than any one file
 system would put it in doubt:
- D1  A name made, removed or moved is certain only after a sync of its folder; before, each may have happened or not.
+ D1  A name made, removed or moved is certain only after a sync of its directory; before, each may have happened or not.
  D2  Bytes, sizes and allocations are certain only after a sync of their file, and then all of them.
  D3  What is in doubt is lost, kept, cut at a sector or page, or kept sector by sector in any order.
  D4  A sector (512 bytes) or page is what it was at one moment since the last sync: with a write it has those before.
@@ -81,8 +81,8 @@ class _Naming:
     gone: str | None = None
 
     @property
-    def folders(self) -> set[str]:
-        """The folders whose sync makes it certain, from the root."""
+    def directories(self) -> set[str]:
+        """The directories whose sync makes it certain, from the root."""
         return {os.path.dirname(name) for name in (self.name, self.gone) if name is not None}
 
     def apply(self, names: dict[str, _File]) -> None:
@@ -94,15 +94,15 @@ class _Naming:
             names[self.name] = self.file
 
 
-class _Folder(_File):
-    """A folder as a name sees it."""
+class _Directory(_File):
+    """A directory as a name sees it."""
 
 
-class CrashedFolder:
-    """The folder `root` and all below it after the first calls of a recording; the crash comes behind them.
+class CrashedDirectory:
+    """The directory `root` and all below it after the first calls of a recording; the crash comes behind them.
 
-    start: files that were there before the recording began, certain. Their folders, if any, are certain too.
-        "NAME/" is a folder without files.
+    start: files that were there before the recording began, certain. Their directories, if any, are certain too.
+        "NAME/" is a directory without files.
     """
 
     def __init__(self, root: str | os.PathLike[str], calls: list[tuple[str, int, int, int, int, int, bytes]],
@@ -113,9 +113,9 @@ class CrashedFolder:
         self._open: dict[int, _File] = {}
         for name, content in (start or {}).items():
             for depth in range(1, name.count("/") + 1):
-                folder = "/".join(name.split("/")[:depth])
-                if folder not in self._now:
-                    self._name(_Naming(folder, _Folder()))
+                directory = "/".join(name.split("/")[:depth])
+                if directory not in self._now:
+                    self._name(_Naming(directory, _Directory()))
             if name.endswith("/"):
                 continue
             file = _File([_Change(0, content)], 1)
@@ -168,7 +168,7 @@ class CrashedFolder:
     def _do_make_dir(self, call: Call) -> None:
         name = self._local(call.data)
         if name is not None:
-            self._name(_Naming(name, _Folder()))
+            self._name(_Naming(name, _Directory()))
 
     def _do_sync(self, call: Call) -> None:
         file = self._open[call.fd]
@@ -187,18 +187,19 @@ class CrashedFolder:
     def _do_sync_dir(self, call: Call) -> None:
         name = self._local(call.data)
         if name is not None:
-            folder = "" if name == "." else name
-            self._certain_namings.update(i for i, naming in enumerate(self._namings) if naming.folders <= {folder})
+            directory = "" if name == "." else name
+            self._certain_namings.update(i for i, naming in enumerate(self._namings)
+                                         if naming.directories <= {directory})
 
     # -- states --------------------------------------------------------------------------------------------------------
     def materialise(self, fate: Fate, target: str | os.PathLike[str]) -> bytes:
-        """Make the folder as this fate leaves it, in an empty folder. Returns a digest of it, index chunks left out
-        (they are hints, and nearly all holes)."""
+        """Make the directory as this fate leaves it, in an empty directory. Returns a digest of it, index chunks left
+        out (they are hints, and nearly all holes)."""
         rng = random.Random(fate.seed)
         digest = hashlib.blake2b(digest_size=16)
         for name, file in sorted(self._names_left(fate, rng).items()):
             path = os.path.join(os.fspath(target), name)
-            if isinstance(file, _Folder):
+            if isinstance(file, _Directory):
                 os.mkdir(path)
                 digest.update(f"{name}/\n".encode())
                 continue
@@ -221,13 +222,13 @@ class CrashedFolder:
             i for i in doubtful if fate.names in ("new", "prefix") or (fate.names == "any" and rng.random() < 0.5))
         for i in sorted(happened):
             self._namings[i].apply(names)
-        return {name: file for name, file in names.items() if _has_folders(name, names)}
+        return {name: file for name, file in names.items() if _has_directories(name, names)}
 
 
-def _has_folders(name: str, names: dict[str, _File]) -> bool:
-    """All folders above a name are there: without them the name is lost as well."""
+def _has_directories(name: str, names: dict[str, _File]) -> bool:
+    """All directories above a name are there: without them the name is lost as well."""
     parent = os.path.dirname(name)
-    return not parent or (isinstance(names.get(parent), _Folder) and _has_folders(parent, names))
+    return not parent or (isinstance(names.get(parent), _Directory) and _has_directories(parent, names))
 
 
 def _write_file(fd: int, file: _File, fate: Fate, rng: random.Random) -> None:
@@ -305,16 +306,16 @@ def fates(seed: int, count: int) -> Iterator[Fate]:
 
 
 def scratch_root() -> str | None:
-    """Where folders for many states are made: in memory, if that is possible."""
+    """Where directories for many states are made: in memory, if that is possible."""
     return "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 
 
-def each_state(folder: CrashedFolder, chosen: Iterator[Fate],
+def each_state(directory: CrashedDirectory, chosen: Iterator[Fate],
                check: Callable[[Path, bytes, Fate], None]) -> None:
-    """Call check(path, digest, fate) with a folder for each fate."""
+    """Call check(path, digest, fate) with a directory for each fate."""
     for fate in chosen:
         path = tempfile.mkdtemp(prefix="crash-", dir=scratch_root())
         try:
-            check(Path(path), folder.materialise(fate, path), fate)
+            check(Path(path), directory.materialise(fate, path), fate)
         finally:
             shutil.rmtree(path)

@@ -35,7 +35,7 @@ class StoppedServer:
                 yield int(at), tablet, total
 
     def unpack(self, target: Path) -> Path:
-        """The folder with `data`, `wal` and `truth`. Raises OSError where the archive cannot be unpacked here."""
+        """The directory with `data`, `wal` and `truth`. Raises OSError where the archive cannot be unpacked here."""
         target.mkdir(parents=True, exist_ok=True)
         if self.archive.suffix == ".zst":
             done = subprocess.run(["tar", "--zstd", "-xf", self.archive, "-C", target], capture_output=True, text=True)

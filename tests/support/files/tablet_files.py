@@ -63,13 +63,13 @@ def _value(kind: str, rng: random.Random) -> Any:
 class SmallTablet:
     """A tablet and all states that it was in. `killed`: its files as the process leaves them that dies at the end."""
 
-    def __init__(self, folder: Path, schema: Schema, seed: int) -> None:
+    def __init__(self, directory: Path, schema: Schema, seed: int) -> None:
         self.rng = random.Random(seed)
         self.schema = schema
-        self.folder = folder
+        self.folder = directory
         self.rows: dict[tuple[Any, ...], tuple[Any, ...]] = {}
         self.states: list[State] = []
-        self.tablet = Tablet.create(folder, schema, compression="lz4", **OPTIONS)
+        self.tablet = Tablet.create(directory, schema, compression="lz4", **OPTIONS)
 
     def key(self, number: int) -> tuple[Any, ...]:
         if self.schema.key_column_count == 1:
@@ -140,24 +140,24 @@ class Files:
     sizes: dict[str, int] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, folder: Path) -> Files:
+    def of(cls, directory: Path) -> Files:
         found, sizes = {}, {}
-        for path in sorted(p for p in folder.rglob("*") if p.is_file()):
-            name = str(path.relative_to(folder))
+        for path in sorted(p for p in directory.rglob("*") if p.is_file()):
+            name = str(path.relative_to(directory))
             found[name], sizes[name] = _read(path), path.stat().st_size
         return cls(found, sizes)
 
-    def write(self, folder: Path) -> None:
+    def write(self, directory: Path) -> None:
         """All of them, and nothing else."""
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
         for name in self.content:
-            self.put_back(folder, name)
+            self.put_back(directory, name)
 
-    def put_back(self, folder: Path, name: str) -> None:
-        self.put(folder, name, self.content[name])
+    def put_back(self, directory: Path, name: str) -> None:
+        self.put(directory, name, self.content[name])
 
-    def put(self, folder: Path, name: str, data: bytes) -> None:
-        path = folder / name
+    def put(self, directory: Path, name: str, data: bytes) -> None:
+        path = directory / name
         path.parent.mkdir(parents=True, exist_ok=True)
         with open(path, "wb") as file:
             file.write(data)
@@ -167,7 +167,7 @@ class Files:
 
 @dataclass(frozen=True, slots=True)
 class Sound:
-    """An undamaged tablet: its files, every state it was in, and the last one's number."""
+    """An intact tablet: its files, every state it was in, and the last one's number."""
 
     files: Files
     states: tuple[State, ...]

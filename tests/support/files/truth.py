@@ -1,4 +1,4 @@
-"""Known answers of the stored tablets: their rows as JSON values, written here a second time and plainly."""
+"""Known results of the stored tablets: their rows as JSON values, written here a second time and plainly."""
 from __future__ import annotations
 
 import base64
@@ -49,16 +49,16 @@ def stored_replicas() -> Iterator[Replica]:
     if root is None or not (root / "kudu-fixtures" / "manifest.json").exists():
         return
     kept = {path.parent.name for path in GOLDEN.glob("*/case.json")}
-    folder = root / "kudu-fixtures"
-    for case in json.loads((folder / "manifest.json").read_text())["cases"]:
+    directory = root / "kudu-fixtures"
+    for case in json.loads((directory / "manifest.json").read_text())["cases"]:
         if case["case"] not in kept:
-            yield from _replicas(case, folder, case["case"])
+            yield from _replicas(case, directory, case["case"])
 
 
-def _replicas(case: dict[str, Any], folder: Path, below: str) -> Iterator[Replica]:
-    files = {t["name"]: folder / t["rows_file"] for t in case["tables"]}
+def _replicas(case: dict[str, Any], directory: Path, below: str) -> Iterator[Replica]:
+    files = {t["name"]: directory / t["rows_file"] for t in case["tables"]}
     for facts in case["replicas"]:
-        yield Replica(case["case"], folder / below / facts["server"], files[facts["table"]], facts)
+        yield Replica(case["case"], directory / below / facts["server"], files[facts["table"]], facts)
 
 
 def truth_rows(path: Path) -> list[dict[str, Any]]:

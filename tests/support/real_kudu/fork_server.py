@@ -23,7 +23,7 @@ SOURCE = Path(__file__).with_suffix(".c")
 
 
 class ForkServer:
-    """Threads may share it. It begins anew when the program, the environment or the current folder is another."""
+    """Threads may share it. It begins anew when the program, the environment or the current directory is another."""
 
     def __init__(self) -> None:
         self._busy = threading.Lock()
@@ -61,8 +61,8 @@ class ForkServer:
     @functools.cached_property
     def _library(self) -> str | None:
         """None: it cannot be built or loaded here."""
-        self._folder = tempfile.TemporaryDirectory()
-        path = os.path.join(self._folder.name, "fork_server.so")
+        self._directory = tempfile.TemporaryDirectory()
+        path = os.path.join(self._directory.name, "fork_server.so")
         try:
             subprocess.run(["cc", "-shared", "-fPIC", "-o", path, SOURCE, "-ldl"], check=True, capture_output=True)
             # `false` succeeds only if the library has taken the place of its main().

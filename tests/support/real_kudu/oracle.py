@@ -5,7 +5,7 @@ Nothing here was written from our formats; it only starts Kudu's own programs an
 1  Nothing is downloaded here. `.ci/fetch-kudu` does that, outside of tests.
 2  Servers listen on 127.0.0.1 only, on ports the kernel chose, and are stopped by pid.
 3  A wait ends when its condition holds or its deadline passes; no fixed delay stands for readiness.
-4  Logs of every server start are kept in files of their own until the owner removes the folder.
+4  Logs of every server start are kept in files of their own until the owner removes the directory.
 May not import the package under test; `OurServer` starts it as a program.
 """
 from __future__ import annotations
@@ -140,7 +140,7 @@ def cache_dir() -> Path:
 
 
 def unusable_because(home: Path) -> str | None:
-    """Why this folder cannot serve as the oracle; None if it can."""
+    """Why this directory cannot serve as the oracle; None if it can."""
     for name in PROGRAMS:
         program = home / "bin" / name
         if not program.is_file():
@@ -178,11 +178,11 @@ def wait_for(what: str, condition: Callable[[], _Value | None], deadline_s: floa
 
 
 class Server:
-    """One server process and the folder it lives in. A stopped one can be started again, on the same port."""
+    """One server process and the directory it lives in. A stopped one can be started again, on the same port."""
 
-    def __init__(self, binaries: KuduBinaries, program: str, folder: Path, flags: Sequence[str] = ()) -> None:
-        self.binaries, self.name, self.folder, self.flags = binaries, program, folder, list(flags)
-        self.root = folder / "fs"
+    def __init__(self, binaries: KuduBinaries, program: str, directory: Path, flags: Sequence[str] = ()) -> None:
+        self.binaries, self.name, self.folder, self.flags = binaries, program, directory, list(flags)
+        self.root = directory / "fs"
         self.process: subprocess.Popen[bytes] | None = None
         self.address: str | None = None  # host:port, from the first start on
         self.uuid: str | None = None
@@ -277,12 +277,12 @@ class Server:
 
 
 class OurServer(Server):
-    """`kudu-storage KIND run` in the place of `kudu-KIND`, with the same flags and the same folder."""
+    """`kudu-storage KIND run` in the place of `kudu-KIND`, with the same flags and the same directory."""
 
     kind: str
 
-    def __init__(self, binaries: KuduBinaries, folder: Path, flags: Sequence[str] = ()) -> None:
-        super().__init__(binaries, f"our-{self.kind}", folder, flags)
+    def __init__(self, binaries: KuduBinaries, directory: Path, flags: Sequence[str] = ()) -> None:
+        super().__init__(binaries, f"our-{self.kind}", directory, flags)
 
     def _program(self) -> list[str]:
         return [sys.executable, "-m", "kudu_storage", self.kind, "run"]
@@ -300,21 +300,21 @@ class OurMaster(OurServer):
 
 
 class MiniCluster:
-    """One master and some tablet servers in one folder; a context manager that leaves no process behind.
+    """One master and some tablet servers in one directory; a context manager that leaves no process behind.
 
-    The folder is the caller's (`tmp_path`), files and logs stay in it. The list `tservers` holds the real tablet
+    The directory is the caller's (`tmp_path`), files and logs stay in it. The list `tservers` holds the real tablet
     servers and then ours; `ours` holds only ours.
     """
 
-    def __init__(self, binaries: KuduBinaries, folder: Path, tservers: int = 1, *, ours: int = 0,
+    def __init__(self, binaries: KuduBinaries, directory: Path, tservers: int = 1, *, ours: int = 0,
                  our_master: bool = False, master_flags: Sequence[str] = (), tserver_flags: Sequence[str] = ()) -> None:
-        self.binaries, self.folder = binaries, folder
-        self.master = OurMaster(binaries, folder / "master", master_flags) if our_master else \
-            Server(binaries, "kudu-master", folder / "master", master_flags)
+        self.binaries, self.folder = binaries, directory
+        self.master = OurMaster(binaries, directory / "master", master_flags) if our_master else \
+            Server(binaries, "kudu-master", directory / "master", master_flags)
         self._tserver_flags = list(tserver_flags)
         self._found_healthy: list[subprocess.Popen[bytes] | None] = []
         self.tservers = [self._new_tserver(number) for number in range(1, tservers + 1)]
-        self.tservers += [OurTabletServer(binaries, folder / f"t{tservers + number}", tserver_flags)
+        self.tservers += [OurTabletServer(binaries, directory / f"t{tservers + number}", tserver_flags)
                           for number in range(1, ours + 1)]
 
     @property
@@ -546,7 +546,7 @@ class ReplicaServer:
         return self.binaries.run("remote_replica", "list", self.server.address, check=True).stdout
 
     def dump_rows(self, tablet_id: str) -> list[str]:
-        """The rows as `kudu remote_replica dump` prints them; waits until the replica answers scans."""
+        """The rows as `kudu remote_replica dump` prints them; waits until the replica serves scans."""
         assert self.server.address is not None
         address = self.server.address
 
@@ -557,14 +557,14 @@ class ReplicaServer:
 
 
 @contextlib.contextmanager
-def start_tserver_on_replica(binaries: KuduBinaries, replica_dir: Path, folder: Path, *, uuid: str | None = None,
+def start_tserver_on_replica(binaries: KuduBinaries, replica_dir: Path, directory: Path, *, uuid: str | None = None,
                              flags: Sequence[str] = ()) -> Iterator[ReplicaServer]:
-    """Run a tablet server in `folder` on a copy of the replicas in `replica_dir` (`wals/`, `consensus-meta/`, ...).
+    """Run a tablet server in `directory` on a copy of the replicas in `replica_dir` (`wals/`, `consensus-meta/`, ...).
 
     `uuid` is the server the replicas belong to; by default the one that the first consensus metadata names as a
     single peer. The given files are not changed: the server gets copies, and rewrites those.
     """
-    server = Server(binaries, "kudu-tserver", folder, ["--tserver_master_addrs=127.0.0.1:1", *flags])
+    server = Server(binaries, "kudu-tserver", directory, ["--tserver_master_addrs=127.0.0.1:1", *flags])
     format_for_replicas(binaries, server.root, replica_dir, uuid)
     copy_replicas(replica_dir, server.root)
     try:
@@ -584,15 +584,15 @@ def format_for_replicas(binaries: KuduBinaries, root: Path, replica_dir: Path, u
 
 @functools.cache
 def _formatted(binaries: KuduBinaries, uuid: str, wanted: str | None) -> tempfile.TemporaryDirectory[str]:
-    """A folder with an empty root `fs`. It takes four runs of the tool, and many tests want the same."""
-    folder = tempfile.TemporaryDirectory(prefix="formatted-")
-    atexit.register(folder.cleanup)
-    root = Path(folder.name) / "fs"
+    """A directory with an empty root `fs`. It takes four runs of the tool, and many tests want the same."""
+    directory = tempfile.TemporaryDirectory(prefix="formatted-")
+    atexit.register(directory.cleanup)
+    root = Path(directory.name) / "fs"
     place = [f"--fs_wal_dir={root}", f"--fs_data_dirs={root}"]
     binaries.run("fs", "format", f"-uuid={uuid}", *place, check=True)
     if wanted is not None:
         _set_data_dir_uuid(binaries, root / "data" / "block_manager_instance", wanted)
-    return folder
+    return directory
 
 
 def _only_peer(binaries: KuduBinaries, cmeta_path: Path) -> str:
@@ -627,7 +627,7 @@ def _set_data_dir_uuid(binaries: KuduBinaries, instance_path: Path, uuid: str) -
 
 
 def copy_replicas(source: Path, root: Path) -> None:
-    """Copy segments, metadata and, where there are any, data blocks; `.recovery` folders stay behind."""
+    """Copy segments, metadata and, where there are any, data blocks; `.recovery` directories stay behind."""
     for part in REPLICA_PARTS:
         shutil.copytree(source / part, root / part, dirs_exist_ok=True, copy_function=_copy_synced,
                         ignore=shutil.ignore_patterns("*.recovery*"))
@@ -645,13 +645,13 @@ def _copy_synced(source: str, target: str) -> str:
 
 
 @contextlib.contextmanager
-def cluster_on_replica(binaries: KuduBinaries, replica_dir: Path, folder: Path, *, uuid: str | None = None,
+def cluster_on_replica(binaries: KuduBinaries, replica_dir: Path, directory: Path, *, uuid: str | None = None,
                        flags: Sequence[str] = ()) -> Iterator[MiniCluster]:
     """A whole cluster on a copy of single-replica tablets: gives their `ksck` checksums without their old master.
 
     The master's catalogue is rebuilt by Kudu from what the tablet server holds. Tables keep their names, not their ids.
     """
-    cluster = MiniCluster(binaries, folder, tservers=1, master_flags=SHORT_KEYS, tserver_flags=[SHORT_KEY, *flags])
+    cluster = MiniCluster(binaries, directory, tservers=1, master_flags=SHORT_KEYS, tserver_flags=[SHORT_KEY, *flags])
     (tserver,) = cluster.tservers
     with start_tserver_on_replica(binaries, replica_dir, tserver.folder, uuid=uuid, flags=flags) as replica:
         assert replica.server.address is not None

@@ -35,16 +35,16 @@ CLIENT_SCHEMA = Schema(tuple(replace(column, id=None) for column in SCHEMA))
 class Replica:
     """Files of a single-voter tablet: superblock, consensus metadata, and a log of writes with a model of its rows."""
 
-    def __init__(self, folder: Path, codec: str) -> None:
-        self.folder, self.tablet_id, self.server = folder, secrets.token_hex(16), secrets.token_hex(16)
+    def __init__(self, directory: Path, codec: str) -> None:
+        self.folder, self.tablet_id, self.server = directory, secrets.token_hex(16), secrets.token_hex(16)
         self.rows: dict[int, tuple[bytes | None, int]] = {}
         self.rng = random.Random(codec)
         self.timestamp = 0
         for part in oracle.REPLICA_PARTS:
-            (folder / part).mkdir(parents=True)
+            (directory / part).mkdir(parents=True)
         self._write_superblock()
         self._write_consensus_metadata()
-        self.log = Log.open(folder / "wals" / self.tablet_id, create=True, tablet_id=self.tablet_id, schema=SCHEMA,
+        self.log = Log.open(directory / "wals" / self.tablet_id, create=True, tablet_id=self.tablet_id, schema=SCHEMA,
                             compression=codec, segment_size="64KiB")
 
     def _write_superblock(self) -> None:

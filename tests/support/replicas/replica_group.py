@@ -45,9 +45,9 @@ class Register(StateMachine):
 class Group:
     """Replicas by name, those that run now. Options are RaftReplica's."""
 
-    def __init__(self, folder: Path, names: str = "abc", *, wire: bool = False, **options: Any) -> None:
+    def __init__(self, directory: Path, names: str = "abc", *, wire: bool = False, **options: Any) -> None:
         """`wire`: over krpc on the loopback."""
-        self.folder = folder
+        self.folder = directory
         self.names = names
         self.wire = wire
         self.peers: Mapping[str, str] = free_addresses(names) if wire else {
@@ -98,11 +98,11 @@ class Group:
 
     async def level(self, deadline_s: float = WAIT_S) -> None:
         """Until all have applied the same."""
-        def is_level() -> bool:
+        def has_caught_up() -> bool:
             states = [r.status() for r in self.replicas.values()]
             return len({(s.last, s.applied_index) for s in states}) == 1 \
                 and states[0].last.index == states[0].applied_index
-        await until(is_level, "all replicas level", deadline_s)
+        await until(has_caught_up, "all replicas level", deadline_s)
 
     def values(self, name: str) -> list[str]:
         machine = self.replicas[name].machine

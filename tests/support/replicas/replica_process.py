@@ -19,13 +19,13 @@ from support.ports import reserve_address
 
 
 # -- the program -------------------------------------------------------------------------------------------------------
-async def serve(folder: str, name: str, peers: Mapping[str, str]) -> None:
+async def serve(directory: str, name: str, peers: Mapping[str, str]) -> None:
     from support.replicas.replica_group import TIMING, Register
 
     from consensus import RaftReplica
 
     machine = Register()
-    async with RaftReplica(folder, me=name, peers=peers, sm=machine, timing=TIMING) as replica:
+    async with RaftReplica(directory, me=name, peers=peers, sm=machine, timing=TIMING) as replica:
         async def handle(line: dict[str, Any]) -> Any:
             if line["do"] == "propose":
                 return await replica.propose(line["value"].encode(), timeout=line.get("timeout", 5))
@@ -38,12 +38,12 @@ async def serve(folder: str, name: str, peers: Mapping[str, str]) -> None:
             return {"leader": replica.is_leader, "term": status.term, "applied": status.applied_index,
                     "last": status.last.index, "known": status.leader}
 
-        await answer_lines(handle)
+        await serve_lines(handle)
 
 
-async def answer_lines(handle: Callable[[dict[str, Any]], Awaitable[Any]]) -> None:
-    """Says that it is ready, and answers until the input ends."""
-    async def answer(line: dict[str, Any]) -> None:
+async def serve_lines(handle: Callable[[dict[str, Any]], Awaitable[Any]]) -> None:
+    """Says that it is ready, and responds until the input ends."""
+    async def respond(line: dict[str, Any]) -> None:
         try:
             reply = {"id": line["id"], "result": await handle(line)}
         except Exception as error:
@@ -56,7 +56,7 @@ async def answer_lines(handle: Callable[[dict[str, Any]], Awaitable[Any]]) -> No
     tasks = set()
     print(json.dumps({"id": 0, "result": "ready"}), flush=True)
     while line := await reader.readline():
-        task = asyncio.create_task(answer(json.loads(line)))
+        task = asyncio.create_task(respond(json.loads(line)))
         tasks.add(task)
         task.add_done_callback(tasks.discard)
 
@@ -73,11 +73,11 @@ class RemoteError(Exception):
 class ReplicaProcess:
     """One process. Ended by pid, and by nothing else."""
 
-    def __init__(self, folder: Path, name: str, peers: Mapping[str, str], *, program: str = __file__,
+    def __init__(self, directory: Path, name: str, peers: Mapping[str, str], *, program: str = __file__,
                  options: Mapping[str, Any] | None = None, errors: Path | None = None) -> None:
         """`program`: another one with the same kind of lines, given `options`. `errors`: a file for what it says."""
         self.name = name
-        self._command = [program, str(folder / name), name, json.dumps(dict(peers))]
+        self._command = [program, str(directory / name), name, json.dumps(dict(peers))]
         if options is not None:
             self._command.append(json.dumps(dict(options)))
         self._errors = errors

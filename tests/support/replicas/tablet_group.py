@@ -1,4 +1,4 @@
-"""Replicas of one tablet in this process, each with its own folder and socket, and no master."""
+"""Replicas of one tablet in this process, each with its own directory and socket, and no master."""
 from __future__ import annotations
 
 import asyncio
@@ -60,8 +60,8 @@ def rows_of(rows):
 class Node:
     """A server with one replica. It keeps its socket while the replica is closed."""
 
-    def __init__(self, folder, options=OPTIONS):
-        self.roots = server_roots(folder)
+    def __init__(self, directory, options=OPTIONS):
+        self.roots = server_roots(directory)
         format_file_system(self.roots)
         self.uuid = server_instance(self.roots).uuid
         self.endpoint = Endpoint(self.uuid, "127.0.0.1:0", options=PATIENT)
@@ -132,10 +132,10 @@ class Node:
 
 
 @contextlib.asynccontextmanager
-async def group(folder, count=3, schema=SCHEMA, options=OPTIONS, **fields):
+async def group(directory, count=3, schema=SCHEMA, options=OPTIONS, **fields):
     """Nodes whose replicas run; the first one leads."""
     async with contextlib.AsyncExitStack() as stack:
-        nodes = [await stack.enter_async_context(Node(folder / str(n), options)) for n in range(count)]
+        nodes = [await stack.enter_async_context(Node(directory / str(n), options)) for n in range(count)]
         for node in nodes:
             node.group = nodes
             lay_out(node.roots, {other.uuid: other.endpoint.address for other in nodes}, schema, **fields)

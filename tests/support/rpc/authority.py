@@ -47,15 +47,15 @@ def run_openssl(*arguments: str | Path, data: bytes = b"") -> bytes:
 
 
 class Authority:
-    """A CA with a folder of its own."""
+    """A CA with a directory of its own."""
 
-    def __init__(self, folder: Path, name: str = "a test's authority") -> None:
-        folder.mkdir(parents=True)
-        self.folder = folder
-        (folder / "index.txt").touch()
-        (folder / "openssl.cnf").write_text(CONFIG.format(folder=folder))
-        self.certificate_path, self._key = folder / "ca.pem", folder / "ca.key"
-        run_openssl("req", "-x509", "-config", folder / "openssl.cnf", "-extensions", "authority",
+    def __init__(self, directory: Path, name: str = "a test's authority") -> None:
+        directory.mkdir(parents=True)
+        self.folder = directory
+        (directory / "index.txt").touch()
+        (directory / "openssl.cnf").write_text(CONFIG.format(folder=directory))
+        self.certificate_path, self._key = directory / "ca.pem", directory / "ca.key"
+        run_openssl("req", "-x509", "-config", directory / "openssl.cnf", "-extensions", "authority",
                     "-subj", f"/CN={name}", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
                     "-days", "2", "-keyout", self._key, "-out", self.certificate_path)
         self.pem = self.certificate_path.read_text()

@@ -149,7 +149,7 @@ class SecurePeer:
         await self.send(b"".join(encode_error(NEGOTIATE_CALL_ID, code, text)))
 
     async def greet(self, kind: str = "sasl", mechanisms: Any = PLAIN, features: tuple[int, ...] | None = None) -> Any:
-        """Answer the first step, as a server on another machine would; gives what the client offered."""
+        """Respond to the first step, as a server on another machine would; gives what the client offered."""
         assert await self.take(len(CONNECTION_HEADER)) == CONNECTION_HEADER
         offer = await self.heard_step(NEGOTIATE)
         await self.say(step=NEGOTIATE, authn_types=[{kind: {}}], sasl_mechanisms=mechanisms if kind == "sasl" else (),
@@ -186,7 +186,7 @@ class SecurePeer:
         assert RequestHeader.FromString(frame.header).call_id == -3
         return bytes(frame.main)
 
-    async def answer(self, change: Any = bytes) -> None:
-        """Answer one call with its own message, or what `change` makes of it, and its sidecars."""
+    async def respond(self, change: Any = bytes) -> None:
+        """Respond to one call with its own message, or what `change` makes of it, and its sidecars."""
         request = parse_request(await self.frame())
         await self.send(b"".join(encode_response(request.call_id, change(request.message), request.sidecars)))

@@ -85,24 +85,24 @@ class FakeAdmin:
     def last_op_id(self, committed: bool) -> OpId | None:
         return self.committed if committed else OpId(3, 12)
 
-    def _answer(self, *asked: Any) -> Refusal | None:
+    def _respond(self, *asked: Any) -> Refusal | None:
         self.asked.append(asked)
         if self.error is not None:
             raise self.error
         return self.refusal
 
     async def change_config(self, changes: tuple[Change, ...], cas_opid_index: int | None) -> Refusal | None:
-        return self._answer("change", changes, cas_opid_index)
+        return self._respond("change", changes, cas_opid_index)
 
     async def unsafe_change_config(self, retained: frozenset[str]) -> Refusal | None:
-        return self._answer("unsafe", retained)
+        return self._respond("unsafe", retained)
 
     async def start_tablet_copy(self, request: CopyRequest) -> CopyDenial | None:
-        self._answer("copy", request)
+        self._respond("copy", request)
         return self.copy_denial
 
     async def step_down(self) -> Refusal | None:
-        return self._answer("step down")
+        return self._respond("step down")
 
     async def transfer_leadership(self, to: str | None) -> Refusal | None:
-        return self._answer("transfer", to)
+        return self._respond("transfer", to)

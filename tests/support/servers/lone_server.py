@@ -34,8 +34,8 @@ class Served(Caller):
 
 
 @asynccontextmanager
-async def serving(folder: Path, **flags: Any) -> AsyncIterator[Served]:
-    async with TabletServer(*ALONE, fs_wal_dir=folder, **flags) as server:
+async def serving(directory: Path, **flags: Any) -> AsyncIterator[Served]:
+    async with TabletServer(*ALONE, fs_wal_dir=directory, **flags) as server:
         await server.ready()
         caller = Served(server)
         try:

@@ -66,15 +66,15 @@ class MasterCaller:
         return (await Proxy(self.channel, SERVICE).call(method, request(method, **fields), CallOptions(60))).message
 
     async def done(self, method: str, /, **fields: Any) -> Any:
-        answer = await self.call(method, **fields)
-        assert not answer.HasField("error"), answer.error
-        return answer
+        response = await self.call(method, **fields)
+        assert not response.HasField("error"), response.error
+        return response
 
     async def create(self, name: str, buckets: int = 0, replicas: int = 3) -> Fields:
         """Its TableIdentifierPB. It does not wait for the tablets."""
-        answer = await self.done("CreateTable", name=name, schema={"columns": COLUMNS}, num_replicas=replicas,
-                                 partition_schema={"hash_schema": [hashed("a", buckets)] if buckets else []})
-        return {"table_id": answer.table_id}
+        response = await self.done("CreateTable", name=name, schema={"columns": COLUMNS}, num_replicas=replicas,
+                                   partition_schema={"hash_schema": [hashed("a", buckets)] if buckets else []})
+        return {"table_id": response.table_id}
 
     async def names(self, **fields: Any) -> list[str]:
         return sorted(table.name for table in (await self.done("ListTables", **fields)).tables)

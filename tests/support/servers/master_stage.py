@@ -7,7 +7,7 @@ from typing import Any
 
 from support.ports import reserve_address
 from support.servers.master_calls import SERVICE, MasterCaller, SimulatedServer
-from support.waiting import until, until_answer
+from support.waiting import until, until_result
 
 from consensus.transport.addresses import split_address
 from kudu_servers.master import Master
@@ -20,11 +20,11 @@ NO_SERVERS = {"catalog_manager_check_ts_count_for_create_table": False}
 
 
 class Stage(contextlib.AsyncExitStack):
-    """Servers by the name of their folder, each at an address of its own."""
+    """Servers by the name of their directory, each at an address of its own."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         super().__init__()
-        self.folder, self._addresses = folder, {}
+        self.folder, self._addresses = directory, {}
 
     def address(self, name: str) -> str:
         if name not in self._addresses:
@@ -67,8 +67,8 @@ class Stage(contextlib.AsyncExitStack):
         async def ask() -> Any:
             return await callers[await self.leading(masters)].call(method, **fields)
 
-        return await until_answer(ask, lambda answer: answer.error.code not in (
-            answer.error.NOT_THE_LEADER, answer.error.CATALOG_MANAGER_NOT_INITIALIZED))
+        return await until_result(ask, lambda response: response.error.code not in (
+            response.error.NOT_THE_LEADER, response.error.CATALOG_MANAGER_NOT_INITIALIZED))
 
 
 async def takes_tokens(*masters):
@@ -79,7 +79,7 @@ async def takes_tokens(*masters):
 
 
 async def ask(master, method="ConnectToMaster", fields=None, **options):
-    """The answer, and how the caller was known."""
+    """The response, and how the caller was known."""
     connection = await connect(*split_address(master.address), ConnectionOptions(**options))
     try:
         request = typed_method(SERVICE, method).request_type(**fields or {})

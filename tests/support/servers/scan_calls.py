@@ -168,7 +168,7 @@ async def serving(*tablets: Tablet, memory: Any = None, **options: int) -> Async
     bugs: list[dict[str, Any]] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: bugs.append(context))
     readable = {tablet.tablet_id: EmbeddedReadable(tablet) for tablet in tablets}
-    options.setdefault("scanner_time_budget_ms", 60_000)        # else a slow machine makes shorter answers
+    options.setdefault("scanner_time_budget_ms", 60_000)        # else a slow machine makes shorter responses
     service = ScanService(running, HybridClock(), ScanOptions(**options), memory)
     server = Server(ServiceRegistry([Service(SERVICE, service.handlers())]))
     address = "{}:{}".format(*await server.start("127.0.0.1"))

@@ -112,14 +112,14 @@ def kerberos_home() -> str:
 
 
 @contextmanager
-def running_realm(folder: Path) -> Iterator[Realm]:
+def running_realm(directory: Path) -> Iterator[Realm]:
     """This process and its children belong to it meanwhile."""
     pytest.importorskip("gssapi", reason="needs the package gssapi; run .ci/fetch-kerberos")
-    folder.mkdir(parents=True, exist_ok=True)
+    directory.mkdir(parents=True, exist_ok=True)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("KRB5_DIR", kerberos_home())
         try:
-            kdc = MiniKdc(folder)
+            kdc = MiniKdc(directory)
         except NotFound as error:
             pytest.skip(f"{error}; .ci/fetch-kerberos does that")
         with closing(kdc):

@@ -8,7 +8,7 @@ import struct
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from support.waiting import WAIT_S, Seldom, until_answer
+from support.waiting import WAIT_S, Seldom, until_result
 
 from consensus.transport.addresses import split_address
 from consensus.transport.codes import TabletError
@@ -82,7 +82,7 @@ class Caller:
 
     async def write(self, number: int, keys: range) -> None:
         """Once the tablet leads."""
-        await until_answer(lambda: self.try_write(number, keys), lambda response: code(response) is None)
+        await until_result(lambda: self.try_write(number, keys), lambda response: code(response) is None)
 
     async def lead(self, number: int) -> None:
         """Until it has been elected, and has committed a write without rows."""
@@ -93,7 +93,7 @@ class Caller:
                 await self.call("RunLeaderElection", tablet_id=tablet_id(number))
             return await self.try_write(number, ())
 
-        await until_answer(ask, lambda response: code(response) is None)
+        await until_result(ask, lambda response: code(response) is None)
 
     async def try_count(self, number: int) -> Any:
         return await self.call("Checksum", call_seq_id=0,
@@ -101,7 +101,7 @@ class Caller:
 
     async def has_rows(self, number: int, count: int) -> None:
         """Until a scan finds so many."""
-        await until_answer(lambda: self.try_count(number),
+        await until_result(lambda: self.try_count(number),
                            lambda found: not code(found) and found.rows_checksummed == count)
 
     async def statuses(self) -> dict[int, Any]:

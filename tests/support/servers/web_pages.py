@@ -17,7 +17,7 @@ OWN_SCRIPTS = ("overview.js", "uPlot.iife.min.js")
 async def fetch(url, *, tls=None, method="GET", **headers):
     """Status, text and headers."""
     def blocking():
-        opener = urllib.request.OpenerDirector()        # no proxies, and any status is an answer
+        opener = urllib.request.OpenerDirector()        # no proxies, and any status is a response
         opener.add_handler(urllib.request.HTTPSHandler(context=tls) if tls else urllib.request.HTTPHandler())
         with opener.open(urllib.request.Request(url, headers=headers, method=method), timeout=60) as response:
             return response.status, response.read().decode(), response.headers

@@ -117,7 +117,7 @@ class MiniTablet:
     kind: str = "log"
     target_bytes: int = 32 << 20
     first_timestamp: int = 10
-    laid_out: bool = False              # the folder has data directories
+    laid_out: bool = False              # the directory has data directories
     superblock: Any = None
 
     def __post_init__(self) -> None:
@@ -142,8 +142,8 @@ class MiniTablet:
         self.duplicate: Callable[[bytes, int, str, twin.Cells], None] | None = None
 
     @staticmethod
-    def superblock_path(folder: Path) -> Path:
-        return folder / "tablet-meta" / TABLET_ID
+    def superblock_path(directory: Path) -> Path:
+        return directory / "tablet-meta" / TABLET_ID
 
     def close(self) -> None:
         self.blocks.close()
@@ -267,7 +267,7 @@ class MiniTablet:
             self.commit(compaction.change(), transaction)
         return compaction
 
-    def forget_undos(self) -> int:
+    def delete_ancient_undos(self) -> int:
         """Undo GC; the number of files that went."""
         edits = {}
         for rowset_id in self.rowset_ids:

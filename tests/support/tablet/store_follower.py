@@ -17,16 +17,16 @@ SECOND = from_micros(1_000_000)
 
 
 class Follower:
-    def __init__(self, folder, schema=SCHEMA, history_seconds=-1):
-        self.roots, self.clock, self.store = server_roots(folder), HybridClock(), None
+    def __init__(self, directory, schema=SCHEMA, history_seconds=-1):
+        self.roots, self.clock, self.store = server_roots(directory), HybridClock(), None
         format_file_system(self.roots)
         lay_out(self.roots, {server_instance(self.roots).uuid: "127.0.0.1:1"}, schema)
         self.history_seconds = history_seconds
         self.open()
 
-    def open(self, folder=None):
-        if folder is not None:
-            self.roots = server_roots(folder)
+    def open(self, directory=None):
+        if directory is not None:
+            self.roots = server_roots(directory)
         if self.store is not None:
             self.store.close()
         self.store = ReplicaStore(self.roots, TABLET, BlockCache(1 << 20), history_seconds=self.history_seconds,

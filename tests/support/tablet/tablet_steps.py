@@ -40,7 +40,7 @@ def merge(tablet: Tablet, rng: random.Random) -> None:
 def forget(tablet: Tablet, rng: random.Random) -> None:
     for rowset_id in rowset_ids(tablet):
         tablet.maintenance.forget_rowset(rowset_id)
-        tablet.maintenance.forget_undos(rowset_id)
+        tablet.maintenance.delete_ancient_undos(rowset_id)
 
 
 STEPS: dict[str, Callable[[Tablet, random.Random], object]] = {

@@ -97,13 +97,13 @@ class CraftedLog:
         """A WRITE_OP and its COMMIT."""
         self.commit(self.write(rows, client), len(rows))
 
-    def save(self, folder: Path, batches: Iterable[Sequence[Any]] | None = None,
+    def save(self, directory: Path, batches: Iterable[Sequence[Any]] | None = None,
              codec: spec.Codec = spec.Codec.NONE) -> Path:
-        """Write the segment; the tablet's folder. `batches`: another grouping of the entries."""
+        """Write the segment; the tablet's directory. `batches`: another grouping of the entries."""
         header: Any = message_class("kudu.log.LogSegmentHeaderPB")(
             tablet_id=TABLET_ID.encode(), sequence_number=1, schema_version=0)
         self.schema.to_pb(header.schema)
-        tablet = folder / TABLET_ID
+        tablet = directory / TABLET_ID
         tablet.mkdir(parents=True)
         (tablet / "wal-000000001").write_bytes(
             spec.build_segment(header, [[e] for e in self.entries] if batches is None else batches, codec))

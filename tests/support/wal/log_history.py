@@ -48,7 +48,7 @@ class LogScript:
     """A log, and its moments."""
 
     def __init__(self, path: Path, disk: RecordingDisk, before: Moment = NOTHING, **options: Any) -> None:
-        """before: what holds for the folder as it is."""
+        """before: what holds for the directory as it is."""
         self.path = path
         self.disk = disk
         self.options = options
@@ -181,7 +181,7 @@ def _entries(log: Log) -> tuple[list[bytes], int]:
 
 @contextmanager
 def scripted(path: Path, **options: Any) -> Iterator[LogScript]:
-    """A script on a folder of its own, closed at the end unless it failed."""
+    """A script on a directory of its own, closed at the end unless it failed."""
     script = LogScript(path, RecordingDisk(), **options)
     yield script
     script.close()

@@ -1,4 +1,4 @@
-"""Golden segments, and small segment files in memory to damage."""
+"""Golden segments, and small segment files in memory to corrupt."""
 from __future__ import annotations
 
 import json
@@ -15,11 +15,12 @@ from kudu_storage.fs.files.memory_file import create_memory_file
 
 GOLDEN = Path(__file__).resolve().parents[2] / "golden" / "wal"
 COUNTS: dict[str, dict[str, Any]] = json.loads((GOLDEN / "counts.json").read_text())
-CODEC_FOLDERS = {"none": spec.Codec.NONE, "snappy": spec.Codec.SNAPPY, "lz4": spec.Codec.LZ4, "zlib": spec.Codec.ZLIB}
+CODEC_DIRECTORIES = {"none": spec.Codec.NONE, "snappy": spec.Codec.SNAPPY, "lz4": spec.Codec.LZ4,
+                     "zlib": spec.Codec.ZLIB}
 
 
 def golden(name: str) -> Path:
-    """The one segment in a golden folder such as "lz4-closed"."""
+    """The one segment in a golden directory such as "lz4-closed"."""
     (path,) = sorted((GOLDEN / name).glob("wal-*"))
     return path
 

@@ -100,9 +100,9 @@ def test_a_cache_too_small_for_a_block_keeps_none_and_reading_works(capacity: in
 
 def test_corrupt_blocks_are_never_cached() -> None:
     cache = BlockCache(1 << 20)
-    damaged = bytearray(FILE)
-    damaged[100] ^= 1
-    reader = reader_with(cache, bytes(damaged))
+    corrupted = bytearray(FILE)
+    corrupted[100] ^= 1
+    reader = reader_with(cache, bytes(corrupted))
     for _ in range(2):
         with pytest.raises(BadChecksum):
             ColumnCursor(reader).read_block(0, 1)

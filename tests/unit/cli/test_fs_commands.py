@@ -31,9 +31,9 @@ def run(*arguments: object) -> Result:
 @pytest.fixture
 def server(tmp_path: Path) -> Path:
     """A formatted root whose one tablet has a rowset of two columns, an UNDO file and a bloom filter."""
-    folder = tmp_path / "server"
-    format_file_system(server_roots(folder))
-    with open_block_manager([folder]) as manager, manager.transaction() as transaction:
+    directory = tmp_path / "server"
+    format_file_system(server_roots(directory))
+    with open_block_manager([directory]) as manager, manager.transaction() as transaction:
         for size in (10, 5000, 0, 300):
             block = transaction.create_block()
             block.append(content(block.id, size))
@@ -48,8 +48,8 @@ def server(tmp_path: Path) -> Path:
     rowset.undo_deltas.add().block.id = ids[2]
     rowset.bloom_block.id = ids[3]
     message.orphaned_blocks.add(id=99)
-    write_superblock(folder / "tablet-meta" / path.name, message)
-    return folder
+    write_superblock(directory / "tablet-meta" / path.name, message)
+    return directory
 
 
 # -- format ------------------------------------------------------------------------------------------------------------
@@ -72,9 +72,9 @@ def test_format_initializes_every_root_once_and_refuses_non_empty_ones(tmp_path:
 @pytest.mark.parametrize("call", ["make_dir", "open", "write", "sync", "rename", "sync_dir"])
 def test_a_format_that_fails_leaves_nothing_in_the_way_of_another(call: str, tmp_path: Path) -> None:
     roots = server_roots(tmp_path / "w", f"{tmp_path}/a,{tmp_path}/b")
-    good, folder = RecordingDisk(), tmp_path / "good"
-    folder.mkdir()
-    format_file_system(server_roots(folder / "w", f"{folder}/a,{folder}/b"), disk=good)
+    good, directory = RecordingDisk(), tmp_path / "good"
+    directory.mkdir()
+    format_file_system(server_roots(directory / "w", f"{directory}/a,{directory}/b"), disk=good)
     for attempt in range(1, good.attempts(call) + 1):
         disk = RecordingDisk()
         disk.fail(call, attempt, errno.ENOSPC)
@@ -114,10 +114,10 @@ def test_check_reports_orphaned_blocks_and_removes_them_on_request(server: Path)
     with open_block_manager([server]) as manager, manager.transaction() as transaction:
         transaction.create_block().append(b"x" * 77)
         transaction.commit()
-    told = "Total orphaned blocks: 1 ({0} repaired)\nTotal orphaned block bytes: 77 ({1} repaired)\n"
-    assert told.format(0, 0) in run("check", server).stdout
-    assert told.format(1, 77) in run("check", "-repair", server).stdout
-    assert told.format(0, 0).replace("1", "0").replace("77", "0") in run("check", server).stdout
+    reported = "Total orphaned blocks: 1 ({0} repaired)\nTotal orphaned block bytes: 77 ({1} repaired)\n"
+    assert reported.format(0, 0) in run("check", server).stdout
+    assert reported.format(1, 77) in run("check", "-repair", server).stdout
+    assert reported.format(0, 0).replace("1", "0").replace("77", "0") in run("check", server).stdout
 
 
 def test_a_missing_block_is_fatal_named_and_exits_1(server: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -128,8 +128,8 @@ def test_a_missing_block_is_fatal_named_and_exits_1(server: Path, capsys: pytest
         main(["fs", "check", str(server)])
     assert ended.value.code == 1
     result = run("check", server)
-    told = f"Total missing blocks: 1\nFatal error: tablet {tablet} missing blocks: [ 0000000000000002 ]\n"
-    assert told in result.stdout
+    reported = f"Total missing blocks: 1\nFatal error: tablet {tablet} missing blocks: [ 0000000000000002 ]\n"
+    assert reported in result.stdout
     assert isinstance(result.exception, CorruptionError)
 
 
@@ -153,9 +153,10 @@ def test_corrupt_records_that_no_tablet_needs_are_repaired(server: Path) -> None
     (path,) = (server / "data").glob("*.metadata")
     data = path.read_bytes()
     path.write_bytes(data[:-3] + bytes([data[-3] ^ 1]) + data[-2:])
-    told = run("check", server)
-    assert isinstance(told.exception, CorruptionError) and "1 corrupt containers" in str(told.exception)
-    assert "Fatal error: corrupt records in container" in told.stdout and "Total missing blocks: 0\n" in told.stdout
+    reported = run("check", server)
+    assert isinstance(reported.exception, CorruptionError) and "1 corrupt containers" in str(reported.exception)
+    assert "Fatal error: corrupt records in container" in reported.stdout \
+        and "Total missing blocks: 0\n" in reported.stdout
     repaired = run("check", "--repair", server)
     assert repaired.exit_code == 0 and "Repaired: corrupt records in container" in repaired.stdout
     again = run("check", server)

@@ -116,11 +116,11 @@ def test_dump_wals_prints_segments_in_order_and_the_footer_that_kudu_would_rebui
 def test_dump_wals_prints_what_is_there_of_a_log_with_a_hole_and_exits_1(tmp_path: Path) -> None:
     case = REPLAY / "s01_all_types_lz4"
     root = copy_replica(case / "t1", tmp_path / "server")
-    (folder,) = (root / "wals").iterdir()
-    (folder / "wal-000000002").unlink()
-    (folder / "wal-000000004").write_bytes(bytes(4096))
-    (folder / "wal-000000006").write_bytes(b"kudulogf")
-    result = run("dump", "wals", folder.name, root, "--print_entries", "no")
+    (directory,) = (root / "wals").iterdir()
+    (directory / "wal-000000002").unlink()
+    (directory / "wal-000000004").write_bytes(bytes(4096))
+    (directory / "wal-000000006").write_bytes(b"kudulogf")
+    result = run("dump", "wals", directory.name, root, "--print_entries", "no")
     assert result.exit_code == 1
     assert [line for line in result.stdout.splitlines() if line.startswith("sequence_number")] == [
         "sequence_number: 1", "sequence_number: 3", "sequence_number: 5"]
@@ -129,22 +129,22 @@ def test_dump_wals_prints_what_is_there_of_a_log_with_a_hole_and_exits_1(tmp_pat
 
 def test_dump_wals_prints_entries_before_corruption_and_the_next_segment(tmp_path: Path) -> None:
     root = copy_replica(REPLAY / "s01_all_types_lz4" / "t1", tmp_path / "server")
-    (folder,) = (root / "wals").iterdir()
-    data = bytearray((folder / "wal-000000001").read_bytes())
+    (directory,) = (root / "wals").iterdir()
+    data = bytearray((directory / "wal-000000001").read_bytes())
     data[len(data) // 2] ^= 1
-    (folder / "wal-000000001").write_bytes(data)
-    result = run("dump", "wals", folder.name, root, "--print_entries", "id")
+    (directory / "wal-000000001").write_bytes(data)
+    result = run("dump", "wals", directory.name, root, "--print_entries", "id")
     assert result.exit_code == 1 and result.stderr.count("bad_checksum: wal-000000001 offset ") == 1
     assert result.stdout.startswith("Header:") and "sequence_number: 5" in result.stdout
 
 
 def test_dump_wals_says_when_an_unfinished_restart_left_the_old_log(server: Path) -> None:
-    folder = server / "wals" / TABLETS[0]
+    directory = server / "wals" / TABLETS[0]
     wanted = run("dump", "wals", TABLETS[0], server).stdout
-    shutil.copytree(folder, folder.with_name(f"{TABLETS[0]}.recovery"))
+    shutil.copytree(directory, directory.with_name(f"{TABLETS[0]}.recovery"))
     both = run("dump", "wals", TABLETS[0], server)
     assert both.stdout == wanted and ".recovery" in both.stderr
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     alone = run("dump", "wals", TABLETS[0], server)
     assert alone.stdout == wanted and "printed instead" in alone.stderr
 

@@ -73,8 +73,9 @@ def test_an_error_in_a_table_description_names_its_location(changed: dict[str, o
 
 
 def test_a_hash_schema_is_parsed_from_json_on_its_own() -> None:
-    told = {"hash_schema": [{"columns": ["a", "b"], "num_buckets": 5, "seed": 3}, {"columns": ["c"], "numBuckets": 2}]}
-    assert hash_levels(json.dumps(told)) == (HashLevel(("a", "b"), 5, 3), HashLevel(("c",), 2))
+    reported = {"hash_schema": [{"columns": ["a", "b"], "num_buckets": 5, "seed": 3},
+                                {"columns": ["c"], "numBuckets": 2}]}
+    assert hash_levels(json.dumps(reported)) == (HashLevel(("a", "b"), 5, 3), HashLevel(("c",), 2))
 
 
 # -- values ------------------------------------------------------------------------------------------------------------

@@ -99,8 +99,8 @@ def test_a_named_tablet_is_replayed_alone() -> None:
 
 
 def test_a_single_segment_directory_can_be_replayed() -> None:
-    folder = next((S01 / "wals").iterdir())
-    assert json.loads(run(folder, "--report", "json").stdout)["rows"] == 182
+    directory = next((S01 / "wals").iterdir())
+    assert json.loads(run(directory, "--report", "json").stdout)["rows"] == 182
 
 
 def test_include_pending_applies_what_has_no_commit() -> None:

@@ -1,4 +1,4 @@
-"""`kudu-storage replay FOLDER` finds what belongs to a tablet, or names the folders that have it."""
+"""`kudu-storage replay FOLDER` finds what belongs to a tablet, or names the directories that have it."""
 from __future__ import annotations
 
 import json
@@ -13,7 +13,7 @@ import kudu_storage.client as kudu
 from kudu_storage import Log, Tablet
 from kudu_storage.cli.replay import replay
 from kudu_storage.errors import NotFound
-from kudu_storage.replay import replay as replay_folder
+from kudu_storage.replay import replay as replay_directory
 
 
 def flushed(root: Path, **place: Any) -> Path:
@@ -87,5 +87,5 @@ def test_a_parent_of_tablets_or_replicas_lists_their_directories(tmp_path: Path)
 def test_a_log_without_a_table_is_identified_as_such(tmp_path: Path) -> None:
     with Log.open(tmp_path / "log", create=True) as log:
         log.append(b"a program's own").wait()
-    report = replay_folder(tmp_path / "log").report
+    report = replay_directory(tmp_path / "log").report
     assert [p.kind for p in report.problems] == ["no_table"]

@@ -26,9 +26,9 @@ def row(key: int, word: str = "same") -> Row:
     return key, word, key, True, 0.5
 
 
-def write(folder: Path, rows: Iterable[Row] = (), *, gone: Iterable[int] = (), flush: bool = False) -> int:
+def write(directory: Path, rows: Iterable[Row] = (), *, gone: Iterable[int] = (), flush: bool = False) -> int:
     """Returns a time at which all this is there."""
-    with Tablet.open(folder, **OPTIONS) as tablet:
+    with Tablet.open(directory, **OPTIONS) as tablet:
         session = tablet.new_session()
         for cells in rows:
             session.apply(session.new_upsert(cells))
@@ -190,7 +190,7 @@ def test_usage_errors_say_what_is_wrong(replicas: tuple[Path, Path, Path], tmp_p
 def test_replicas_of_real_servers_are_found_by_tablet_and_data_directories(tmp_path: Path) -> None:
     server = next(s for s in golden_servers() if s.name == "many-rowsets-part")
     one, other = (server.unpack(tmp_path / name) for name in ("one", "other"))
-    places = [f"{folder / 'wal'},{folder / 'data'}" for folder in (one, other)]
+    places = [f"{directory / 'wal'},{directory / 'data'}" for directory in (one, other)]
     with pytest.raises(InvalidArgument, match="3 tablets in common"):
         compare_replicas(places)
     for tablet, checksum in server.checksums.items():

@@ -116,9 +116,9 @@ def test_a_corrupt_rowset_is_a_problem_and_the_others_are_shown(root: Path, tmp_
         file.write(b"no column file")
     result = run(copy, "--format", "json")
     assert result.exit_code == 1
-    told: dict[str, Any] = json.loads(result.stdout)
-    assert [r["id"] for r in told["rowsets"]] == [1, 2, 3, 4]
-    assert len(told["problems"]) == 1 and "rowset 0" in told["problems"][0]["detail"]
+    reported: dict[str, Any] = json.loads(result.stdout)
+    assert [r["id"] for r in reported["rowsets"]] == [1, 2, 3, 4]
+    assert len(reported["problems"]) == 1 and "rowset 0" in reported["problems"][0]["detail"]
     assert "Problem: " in run(copy).stdout
 
 
@@ -137,9 +137,9 @@ def test_a_replica_with_only_a_superblock_is_reported_as_having_no_log(root: Pat
 
 @pytest.mark.parametrize("case", sorted(p.name for p in REPLAY.iterdir() if (p / "t1").is_dir()))
 def test_logs_without_data_directories_show_their_anchors(case: str) -> None:
-    folder = REPLAY / case / "t1"
-    for path in sorted((folder / "tablet-meta").iterdir()):
-        result = CliRunner().invoke(local_replica, ["info", path.name, str(folder), "--format", "json"])
+    directory = REPLAY / case / "t1"
+    for path in sorted((directory / "tablet-meta").iterdir()):
+        result = CliRunner().invoke(local_replica, ["info", path.name, str(directory), "--format", "json"])
         found = json.loads(result.stdout)
         superblock = read_superblock(path)
         assert [p["kind"] for p in found["problems"]] == (["flushed_rowsets"] if superblock.rowsets else [])

@@ -28,26 +28,26 @@ MOMENT = datetime(2024, 1, 2, 3, 4, 5, 6, UTC)
 
 @pytest.fixture(scope="module")
 def tablet(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
-    folder = tmp_path_factory.mktemp("rows") / "t"
+    directory = tmp_path_factory.mktemp("rows") / "t"
     builder = kudu.schema_builder()
     builder.add_column("id", kudu.int64, nullable=False).primary_key()
     for name, kind in (("text", kudu.string), ("day", kudu.date), ("moment", kudu.unixtime_micros)):
         builder.add_column(name, kind)
-    with Tablet.create(folder, builder.build(), maintenance="manual") as made:
+    with Tablet.create(directory, builder.build(), maintenance="manual") as made:
         session = made.new_session()
         session.apply(made.new_insert({"id": -1, "text": "=1+1", "day": MOMENT.date(), "moment": MOMENT}))
         session.apply(made.new_insert({"id": 2, "text": ""}))
         session.flush()
-        return folder, made.tablet_id
+        return directory, made.tablet_id
 
 
 @pytest.fixture(params=["replay", "local_replica", "wal"])
 def command(request: pytest.FixtureRequest, tablet: tuple[Path, str]) -> list[str]:
     """Each command that writes rows."""
-    folder, tablet_id = tablet
-    return {"replay": ["replay", str(folder), "--quiet"],
-            "local_replica": ["local_replica", "export", tablet_id, str(folder)],
-            "wal": ["wal", "export", str(folder / "wals" / tablet_id)]}[request.param]
+    directory, tablet_id = tablet
+    return {"replay": ["replay", str(directory), "--quiet"],
+            "local_replica": ["local_replica", "export", tablet_id, str(directory)],
+            "wal": ["wal", "export", str(directory / "wals" / tablet_id)]}[request.param]
 
 
 def run(*arguments: object) -> Result:

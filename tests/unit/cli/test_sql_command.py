@@ -65,10 +65,10 @@ def schema():
 @pytest.fixture(scope="module")
 def source(tmp_path_factory):
     pytest.importorskip("duckdb")
-    folder = tmp_path_factory.mktemp("sql")
-    with Tablet.open(folder, create=schema(), table_name="people") as tablet:
+    directory = tmp_path_factory.mktemp("sql")
+    with Tablet.open(directory, create=schema(), table_name="people") as tablet:
         fill(tablet, tablet)
-    return str(folder)
+    return str(directory)
 
 
 @pytest.mark.frames

@@ -1,4 +1,4 @@
-"""The tools read a log that is written meanwhile: a healthy one has no damage, a damaged one has."""
+"""The tools read a log that is written meanwhile: a healthy one has no corruption, a corrupt one has."""
 from __future__ import annotations
 
 import io
@@ -54,7 +54,7 @@ def test_entries_written_during_a_scan_are_not_reported_as_corruption(log: Log) 
 
 
 def test_corruption_before_the_growing_tail_is_reported(log: Log) -> None:
-    def damage() -> None:
+    def corrupt() -> None:
         for i in range(5):
             log.append(b"%d" % i * 40).wait()
         data = first_segment(log).read_bytes()
@@ -63,7 +63,7 @@ def test_corruption_before_the_growing_tail_is_reported(log: Log) -> None:
             file.write(b"x")
 
     with pytest.raises(BadChecksum):
-        scanned(log, damage)
+        scanned(log, corrupt)
     problem, = verify(log.path).problems
     assert problem.kind == "bad_checksum"
 

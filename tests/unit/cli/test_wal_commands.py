@@ -25,11 +25,11 @@ FIRST, SECOND = "wal-000000001", "wal-000000002"
 @pytest.fixture
 def log(tmp_path: Path) -> Path:
     """A log of two segments: 88 entries closed, 10 unclosed."""
-    folder = tmp_path / "log"
-    folder.mkdir()
-    shutil.copyfile(golden("lz4-closed"), folder / FIRST)
-    shutil.copyfile(golden("lz4-unclosed"), folder / SECOND)
-    return folder
+    directory = tmp_path / "log"
+    directory.mkdir()
+    shutil.copyfile(golden("lz4-closed"), directory / FIRST)
+    shutil.copyfile(golden("lz4-unclosed"), directory / SECOND)
+    return directory
 
 
 def change(path: Path, edit: Callable[[bytearray], Any]) -> None:
@@ -48,8 +48,8 @@ def run(*arguments: str) -> Result:
     return CliRunner().invoke(wal, list(arguments))
 
 
-def kinds(folder: Path) -> list[tuple[str, int | None]]:
-    return [(p.kind, p.segment) for p in verify(folder).problems]
+def kinds(directory: Path) -> list[tuple[str, int | None]]:
+    return [(p.kind, p.segment) for p in verify(directory).problems]
 
 
 # -- verify ------------------------------------------------------------------------------------------------------------
@@ -179,8 +179,8 @@ def test_stat_command_prints_the_same_as_json_and_as_text(log: Path) -> None:
 
 
 # -- repair ------------------------------------------------------------------------------------------------------------
-def contents(folder: Path) -> dict[str, bytes]:
-    return {path.name: path.read_bytes() for path in folder.iterdir()}
+def contents(directory: Path) -> dict[str, bytes]:
+    return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
 def test_repair_of_an_intact_log_is_a_copy(log: Path, tmp_path: Path) -> None:
@@ -260,8 +260,8 @@ class Script:
         return True
 
 
-def follow(folder: Path, wait: Script, *, from_start: bool = False) -> list[tuple[int, bytes]]:
-    with LogTail(folder, wait, from_start=from_start) as tail:
+def follow(directory: Path, wait: Script, *, from_start: bool = False) -> list[tuple[int, bytes]]:
+    with LogTail(directory, wait, from_start=from_start) as tail:
         return [(new.sequence, new.chunk[i]) for new in tail for i in range(len(new.chunk))]
 
 

@@ -17,10 +17,10 @@ from kudu_storage.wal.tools.export import META_COLUMNS, export
 from kudu_storage.wal.tools.grep import grep, parse_time
 
 
-def write_log(log: RandomLog, folder: Path) -> Path:
+def write_log(log: RandomLog, directory: Path) -> Path:
     for i, data in enumerate(log.segments):
-        (folder / f"wal-{i + 1:09d}").write_bytes(data)
-    return folder
+        (directory / f"wal-{i + 1:09d}").write_bytes(data)
+    return directory
 
 
 def replicates(log: RandomLog) -> list[Any]:

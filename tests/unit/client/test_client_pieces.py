@@ -176,7 +176,7 @@ def test_errors_say_what_to_do_next() -> None:
     assert after_call(CallTimeout("silent")) is Next.OTHER_SERVER
     assert after_call(NegotiationFailed("broken off")) is Next.OTHER_SERVER
     assert after_call(AuthenticationRefused("who are you")) is Next.FAIL
-    # A follower answers UNKNOWN_ERROR with the status ILLEGAL_STATE.
+    # A follower returns UNKNOWN_ERROR with the status ILLEGAL_STATE.
     assert after_tablet_error(1, statuses.ILLEGAL_STATE) is Next.OTHER_LEADER
     assert after_tablet_error(6, statuses.NOT_FOUND) is Next.LOOK_UP
     assert after_tablet_error(7, statuses.NOT_FOUND) is Next.REOPEN
@@ -212,8 +212,8 @@ def test_unresolvable_masters_are_not_waited_for(monkeypatch: pytest.MonkeyPatch
 @pytest.mark.parametrize("order", [(0, 1, 2), (1, 0, 2), (2, 1, 0)])
 def test_a_jwt_rejection_is_reported_whichever_master_responds_first(order: tuple[int, ...]) -> None:
     """Masters that no leader has signed a certificate for yet do not look at JWTs at all."""
-    answers = [AuthenticationRefused("it knows only PLAIN"), AuthenticationRefused("it knows only PLAIN"),
-               AuthenticationRefused("FATAL_INVALID_JWT: expired", code=RpcCode.FATAL_INVALID_JWT)]
+    responses = [AuthenticationRefused("it knows only PLAIN"), AuthenticationRefused("it knows only PLAIN"),
+                 AuthenticationRefused("FATAL_INVALID_JWT: expired", code=RpcCode.FATAL_INVALID_JWT)]
 
     class Refusing:
         def __init__(self, number: int) -> None:
@@ -222,7 +222,7 @@ def test_a_jwt_rejection_is_reported_whichever_master_responds_first(order: tupl
         async def call(self, *_: object) -> NoReturn:
             for _turn in range(order.index(self.number)):
                 await asyncio.sleep(0)
-            raise answers[self.number]
+            raise responses[self.number]
 
     async def look_for_the_leader() -> None:
         servers = SimpleNamespace(proxy=lambda address, _: Refusing(address.port - 1))

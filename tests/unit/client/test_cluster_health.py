@@ -1,4 +1,4 @@
-"""What is said of a cluster's health for answers that no real cluster gives at will."""
+"""What is said of a cluster's health for responses that no real cluster gives at will."""
 from __future__ import annotations
 
 import asyncio
@@ -39,12 +39,12 @@ IDS = ["s1", "s2", "s3"]
 
 def consensus(leader: str = "s1", voters: list[str] = IDS, others: list[str] = [], term: int = 1,  # noqa: B006
               pending: bool = False) -> Any:
-    told = message_class("kudu.consensus.ConsensusStatePB")(current_term=term, leader_uuid=leader)
-    told.committed_config.opid_index = 5
-    config = told.pending_config if pending else told.committed_config
+    reported = message_class("kudu.consensus.ConsensusStatePB")(current_term=term, leader_uuid=leader)
+    reported.committed_config.opid_index = 5
+    config = reported.pending_config if pending else reported.committed_config
     for uuid in (*voters, *others):
         config.peers.add(permanent_uuid=uuid.encode(), member_type=int(uuid in voters))
-    return told
+    return reported
 
 
 def status(state: str = "RUNNING", data: str = "TABLET_DATA_READY") -> Any:
@@ -56,7 +56,7 @@ def surveyed(*, voters: list[str] = IDS, leader: str | None = "s1", num_replicas
     """One tablet, all is well."""
     replicas = tuple(PlacedReplica(uuid, Address(uuid, 1), uuid == leader, uuid in voters) for uuid in IDS)
     servers = {uuid: SurveyedServer(uuid, f"{uuid}:1", version="1", flags={"unusual": [], "time_source": []},
-                                    has_told_replicas=True, replicas={"t": status()},
+                                    has_listed_replicas=True, replicas={"t": status()},
                                     consensus={"t": consensus(leader or "")}) for uuid in IDS}
     master = SurveyedServer("m", "m:1", version="1", consensus={"0": consensus("m", ["m"])},
                             flags={"unusual": [], "time_source": []})
@@ -87,7 +87,7 @@ def test_a_majority_separates_under_replicated_from_unavailable() -> None:
     survey = surveyed()
     survey.tablet_servers["s2"].replicas["t"] = status("FAILED")
     assert only_tablet(survey) == (TabletHealth.UNDER_REPLICATED, "1 replica(s) not RUNNING")
-    survey.tablet_servers["s3"].has_told_replicas = False
+    survey.tablet_servers["s3"].has_listed_replicas = False
     assert only_tablet(survey) == (TabletHealth.UNAVAILABLE, "2 replica(s) not RUNNING")
 
 
@@ -97,12 +97,12 @@ def test_too_few_voters_and_a_missing_leader_are_reported() -> None:
     assert only_tablet(surveyed(leader=None)) == (TabletHealth.UNAVAILABLE, "expected one LEADER replica")
 
 
-@pytest.mark.parametrize("told", [
+@pytest.mark.parametrize("reported", [
     consensus("s2"), consensus(voters=["s1", "s2"]), consensus(voters=["s1"], others=["s2"]),
     consensus(voters=["s1", "s2"], pending=True)])
-def test_a_replica_that_has_other_members_is_a_conflict(told: Any) -> None:
+def test_a_replica_that_has_other_members_is_a_conflict(reported: Any) -> None:
     survey = surveyed()
-    survey.tablet_servers["s3"].consensus["t"] = told
+    survey.tablet_servers["s3"].consensus["t"] = reported
     assert only_tablet(survey) == (TabletHealth.CONSENSUS_MISMATCH,
                                    "1 replicas' active configs disagree with the leader master's")
 
@@ -174,7 +174,7 @@ def test_differing_checksums_are_a_mismatch_and_missing_ones_are_not() -> None:
 
 
 class SilentServers:
-    """Servers that take a call and never answer."""
+    """Servers that take a call and never respond."""
 
     def proxy(self, address: Address, service: str) -> SilentServers:
         return self

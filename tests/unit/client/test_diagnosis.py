@@ -48,7 +48,7 @@ class Made:
     """A healthy cluster, whose servers are named by letters, and ways to break it."""
 
     def __init__(self, servers="abcd", voters="abc", tablet_count=1, factor=3, masters="m", name="t"):
-        self.servers = {uuid: server(uuid, has_told_replicas=True) for uuid in servers}
+        self.servers = {uuid: server(uuid, has_listed_replicas=True) for uuid in servers}
         placed = tuple(PlacedReplica(uuid, Address(uuid, 1), uuid == voters[0], True) for uuid in voters)
         tablets = [PlacedTablet(f"t{n}", Partition.from_pb(pb.PartitionPB()), placed) for n in range(tablet_count)]
         self.survey = Survey([server(uuid, consensus={"0" * 32: consensus(masters, masters[0])}) for uuid in masters],

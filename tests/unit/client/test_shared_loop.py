@@ -33,13 +33,13 @@ def test_concurrent_threads_each_get_their_own_result(loop: SharedLoop) -> None:
     barrier = threading.Barrier(8)
     found: dict[int, list[int]] = {}
 
-    async def answer(value: int) -> int:
+    async def echo(value: int) -> int:
         await asyncio.sleep(0.0005)
         return value
 
     def call(number: int) -> None:
         barrier.wait()
-        found[number] = [loop.run(answer(number * 100 + i)) for i in range(20)]
+        found[number] = [loop.run(echo(number * 100 + i)) for i in range(20)]
 
     threads = [threading.Thread(target=call, args=(number,)) for number in range(8)]
     for thread in threads:
@@ -109,11 +109,11 @@ def test_an_interrupt_at_any_line_leaves_the_loop_to_other_threads(loop: SharedL
 
     for line in range(1, line_count(call) + 1):
         interrupted(call, line)
-        answers: list[int] = []
-        other = threading.Thread(target=lambda found: found.append(call()), args=(answers,), daemon=True)
+        results: list[int] = []
+        other = threading.Thread(target=lambda found: found.append(call()), args=(results,), daemon=True)
         other.start()
         other.join(30)
-        assert answers == [5], line
+        assert results == [5], line
 
 
 def test_a_loop_closes_whichever_thread_drove_it_last() -> None:

@@ -57,22 +57,22 @@ def test_timestamps_follow_what_was_observed(machine: Machine) -> None:
 
 def test_a_client_keeps_what_servers_said_and_nothing_of_its_own_clock(machine: Machine) -> None:
     assert machine.alone.latest == 0
-    for answer in (7, 9, 8):
-        machine.alone.observe(answer)
+    for response in (7, 9, 8):
+        machine.alone.observe(response)
     assert machine.alone.latest == 9
 
 
 def test_timestamps_beyond_the_maximum_clock_skew_are_rejected(machine: Machine) -> None:
     latest = from_micros(BEGIN_US + AHEAD_US_MAX, 4095)
-    assert machine.clock.believes(latest) and not machine.clock.believes(latest + 1)
+    assert machine.clock.is_plausible(latest) and not machine.clock.is_plausible(latest + 1)
     assert machine.clock.timestamp() == from_micros(BEGIN_US), "asking changes nothing"
 
 
 def test_clocks_corrected_after_running_ahead_together_accept_each_other(machine: Machine) -> None:
     machine.clock.timestamp()
     machine.wall_us -= 3600 * SECOND_US
-    assert machine.clock.believes(from_micros(BEGIN_US + AHEAD_US_MAX))
-    assert not machine.clock.believes(from_micros(BEGIN_US + AHEAD_US_MAX + 1))
+    assert machine.clock.is_plausible(from_micros(BEGIN_US + AHEAD_US_MAX))
+    assert not machine.clock.is_plausible(from_micros(BEGIN_US + AHEAD_US_MAX + 1))
 
 
 def test_an_unused_clock_reading_has_no_effect(machine: Machine) -> None:
@@ -102,7 +102,7 @@ def test_a_leap_that_another_process_confirms_is_followed(machine: Machine) -> N
     machine.wall_us += 3600 * SECOND_US
     assert clock.timestamp() >> 12 < BEGIN_US + SECOND_US
     theirs = from_micros(machine.wall_us - SECOND_US)
-    assert clock.believes(theirs)
+    assert clock.is_plausible(theirs)
     clock.observe(theirs)
     assert clock.timestamp() == from_micros(machine.wall_us)
 

@@ -72,7 +72,7 @@ def test_partitions_are_named_as_kudu_names_them() -> None:
 
 # -- pieces ------------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize(("data", "seed", "expected"), [
-    # Known answers of MurmurHash64A that others published (Kudu's own util/hash_util-test.cc among them).
+    # Known results of MurmurHash64A that others published (Kudu's own util/hash_util-test.cc among them).
     (b"ab", 0, 7115271465109541368),
     (b"abcdefg", 0, 2601573339036254301),
     (b"quick brown fox", 42, 3575930248840144026),

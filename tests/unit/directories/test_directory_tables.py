@@ -61,8 +61,8 @@ def by_range(*bounds, buckets=0):
 @pytest.fixture(scope="module")
 def killed(tmp_path_factory):
     """The directory of a killed cluster. Its third tablet server was stopped earlier, and missed all later changes."""
-    folder = tmp_path_factory.mktemp("killed")
-    with LocalCluster(3, folder=folder, flags={"log_segment_size_mb": 1}) as cluster, cluster.connect() as client:
+    directory = tmp_path_factory.mktemp("killed")
+    with LocalCluster(3, folder=directory, flags={"log_segment_size_mb": 1}) as cluster, cluster.connect() as client:
         for name, partitioning, replicas in (
                 ("events", by_range((0, 10), (10, 20)), 3), ("dropped", by_range((0, 20)), 3),
                 ("soft", by_range((0, 20)), 3), ("plain", by_range((0, 30)), 3),
@@ -79,7 +79,7 @@ def killed(tmp_path_factory):
         client.delete_table("dropped")
         client.soft_delete_table("soft", 3600)
         cluster.kill(*cluster.masters, *cluster.tservers[:2])
-    return folder
+    return directory
 
 
 RENAMED = [(key, "new", 1) if key < 5 else (key, "old", 7) for key in range(10)]

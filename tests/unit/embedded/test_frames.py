@@ -38,8 +38,8 @@ def schema() -> kudu.Schema:
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tablet]:
-    folder = tmp_path_factory.mktemp("frames") / "t"
-    with Tablet.create(folder, schema(), durability="os", maintenance="manual") as opened:
+    directory = tmp_path_factory.mktemp("frames") / "t"
+    with Tablet.create(directory, schema(), durability="os", maintenance="manual") as opened:
         yield opened
 
 

@@ -190,8 +190,8 @@ def test_pending_block_records_end_at_the_first_incomplete_line(tmp_path: Path) 
     opened(root).note({"c": [(1, 0)]})
     path = root / "data" / FILE_NAME
     whole = path.read_bytes()
-    for damage in (whole[:-1], b"", whole[:9] + b"\0" * 9 + whole[18:], b"\0" * 600):
-        path.write_bytes(whole + damage)
+    for corruption in (whole[:-1], b"", whole[:9] + b"\0" * 9 + whole[18:], b"\0" * 600):
+        path.write_bytes(whole + corruption)
         again = opened(root)
         assert again.left().keys() == {1}
         again.note({"c": [(2, 0)]})

@@ -109,7 +109,7 @@ manual.apply(tablet.new_insert({"id": 100}))
 
 
 def with_a_refused_row(tablet: Tablet) -> Session:
-    """A session whose refused row was answered in the background, and that no call was told of."""
+    """A session whose refused row was reported in the background, and that no call was told of."""
     session = tablet.new_session("background")
     for number in (1, 1):
         session.apply(tablet.new_insert({"id": number}))

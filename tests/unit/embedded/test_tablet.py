@@ -145,13 +145,13 @@ def test_sync_sessions_flush_each_operation(tablet: Tablet) -> None:
 def test_background_sessions_write_without_a_flush(tablet: Tablet) -> None:
     session = tablet.new_session(flush_mode="background", flush_interval=0.01)
     written = threading.Event()
-    answer = session._complete
+    response = session._complete
 
-    def answered(*arguments: object) -> None:
-        answer(*arguments)      # type: ignore[arg-type]
+    def on_response(*arguments: object) -> None:
+        response(*arguments)    # type: ignore[arg-type]
         written.set()
 
-    session._complete = answered  # type: ignore[method-assign]
+    session._complete = on_response  # type: ignore[method-assign]
     session.apply(session.new_insert({"id": 1}))
     assert written.wait(30)
     assert ids(tablet) == [1]

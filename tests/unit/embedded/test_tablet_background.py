@@ -118,7 +118,7 @@ def test_writers_do_not_outrun_flushes(tmp_path: Path, scheduler: Scheduler) -> 
         assert tablet.count() == 2 * 15 * TABLE_ROWS
         assert tablet.stats()["rowsets"] >= 1
         assert not tablet.stats()["maintenance"]["failures"]
-    # What is let in at once: operations in flight, and what is written between two weighings.
+    # What is let in at once: operations in flight, and what is written between two reports of memory use.
     assert budget // 2 < peak < budget + 16 * MIB, peak
 
 

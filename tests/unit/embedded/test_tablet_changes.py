@@ -152,12 +152,12 @@ def test_a_checkpoint_is_one_line_of_text_and_any_corruption_is_detected(tablet,
     assert checkpoint.isascii() and checkpoint.split() == [checkpoint]
     assert Checkpoint(json.loads(json.dumps(checkpoint)) + "\n").time == pickle.loads(pickle.dumps(checkpoint)).time
     prefix = checkpoint.rpartition(".")[0]
-    damaged = [checkpoint[:end] for end in range(len(checkpoint))]
-    damaged += [checkpoint[:at] + ("1" if checkpoint[at] != "1" else "2") + checkpoint[at + 1:]
-                for at in (0, 7, 12, len(prefix) + 40)]
-    damaged += [f"{prefix}.{base64.urlsafe_b64encode(zlib.compress(text)).decode()}"
-                for text in (b"[]", b"{}", b"\xff")]
-    for text in (*damaged, checkpoint * 2, "é.é.é"):
+    corrupted = [checkpoint[:end] for end in range(len(checkpoint))]
+    corrupted += [checkpoint[:at] + ("1" if checkpoint[at] != "1" else "2") + checkpoint[at + 1:]
+                  for at in (0, 7, 12, len(prefix) + 40)]
+    corrupted += [f"{prefix}.{base64.urlsafe_b64encode(zlib.compress(text)).decode()}"
+                  for text in (b"[]", b"{}", b"\xff")]
+    for text in (*corrupted, checkpoint * 2, "é.é.é"):
         with pytest.raises(InvalidCheckpoint, match="truncated or corrupt"):
             tablet.changes(text)
     with pytest.raises(WrongType):

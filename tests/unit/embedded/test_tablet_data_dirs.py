@@ -48,9 +48,9 @@ WAIT_S = 60
 class Place:
     """A WAL root and data directories beside it."""
 
-    def __init__(self, folder: Path, count: int) -> None:
-        self.root = folder / "wal"
-        self.data_dirs = [folder / f"disk{number}" / "kudu" for number in range(count)]
+    def __init__(self, directory: Path, count: int) -> None:
+        self.root = directory / "wal"
+        self.data_dirs = [directory / f"disk{number}" / "kudu" for number in range(count)]
 
     @property
     def roots(self) -> ServerRoots:
@@ -65,7 +65,8 @@ class Place:
 
     def used(self) -> list[bool]:
         """Whether blocks are in each."""
-        return [any(path.stat().st_size for path in (folder / "data").glob("*.data")) for folder in self.data_dirs]
+        return [any(path.stat().st_size for path in (directory / "data").glob("*.data"))
+                for directory in self.data_dirs]
 
     def of(self, tablet: Tablet) -> list[int]:
         """The numbers of a tablet's directories."""
@@ -221,8 +222,9 @@ def test_tablets_of_one_file_system_are_open_together(place: Place) -> None:
             check_rows(tablet, model)
 
 
-@pytest.mark.parametrize("damage", [Path.unlink, lambda path: path.write_bytes(b"")], ids=["missing", "broken"])
-def test_blocks_of_a_tablet_whose_superblock_is_lost_are_kept(damage: Callable[[Path], object], place: Place) -> None:
+@pytest.mark.parametrize("corruption", [Path.unlink, lambda path: path.write_bytes(b"")], ids=["missing", "broken"])
+def test_blocks_of_a_tablet_whose_superblock_is_lost_are_kept(corruption: Callable[[Path], object],
+                                                              place: Place) -> None:
     """It may be found again, or the tablet made anew from what is left."""
     model = Model()
     with place.create("lost") as tablet, place.create("other"):
@@ -230,7 +232,7 @@ def test_blocks_of_a_tablet_whose_superblock_is_lost_are_kept(damage: Callable[[
     path = place.root / "tablet-meta" / tablet.tablet_id
     superblock = path.read_bytes()
     other = next(found for found in path.parent.iterdir() if found != path)
-    damage(path)
+    corruption(path)
     Tablet.open(place.root, other.name, fs_data_dirs=place.data_dirs, **OPTIONS).close()
     path.write_bytes(superblock)
     with place.open("lost") as again:
@@ -333,8 +335,8 @@ def test_a_failed_directory_fails_the_tablets_with_blocks_there_and_no_other(pla
         there.flush()
     with pytest.raises(TabletFailed, match="disk0"):
         there.scanner().open()
-    (told,) = there.stats()["data_dirs"]
-    assert "failed" in told["failure"]
+    (reported,) = there.stats()["data_dirs"]
+    assert "failed" in reported["failure"]
     fill_and_flush(elsewhere, models[1], 7, 2)
     fill_and_flush(both, models[2], 8, 6)               # it had no blocks there yet
     assert [entry["failure"] is None for entry in both.stats()["data_dirs"]] == [False, True, True]
@@ -555,8 +557,8 @@ def test_commands_find_all_data_directories(place: Place) -> None:
     assert "3 data directories" in run("fs", "check")
     assert tablet_id in run("fs", "list")
     assert run("fs", "dump", "tree").count("block_manager_instance") == 3
-    told = json.loads(run("local_replica", "info", tablet_id, "--format=json"))
-    assert (len(told["rowsets"]), len(told["data_dirs"])) == (5, 3)
+    reported = json.loads(run("local_replica", "info", tablet_id, "--format=json"))
+    assert (len(reported["rowsets"]), len(reported["data_dirs"])) == (5, 3)
     assert f"Data directories: {place.data_dirs[0] / 'data'}, " in run("local_replica", "info", tablet_id)
     assert run("local_replica", "dump", "rowset", tablet_id).count("Dumping rowset") == 5
     assert len(run("local_replica", "dump", "block_ids", tablet_id).splitlines()) > 20

@@ -43,16 +43,16 @@ class History:
 
     schema_changes = 0.0            # their share of the steps
 
-    def __init__(self, folder: Path, seed: int) -> None:
+    def __init__(self, directory: Path, seed: int) -> None:
         self.rng = random.Random(seed)
         self.model: Any = self.new_model()
-        self.folder = folder
+        self.folder = directory
         self.copies = 0
         self.trace: list[str] = []
         self.history_seconds = self.rng.choice([None, None, 0])
         self.options = {**OPTIONS, "rowset_size": self.rng.choice([1, 2000, "32MiB"])}
         self.busy = self.rng.random() < 0.7         # writers go on while a step runs
-        self.tablet = Tablet.create(folder, self.schema(), history_seconds=self.history_seconds,
+        self.tablet = Tablet.create(directory, self.schema(), history_seconds=self.history_seconds,
                                     compression=self.rng.choice(["lz4", "none"]), **self.options)
         self.keep_writing()
 

@@ -56,13 +56,13 @@ def test_a_random_history_agrees_with_the_model_through_restarts(seed: int, tmp_
 def test_random_operations_give_the_rows_that_the_rules_predict(seed: int, sizes: list[int],
                                                                 tmp_path_factory: pytest.TempPathFactory) -> None:
     rng = random.Random(seed)
-    folder = tmp_path_factory.mktemp("t") / "t"
+    directory = tmp_path_factory.mktemp("t") / "t"
     model = Model()
-    with Tablet.create(folder, model_schema(), durability="os") as tablet:
+    with Tablet.create(directory, model_schema(), durability="os") as tablet:
         for size in sizes:
             write_batch(tablet, model, [random_operation(rng) for _ in range(size)])
         check_rows(tablet, model)
-    with Tablet.open(folder) as tablet:
+    with Tablet.open(directory) as tablet:
         check_rows(tablet, model)
 
 

@@ -60,8 +60,8 @@ def rows(tablet: Tablet, **options: Any) -> list[Any]:
     return list(tablet.scanner().ordered())
 
 
-def files_below(folder: Path) -> dict[str, tuple[int, int]]:
-    return {str(path): (path.stat().st_size, path.stat().st_mtime_ns) for path in folder.rglob("*")}
+def files_below(directory: Path) -> dict[str, tuple[int, int]]:
+    return {str(path): (path.stat().st_size, path.stat().st_mtime_ns) for path in directory.rglob("*")}
 
 
 def test_a_read_only_tablet_is_a_snapshot_until_it_is_refreshed(tablet: Tablet) -> None:
@@ -82,14 +82,14 @@ def test_a_read_only_tablet_is_a_snapshot_until_it_is_refreshed(tablet: Tablet) 
 
 
 def test_nothing_is_written_and_no_lock_is_taken_or_needed(tablet: Tablet) -> None:
-    folder = Path(tablet.path)
+    directory = Path(tablet.path)
     tablet.log.flush()          # the last COMMIT, which no caller waits for
-    before = files_below(folder)
-    with Tablet.open(folder, read_only=True) as view, Tablet.open(folder, read_only=True) as another:
+    before = files_below(directory)
+    with Tablet.open(directory, read_only=True) as view, Tablet.open(directory, read_only=True) as another:
         assert rows(view) == rows(another)
         assert view.log.last == tablet.log.last and view.stats()["log"]["last"] == str(tablet.log.last)
         view.refresh()
-    assert files_below(folder) == before
+    assert files_below(directory) == before
     upsert(tablet, [1], "on")
 
 

@@ -56,9 +56,9 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
 
 
 class History:
-    def __init__(self, folder: Path, seed: int, clock: Clock) -> None:
+    def __init__(self, directory: Path, seed: int, clock: Clock) -> None:
         self.rng = random.Random(seed)
-        self.folder, self.clock = folder, clock
+        self.folder, self.clock = directory, clock
         self.schema = random_schema(self.rng)
         self.keys = random_keys(self.schema, self.rng.choice([3, 12, 60]), self.rng)
         self.model = WideModel()
@@ -66,7 +66,7 @@ class History:
                                         "rowset_size": self.rng.choice([1, 3000, "32MiB"])}
         self.history_s = self.rng.choice([None, HISTORY_S, HISTORY_S, 0])
         self.trace: list[str] = []
-        self.tablet = Tablet.create(folder, self.schema, history_seconds=self.history_s, **self.options)
+        self.tablet = Tablet.create(directory, self.schema, history_seconds=self.history_s, **self.options)
         self.busy = self.rng.random() < 0.5
         self.keep_writing()
 
@@ -235,8 +235,8 @@ def test_a_random_history_with_writers_in_threads_agrees_with_their_models(seed:
     schema = random_schema(rng)
     options: dict[str, Any] = {"durability": "os", "segment_size": "16KiB", "maintenance": "manual",
                                "rowset_size": rng.choice([1, 3000, "1MiB"])}
-    folder, history_s = tmp_path / "t", rng.choice([None, 0])
-    tablet = Tablet.create(folder, schema, history_seconds=history_s, **options)
+    directory, history_s = tmp_path / "t", rng.choice([None, 0])
+    tablet = Tablet.create(directory, schema, history_seconds=history_s, **options)
     trace: list[str] = []
     try:
         keys = random_keys(schema, 40, rng)
@@ -261,7 +261,7 @@ def test_a_random_history_with_writers_in_threads_agrees_with_their_models(seed:
             if rng.random() < 0.4:
                 trace.append("reopen")
                 tablet.close()
-                tablet = Tablet.open(folder, **options)
+                tablet = Tablet.open(directory, **options)
                 writers.tablet = tablet
                 check_rows(tablet, model, rng)
     except BaseException as error:

@@ -150,7 +150,7 @@ def test_a_flipped_bit_is_no_torn_tail() -> None:
             image = bytearray(data)
             image[at] ^= 1 << bit
             read = parse_container(bytes(image), "f", tolerant=True)
-            # A length that became huge is above every limit, or ends behind the file: damage, but Kudu cuts it off too.
+            # A length that became huge is above every limit, or ends behind the file: corrupt, but Kudu cuts it too.
             if read.error is not None and read.error.kind == "bad_checksum":
                 assert not torn_tail(read, bytes(image)), at
 

@@ -382,8 +382,8 @@ def test_directories_that_do_not_belong_together_are_refused(tmp_path: Path) -> 
         open_block_manager([root]).close()
 
 
-# -- damage ------------------------------------------------------------------------------------------------------------
-def damaged(log_roots: list[Path], *framed: bytes) -> Path:
+# -- corruption --------------------------------------------------------------------------------------------------------
+def corrupted(log_roots: list[Path], *framed: bytes) -> Path:
     """A container with these records and 4096 bytes of data."""
     path = log_roots[0] / "data" / ("c" * 32 + ".metadata")
     path.write_bytes(container_bytes(TYPE, []) + b"".join(framed))
@@ -392,7 +392,7 @@ def damaged(log_roots: list[Path], *framed: bytes) -> Path:
 
 
 def goes_on_beside(log_roots: list[Path], path: Path, lost: int, *, known: tuple[int, ...] = ()) -> None:
-    """Whatever is damaged in one container: all others are read and written, it is left as it is, and what is lost is
+    """Whatever is corrupt in one container: all others are read and written, it is left as it is, and what is lost is
     refused by its name. known: other blocks there."""
     before = path.read_bytes() if path.exists() else None
     for read_only in (True, False):
@@ -413,7 +413,7 @@ def goes_on_beside(log_roots: list[Path], path: Path, lost: int, *, known: tuple
 
 
 def test_a_block_beyond_the_end_of_its_file_costs_that_block(log_roots: list[Path]) -> None:
-    path = damaged(log_roots, create_record(5, Extent(0, 4097), 1), create_record(6, Extent(0, 40), 1))
+    path = corrupted(log_roots, create_record(5, Extent(0, 4097), 1), create_record(6, Extent(0, 40), 1))
     with open_block_manager(log_roots) as manager:
         assert "Fatal error: malformed record in container" in manager.report.text() and get(manager, 6) == b"d" * 40
     goes_on_beside(log_roots, path, 5, known=(6,))
@@ -422,7 +422,7 @@ def test_a_block_beyond_the_end_of_its_file_costs_that_block(log_roots: list[Pat
 def test_a_block_id_in_two_containers_is_reported_and_unreadable(log_roots: list[Path]) -> None:
     with open_block_manager(log_roots) as manager:
         block_id, other = put(manager, 10, 20)
-    path = damaged(log_roots, create_record(block_id, Extent(0, 5), 1))
+    path = corrupted(log_roots, create_record(block_id, Extent(0, 5), 1))
     (first,) = {*files(log_roots, ".metadata")} - {path}
     for container in (path, first):
         assert container.stem in open_block_manager(log_roots, read_only=True).report.text()
@@ -448,7 +448,7 @@ def test_a_corrupt_instance_file_does_not_keep_blocks_from_being_read(kind: str,
 
 
 def test_a_misaligned_block_is_reported_and_its_deletion_spares_neighbours(log_roots: list[Path]) -> None:
-    path = damaged(log_roots, create_record(5, Extent(0, 100), 1), create_record(6, Extent(100, 300), 1))
+    path = corrupted(log_roots, create_record(5, Extent(0, 100), 1), create_record(6, Extent(100, 300), 1))
     with open_block_manager(log_roots) as manager:
         assert manager.report.misaligned == [(str(path.with_suffix("")), 6)]
         manager.delete_blocks([6])
@@ -458,7 +458,7 @@ def test_a_misaligned_block_is_reported_and_its_deletion_spares_neighbours(log_r
 @pytest.mark.parametrize("at", [4, 20, 40, 60, 100, 5000])
 def test_a_flipped_bit_costs_the_blocks_of_its_record(at: int, log_roots: list[Path]) -> None:
     """Of the header it costs none: the records behind it are found."""
-    path = damaged(log_roots, *(create_record(100 + i, Extent(i * 10, 10), 1 + i) for i in range(5)))
+    path = corrupted(log_roots, *(create_record(100 + i, Extent(i * 10, 10), 1 + i) for i in range(5)))
     data = bytearray(path.read_bytes())
     record_bytes_each = len(create_record(100, Extent(0, 10), 1))
     at = min(at, len(data) - 1 - record_bytes_each)
@@ -472,8 +472,8 @@ def test_a_flipped_bit_costs_the_blocks_of_its_record(at: int, log_roots: list[P
 def test_a_lost_deletion_brings_back_a_block_that_a_sound_container_may_have_too(log_roots: list[Path]) -> None:
     with open_block_manager(log_roots) as manager:
         (block_id,) = put(manager, 10)
-    path = damaged(log_roots, create_record(block_id, Extent(0, 5), 1), delete_record(block_id, 2),
-                   create_record(77, Extent(10, 5), 3))
+    path = corrupted(log_roots, create_record(block_id, Extent(0, 5), 1), delete_record(block_id, 2),
+                     create_record(77, Extent(10, 5), 3))
     data = bytearray(path.read_bytes())
     data[-len(create_record(77, Extent(10, 5), 3)) - 3] ^= 1
     path.write_bytes(data)

@@ -1,4 +1,4 @@
-"""Which folders and names belong to a tablet, and which roots the real tool's flags mean."""
+"""Which directories and names belong to a tablet, and which roots the real tool's flags mean."""
 from __future__ import annotations
 
 from pathlib import Path
@@ -36,8 +36,8 @@ def server(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def ids(folder: Path) -> list[str]:
-    return [files.tablet_id for files in find_tablets(folder)]
+def ids(directory: Path) -> list[str]:
+    return [files.tablet_id for files in find_tablets(directory)]
 
 
 def test_segment_names_round_trip() -> None:

@@ -13,8 +13,8 @@ from kudu_storage.fs.files import output_file
 from kudu_storage.fs.files.output_file import is_stream, open_output, require_writable
 
 
-def names(folder: Path) -> list[str]:
-    return sorted(path.name for path in folder.iterdir())
+def names(directory: Path) -> list[str]:
+    return sorted(path.name for path in directory.iterdir())
 
 
 def test_a_file_gets_its_name_only_when_it_is_complete(tmp_path: Path) -> None:
@@ -46,9 +46,9 @@ def test_a_full_disk_leaves_nothing_and_the_error_names_the_file(tmp_path: Path,
     monkeypatch.setattr(output_file.os, "fsync", full)
     words = (r"rows\.csv: cannot write the output file: No space left on device; any existing file of this name "
              "is unchanged")
-    with pytest.raises(DiskError, match=words) as told, open_output(tmp_path / "rows.csv") as stream:
+    with pytest.raises(DiskError, match=words) as reported, open_output(tmp_path / "rows.csv") as stream:
         stream.write(b"rows")
-    assert told.value.errno == errno.ENOSPC and names(tmp_path) == []
+    assert reported.value.errno == errno.ENOSPC and names(tmp_path) == []
 
 
 def test_a_symlink_stays_a_symlink(tmp_path: Path) -> None:

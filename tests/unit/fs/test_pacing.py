@@ -145,6 +145,7 @@ print(awaited_ago_s(device + 1))
 
 def test_only_small_synced_writes_throttle_bulk_writes_and_only_on_their_device(tmp_path: Path) -> None:
     """In a process of its own, where no other test has synced a log."""
-    told = subprocess.run([sys.executable, "-c", AWAITED, str(tmp_path)], check=True, capture_output=True, text=True,
-                          timeout=120, env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}).stdout
-    assert [math.isfinite(float(ago)) for ago in told.split()] == [False, False, False, True, False]
+    reported = subprocess.run([sys.executable, "-c", AWAITED, str(tmp_path)], check=True, capture_output=True,
+                              text=True, timeout=120,
+                              env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}).stdout
+    assert [math.isfinite(float(ago)) for ago in reported.split()] == [False, False, False, True, False]

@@ -10,7 +10,7 @@ import pytest
 from support.ports import reserve_address
 from support.servers.master_calls import SimulatedServer
 from support.servers.web_pages import MARKUP, Document, crawl, json_at, text_at
-from support.waiting import in_loop, until, until_answer
+from support.waiting import in_loop, until, until_result
 
 import kudu_storage.client as kudu
 from consensus.member.log_marks import LogMarks
@@ -40,10 +40,10 @@ def patient(monkeypatch):
 
 
 @asynccontextmanager
-async def simulated(folder):
+async def simulated(directory):
     """A master, and three servers that have the one tablet of a table. The first of them leads it."""
     async with AsyncExitStack() as stack:
-        master = await stack.enter_async_context(Master(ANY_PORT, fs_wal_dir=folder))
+        master = await stack.enter_async_context(Master(ANY_PORT, fs_wal_dir=directory))
         await master.ready()
         servers = [await stack.enter_async_context(SimulatedServer(master.address)) for _ in range(3)]
         await servers[0].master.create("orders")
@@ -146,7 +146,7 @@ async def test_a_single_master_is_healthy_at_an_address_that_it_cannot_reach_unt
         page = await json_at(master, "")
         assert (page["health"]["state"], page["masters"][0]["role"]) == ("HEALTHY", "LEADER")
         master.catalog_manager.tablet.fail(CorruptionError("a bad checksum"))
-        (row,) = (await until_answer(lambda: json_at(master, ""), lambda page: page["trouble"]))["trouble"]
+        (row,) = (await until_result(lambda: json_at(master, ""), lambda page: page["trouble"]))["trouble"]
         assert row["table_name"] == "sys.catalog" and "a bad checksum" in row["error"]
 
 
@@ -236,7 +236,7 @@ async def test_each_master_learns_load_disks_and_lag_from_real_heartbeats(tmp_pa
             assert all(value > 0 for name, value in latest.items() if name != "lag_seconds"), latest
 
         follower = await until(lambda: next((one for one in masters if one.leader is None), None))
-        page = await until_answer(lambda: json_at(follower, ""), lambda page: page["health"]["leader_url"])
+        page = await until_result(lambda: json_at(follower, ""), lambda page: page["health"]["leader_url"])
         assert page["health"]["state"] == "UNKNOWN" and page["health"]["leader_url"] != follower.pages_url
         assert all(0 < row["disk_free_bytes"] <= row["disk_capacity_bytes"] for row in page["tablet_servers"])
         assert [one["table_name"] for one in (await json_at(follower, "dump-entities"))["tables"]] == ["orders"]
@@ -248,7 +248,7 @@ async def test_each_master_learns_load_disks_and_lag_from_real_heartbeats(tmp_pa
             await insert([key])
             for server in servers:
                 server.manager.tablets()[0].update_log_retention()      # as after each few megabytes
-        page = await until_answer(lambda: json_at(follower, ""), lambda page: any(
+        page = await until_result(lambda: json_at(follower, ""), lambda page: any(
             row["lag_ops"] >= 10 for row in page["lag"]))
         (row,) = page["lag"]
         assert (page["health"]["state"], row["address"], row["replicas"]) == ("DEGRADED", behind.address, 1)

@@ -13,7 +13,7 @@ import pytest
 from support.ports import reserve_address
 from support.servers.master_calls import COLUMNS, LOWER, SERVICE, UPPER, MasterCaller, hashed, request, rows, step
 from support.servers.master_stage import NO_SERVERS, Stage
-from support.waiting import in_loop, until, until_answer
+from support.waiting import in_loop, until, until_result
 
 from kudu_servers.master import Master
 from kudu_servers.master.group import host_port
@@ -32,7 +32,7 @@ from kudu_storage.rpc import Method
 
 
 async def finished(caller: MasterCaller, table: Any, what: str = "Create") -> Any:
-    await until_answer(lambda: caller.done(f"Is{what}TableDone", table=table), lambda answer: answer.done)
+    await until_result(lambda: caller.done(f"Is{what}TableDone", table=table), lambda response: response.done)
     return table
 
 
@@ -242,9 +242,9 @@ async def test_oversized_requests_are_refused_with_their_limit(tmp_path: Path) -
         large = {"name": "w", "type": "STRING", "read_default_value": bytes(40_000)}
         for columns, levels, words in ((COLUMNS, [hashed(name, 2**31 - 1) for name in "abc"], "10000 tablets"),
                                        ([*COLUMNS, large], [], "--max_cell_size_bytes is 65536")):
-            answer = await caller.call("CreateTable", name="t", schema={"columns": columns},
-                                       partition_schema={"hash_schema": levels})
-            assert words in answer.error.status.message
+            response = await caller.call("CreateTable", name="t", schema={"columns": columns},
+                                         partition_schema={"hash_schema": levels})
+            assert words in response.error.status.message
         assert await caller.names() == []
 
 
@@ -289,19 +289,19 @@ async def test_user_lists_without_authentication_cause_a_warning(flags: dict[str
 @pytest.mark.parametrize(("flags", "mode"), [({}, 0o700), ({"umask": "027"}, 0o750)])
 @in_loop
 async def test_other_users_cannot_read_keys_or_rows(flags: dict[str, str], mode: int, tmp_path: Path) -> None:
-    folders = [tmp_path / name for name in ("m", "data", "1")]
-    for folder in folders:
-        folder.mkdir()
-        folder.chmod(0o755)
+    directories = [tmp_path / name for name in ("m", "data", "1")]
+    for directory in directories:
+        directory.mkdir()
+        directory.chmod(0o755)
     async with Stage(tmp_path) as stage:
         await stage.master(fs_data_dirs=tmp_path / "data", **flags)
         await stage.tserver("1", **flags)
         with pytest.raises(InvalidArgument, match="--umask takes"):
             await stage.master("n", umask="777")
-    assert {folder.stat().st_mode & 0o777 for folder in folders} == {mode}
+    assert {directory.stat().st_mode & 0o777 for directory in directories} == {mode}
 
 
-# -- its folder --------------------------------------------------------------------------------------------------------
+# -- its directory -----------------------------------------------------------------------------------------------------
 @in_loop
 async def test_a_single_master_responds_on_a_full_disk_and_writes_once_space_returns(tmp_path: Path) -> None:
     disk = RecordingDisk()
@@ -310,14 +310,14 @@ async def test_a_single_master_responds_on_a_full_disk_and_writes_once_space_ret
         caller = stage.caller(master)
         table = await finished(caller, await caller.create("t", replicas=1))
         disk.fail("write", 1, errno.ENOSPC, onwards=True)
-        refused = await until_answer(lambda: caller.call("DeleteTable", table=table),
-                                     lambda answer: answer.error.code != answer.error.NOT_THE_LEADER)
+        refused = await until_result(lambda: caller.call("DeleteTable", table=table),
+                                     lambda response: response.error.code != response.error.NOT_THE_LEADER)
         assert "cannot write its catalog" in refused.error.status.message
         assert (await caller.done("ConnectToMaster")).role == 1     # LEADER
         assert len((await caller.done("GetTableLocations", table=table)).tablet_locations) == 1
         disk.fail("write", 0, 0)
-        await until_answer(lambda: caller.call("AlterTable", table=table, new_table_name="u"),
-                           lambda answer: not answer.HasField("error"))
+        await until_result(lambda: caller.call("AlterTable", table=table, new_table_name="u"),
+                           lambda response: not response.HasField("error"))
         await finished(caller, table, "Alter")
 
 

@@ -33,7 +33,7 @@ async def test_locations_wait_a_moment_for_the_next_leader(tmp_path, monkeypatch
                 await caller.names()
             report.consensus_state.current_term, report.consensus_state.leader_uuid = 2, successor.uuid
             await successor.beat([report])
-        for answer in await lookups:
-            [located] = answer.tablet_locations
+        for response in await lookups:
+            [located] = response.tablet_locations
             leaders = [one.ts_info.permanent_uuid for one in located.DEPRECATED_replicas if one.role == 1]
             assert leaders == [(successor if is_replaced else killed).uuid]

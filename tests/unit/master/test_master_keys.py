@@ -14,7 +14,7 @@ from support.ports import reserve_address
 from support.rpc.authority import Authority
 from support.servers.master_stage import ask, takes_tokens
 from support.servers.secured import DAY, opened
-from support.waiting import until, until_answer
+from support.waiting import until, until_result
 
 from kudu_servers.master import Master, security
 from kudu_servers.master.state.sys_catalog import Entry
@@ -25,8 +25,8 @@ from kudu_storage.rpc import ConnectionOptions, Credentials
 from kudu_storage.rpc.negotiation import Identity
 
 
-def master_in(folder, address="127.0.0.1:0", **flags):
-    return Master(fs_wal_dir=folder, rpc_bind_addresses=address, webserver_enabled=False, **flags)
+def master_in(directory, address="127.0.0.1:0", **flags):
+    return Master(fs_wal_dir=directory, rpc_bind_addresses=address, webserver_enabled=False, **flags)
 
 
 async def token_of(master):
@@ -38,9 +38,9 @@ async def token_of(master):
 async def giver_of_a_token(masters, credentials):
     """The leader, whose token the credentials have then; None during an election."""
     for master in masters:
-        answer, _ = await ask(master)
-        if answer.HasField("authn_token"):
-            assert answer.role == 1 and credentials.adopt(answer)       # LEADER
+        response, _ = await ask(master)
+        if response.HasField("authn_token"):
+            assert response.role == 1 and credentials.adopt(response)   # LEADER
             return master
     return None
 
@@ -65,8 +65,8 @@ def test_keys_are_made_for_the_first_server_that_asks_and_certify_only_servers(t
                                  (server.request, {"credentials": await token_of(master)})):
                 with pytest.raises(RemoteError, match="Not authorized"):
                     await heartbeat(master, csr, **options)
-            server.take_heartbeat(answer := await heartbeat(master, server.request))
-            assert ssl.PEM_cert_to_DER_cert(await master.catalog_manager.keys.ca_pem()) == answer.ca_cert_der[0]
+            server.take_heartbeat(response := await heartbeat(master, server.request))
+            assert ssl.PEM_cert_to_DER_cert(await master.catalog_manager.keys.ca_pem()) == response.ca_cert_der[0]
             assert (await ask(master, credentials=server.calling(ConnectionOptions()).credentials))[1] == "certificate"
             assert not (await heartbeat(master, None, server.tokens.latest)).tsks
 
@@ -100,8 +100,8 @@ def test_token_fits_the_operators_ca_and_is_given_neither_for_a_token_nor_in_the
                              rpc_private_key_file=key, rpc_ca_certificate_file=ca.certificate_path) as master:
             await takes_tokens(master)
             for way, options in (("token", {"credentials": await token_of(master)}), ("plain", {"offer_tls": False})):
-                answer, known_by = await ask(master, **options)
-                assert known_by == way and answer.ca_cert_der and not answer.HasField("authn_token")
+                response, known_by = await ask(master, **options)
+                assert known_by == way and response.ca_cert_der and not response.HasField("authn_token")
 
     asyncio.run(run())
 
@@ -131,7 +131,7 @@ def test_followers_take_tokens_and_the_next_leader_keeps_the_keys(tmp_path):
             given = []
             for _ in range(2):
                 given.append(Credentials())
-                leader = await until_answer(lambda: giver_of_a_token(masters, given[-1]))
+                leader = await until_result(lambda: giver_of_a_token(masters, given[-1]))
                 assert {(await ask(master, credentials=each))[1] for master in masters for each in given} == {"token"}
                 masters.remove(leader)
                 await leader.stop()

@@ -5,7 +5,7 @@ from functools import partial
 from pathlib import Path
 
 from support.servers.master_stage import Stage
-from support.waiting import in_loop, until, until_answer
+from support.waiting import in_loop, until, until_result
 
 from consensus.raft.configuration import Change, ChangeType
 from consensus.raft.inputs import ChangeConfig, Quiesce
@@ -28,7 +28,7 @@ async def test_a_leader_that_is_marked_for_replacement_is_replaced_without_the_t
             return source, await replica.member.ask(partial(ChangeConfig, changes, None), 10, until_applied=True)
 
         # A new leader refuses until it has committed an operation.
-        source, _ = await until_answer(mark_leader, lambda answer: answer[1] is None)
+        source, _ = await until_result(mark_leader, lambda response: response[1] is None)
         await until(lambda: source.encode() not in tablet.known.members)
         assert len(tablet.known.members) == 3
 

@@ -1,14 +1,13 @@
 """A master's pages and metrics, of a cluster in this process."""
 from __future__ import annotations
 
-import pytest
-
 import asyncio
 import json
 import ssl
 import urllib.request
 from contextlib import AsyncExitStack
 
+import pytest
 from support.ports import reserve_address
 from support.servers.web_pages import (
     MARKUP,
@@ -21,7 +20,7 @@ from support.servers.web_pages import (
     text_at,
     value_of,
 )
-from support.waiting import in_loop, until_answer
+from support.waiting import in_loop, until_result
 
 import kudu_storage.client as kudu
 from kudu_servers.master import Master
@@ -57,9 +56,9 @@ async def test_tables_link_to_their_leaders_and_their_health_follows_the_servers
         (table,) = json.loads(pages["tables?format=json"])["tables"]
         assert (table["table_name"], table["tablets"]) == (MARKUP, 2)
         assert Document(pages[f"table?id={table['table_id']}"]).texts.count(MARKUP_SHOWN) == 4
-        await until_answer(lambda: json_at(master, "tablet-servers"), lambda page: {
+        await until_result(lambda: json_at(master, "tablet-servers"), lambda page: {
             (row["url"], row["replicas"]) for row in page["tablet_servers"]} == {(one.pages_url, 2) for one in servers})
-        page = await until_answer(lambda: json_at(master, f"table?id={table['table_id']}"),
+        page = await until_result(lambda: json_at(master, f"table?id={table['table_id']}"),
                                   lambda page: page["table"]["health"] == "HEALTHY")
         for tablet in page["tablets"]:
             assert sorted(replica["role"] for replica in tablet["replicas"]) == ["FOLLOWER", "FOLLOWER", "LEADER"]
@@ -67,13 +66,13 @@ async def test_tables_link_to_their_leaders_and_their_health_follows_the_servers
         assert (await fetch(master.pages_url + "table?id=%ff"))[0] == 404
         assert value_of(await samples_at(master), "kudu_tablet_live_rows") >= 3        # the table and its tablets
         # The first request has the keys made, and waits only so long for them.
-        _, pem, _ = await until_answer(lambda: fetch(master.pages_url + "ipki-ca-cert"), lambda got: got[0] != 503)
+        _, pem, _ = await until_result(lambda: fetch(master.pages_url + "ipki-ca-cert"), lambda got: got[0] != 503)
         assert ssl.create_default_context(cadata=pem).get_ca_certs()
         with await asyncio.to_thread(urllib.request.urlopen, master.pages_url + "ipki-ca-cert-der") as response:
             assert response.read() == ssl.PEM_cert_to_DER_cert(pem)
 
         async def until_both_are(health, live_count):
-            await until_answer(lambda: samples_at(master, "types=table,master"), lambda samples: (
+            await until_result(lambda: samples_at(master, "types=table,master"), lambda samples: (
                 value_of(samples, f"kudu_table_{health}", table_name=MARKUP),
                 value_of(samples, "kudu_master_live_tablet_servers")) == (2, live_count))
 
@@ -97,6 +96,6 @@ async def test_a_master_that_does_not_lead_says_so_and_links_to_the_others(tmp_p
         status, text, _ = await fetch(first.pages_url + "tables")
         assert status == 503 and "only the leader master" in text
         async with second:
-            page = await until_answer(lambda: json_at(first, "masters"),
+            page = await until_result(lambda: json_at(first, "masters"),
                                       lambda it: {row["role"] for row in it["masters"]} == {"LEADER", "FOLLOWER"})
             assert {row["url"] for row in page["masters"]} == {first.pages_url, second.pages_url}

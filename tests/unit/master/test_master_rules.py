@@ -15,7 +15,7 @@ from kudu_servers.master.rules.placement import Candidate, Placer
 from kudu_servers.master.rules.replication import (
     Facts,
     Health,
-    Replica,
+    ReportedReplica,
     is_fully_replicated,
     leader_must_step_down,
     needs_another,
@@ -30,13 +30,14 @@ from kudu_storage.schema.schema import Schema
 HEALTH = {"+": Health.HEALTHY, "?": Health.UNKNOWN, "-": Health.FAILED, "x": Health.FAILED_UNRECOVERABLE}
 
 
-def group(text: str) -> list[Replica]:
+def group(text: str) -> list[ReportedReplica]:
     """A letter (small: a learner to be promoted), its health, and r for `replace`. A leads."""
-    return [Replica(word[:1].encode(), HEALTH[word[1]], word[0].isupper(), word[0].islower(), word.endswith("r"))
+    return [ReportedReplica(word[:1].encode(), HEALTH[word[1]], word[0].isupper(), word[0].islower(),
+                            word.endswith("r"))
             for word in text.split()]
 
 
-def decision(replicas: list[Replica], factor: int, facts: Facts) -> str:
+def decision(replicas: list[ReportedReplica], factor: int, facts: Facts) -> str:
     evicted = to_evict(replicas, b"A", factor, facts)
     return evicted.decode() if evicted else "add" if needs_another(replicas, factor, facts) else ""
 
@@ -74,7 +75,7 @@ def test_each_group_with_a_majority_is_repaired_without_early_eviction(factor: i
         for _ in range(25):
             verdict = decision(replicas, factor, Facts())
             if verdict == "add":
-                replicas.append(Replica(next(names), votes=False, promote=True))
+                replicas.append(ReportedReplica(next(names), votes=False, promote=True))
             elif verdict:
                 replicas = [one for one in replicas if one.server != verdict.encode()]
             else:

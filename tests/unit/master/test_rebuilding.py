@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from support.effort import some
-from support.files.crash_disk import CrashedFolder, each_state, fates
+from support.files.crash_disk import CrashedDirectory, each_state, fates
 
 from kudu_servers.master.offline_catalog import check_no_catalog, create_catalog, update_catalog
 from kudu_servers.master.rules.partitions import rules_message
@@ -130,5 +130,5 @@ def test_a_power_cut_leaves_the_whole_catalog_or_directories_for_another_run(tmp
         assert stored(path, Entry.TABLET) == rebuilt.tablets
 
     for made in (*some(range(len(calls)), 6), len(calls)):
-        each_state(CrashedFolder(root, calls[:made]), fates(made, 1), check)
+        each_state(CrashedDirectory(root, calls[:made]), fates(made, 1), check)
     assert reruns == {False, True}

@@ -288,9 +288,9 @@ def test_a_child_moved_out_of_its_parent_lives_on() -> None:
 def test_columns_are_given_by_address_except_bools_and_small_decimals() -> None:
     block = sample_block()
     first, second = (next_array(ArrowStream(ALL_TYPES, [block]).__arrow_c_stream__()) for _ in range(2))
-    for position, told in enumerate(ALL_TYPES):
+    for position, reported in enumerate(ALL_TYPES):
         same = first.children[position].contents.buffers[1] == second.children[position].contents.buffers[1]
-        assert same == (told.type.name not in ("BOOL", "DECIMAL32", "DECIMAL64")), told.name
+        assert same == (reported.type.name not in ("BOOL", "DECIMAL32", "DECIMAL64")), reported.name
     release(second)
     release(first)
     assert block.references == 1

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from support.servers.tablet_calls import COLUMNS, Caller, tablet_id
 from support.servers.web_pages import fetch, json_at, samples_at, text_at, value_of
-from support.waiting import in_loop, until_answer
+from support.waiting import in_loop, until_result
 
 from kudu_servers.pages.kudu_metrics.definitions import DEFINITIONS
 from kudu_servers.pages.kudu_metrics.histograms import QUANTILES, estimates_s, quantiles_s
@@ -49,9 +49,9 @@ def test_the_manual_names_every_metric():
 
 
 @asynccontextmanager
-async def served(folder, **flags):
+async def served(directory, **flags):
     """A server whose two tablets have 3 and 4 rows."""
-    async with TabletServer("--tserver_master_addrs=", "--rpc_bind_addresses=127.0.0.1:0", fs_wal_dir=folder,
+    async with TabletServer("--tserver_master_addrs=", "--rpc_bind_addresses=127.0.0.1:0", fs_wal_dir=directory,
                             **flags) as server:
         caller = Caller(server.address, server.uuid)
         try:
@@ -148,7 +148,7 @@ async def test_scans_count_their_blocks_in_the_cache_and_their_expiry(tmp_path):
         assert await value(server, "scanner_bytes_scanned_from_disk") > 0
         assert await value(server, "block_manager_total_bytes_read", "kudu.tabletserver") > 0
         await scan(size=0)
-        await until_answer(lambda: value(server, "scanners_expired", "kudu.tabletserver"), lambda count: count == 1)
+        await until_result(lambda: value(server, "scanners_expired", "kudu.tabletserver"), lambda count: count == 1)
         assert await value(server, "scanner_duration", "kudu.tabletserver") == await value(server, "scans_started") == 4
 
 
@@ -163,6 +163,6 @@ async def test_expired_history_counts_as_retained_until_it_is_deleted(tmp_path):
         await asyncio.to_thread(tablet.store.maintenance.flush_memory)
         assert await undo_bytes() == (0, 0)
         tablet.store.applier.set_default_history(0)
-        retained, _ = await until_answer(undo_bytes, any)
-        await asyncio.to_thread(tablet.store.maintenance.forget_undos, 0)
+        retained, _ = await until_result(undo_bytes, any)
+        await asyncio.to_thread(tablet.store.maintenance.delete_ancient_undos, 0)
         assert retained and await undo_bytes() == (0, retained)

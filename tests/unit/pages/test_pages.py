@@ -34,7 +34,7 @@ from support.servers.web_pages import (
     text_at,
     value_of,
 )
-from support.waiting import in_loop, until_answer
+from support.waiting import in_loop, until_result
 
 from kudu_servers.pages.app import WAITING_MAX
 from kudu_servers.pages.metrics import HELP
@@ -52,8 +52,8 @@ MARKED = {"table_name": MARKUP, "schema": {"columns": [
 
 
 @asynccontextmanager
-async def served(folder, **flags):
-    async with TabletServer(*ALONE, fs_wal_dir=folder, **flags) as server:
+async def served(directory, **flags):
+    async with TabletServer(*ALONE, fs_wal_dir=directory, **flags) as server:
         caller = Caller(server.address, server.uuid)
         try:
             yield server, caller
@@ -85,8 +85,8 @@ async def test_names_stay_text_and_rows_and_sensitive_flags_follow_redact(tmp_pa
         assert [(row["table_name"], row["state"]) for row in json.loads(pages["tablets?format=json"])["replicas"]] == [
             (MARKUP, "RUNNING"), (MARKUP, "STOPPED"), (MARKUP, "FAILED")]
         assert value_of(await samples_at(server), "kudu_tablet_rowsets", table_name=MARKUP) == 1
-        telling = {path for path, text in pages.items() if str(SECRET) in text}
-        assert not telling if redact == "all" else telling >= {"", "varz", f"tablet?id={ONE}"}
+        revealing = {path for path, text in pages.items() if str(SECRET) in text}
+        assert not revealing if redact == "all" else revealing >= {"", "varz", f"tablet?id={ONE}"}
         (rowset,) = (await json_at(server, f"tablet?id={ONE}"))["rowsets"]
         assert rowset["first_key"] == ("<redacted>" if redact == "all" else f"(int64 key={SECRET})")
         (flag,) = (await caller.call("GetFlags", tags=["sensitive"])).flags
@@ -143,9 +143,9 @@ async def test_a_write_without_a_majority_shows_where_it_waits_and_which_peer_la
         def steps(calls):
             return [[step["step"] for step in call["trace"]] for call in calls if call["tablet_id"] == ONE]
 
-        await until_answer(lambda: json_at(leader, "rpcz"),
+        await until_result(lambda: json_at(leader, "rpcz"),
                            lambda page: steps(page["running"]) == [["proposed", "logged"]])
-        (peer,) = (await until_answer(lambda: json_at(leader, f"tablet-consensus-status?id={ONE}"),
+        (peer,) = (await until_result(lambda: json_at(leader, f"tablet-consensus-status?id={ONE}"),
                                       lambda page: page["followers"][0]["failing"]))["followers"]
         assert (peer["peer"], peer["lag_ops"]) == (follower.uuid, 1) and peer["lag_bytes"] and peer["last_error"]
         assert peer["address"] == follower.address
@@ -196,7 +196,7 @@ async def test_open_and_finished_scans_and_what_maintenance_did_are_listed(tmp_p
         assert [(scan["tablet_id"], scan["outcome"], scan["rows"])
                 for scan in (await json_at(server, "scans"))["finished_scans"]] == [
             (ONE, "COMPLETE", 100), (ONE, "CLOSED", 0)]
-        page = await until_answer(lambda: json_at(server, "maintenance-manager?q=flush_memrowset"),
+        page = await until_result(lambda: json_at(server, "maintenance-manager?q=flush_memrowset"),
                                   lambda page: page["recent"])
         assert (page["recent"][0]["tablet_id"], page["recent"][0]["outcome"]) == (ONE, "done")
         assert value_of(await samples_at(server), "kudu_maintenance_done_total", kind="flush_memrowset") == 1
@@ -234,9 +234,9 @@ async def test_a_page_that_waits_for_a_lock_holds_up_neither_the_server_nor_othe
     async def status_line():
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(b"GET /log-anchors HTTP/1.0\r\n\r\n")
-        answer = await reader.read()
+        response = await reader.read()
         writer.close()
-        return int(answer.split()[1])
+        return int(response.split()[1])
 
     async with served(tmp_path, webserver_port=reserve_port()) as (server, caller):
         for number in (1, 2):
@@ -248,7 +248,7 @@ async def test_a_page_that_waits_for_a_lock_holds_up_neither_the_server_nor_othe
             waiting = [asyncio.create_task(status_line()) for _ in range(WAITING_MAX + 1)]
             await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
             await caller.write(2, range(3))
-            await until_answer(lambda: json_at(server, "stacks?q=anchor_rows"), lambda page: page["threads"])
+            await until_result(lambda: json_at(server, "stacks?q=anchor_rows"), lambda page: page["threads"])
             assert await text_at(server.pages_url + "healthz") == "OK"
             assert gc.get_threshold() > thresholds
         assert sorted(await asyncio.gather(*waiting)) == [200] * WAITING_MAX + [503]

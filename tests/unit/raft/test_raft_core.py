@@ -210,20 +210,20 @@ def test_a_commit_index_waits_longer_after_a_slow_response(round_trip_us: int, d
     core.step(Propose(1, 1, 100, 100), core.state.now_us, 0.0, 100)
     core.state.now_us += round_trip_us
     replicated(core, core.state.seq)
-    assert core.state.leadership.tell_commit_us == core.state.now_us + delay_us     # type: ignore[union-attr]
+    assert core.state.leadership.send_commit_us == core.state.now_us + delay_us     # type: ignore[union-attr]
 
 
 def test_a_commit_index_waits_for_operations_to_travel_with_and_then_goes_alone() -> None:
     core, _ = leader_of_two(Timing(commit_delay_us=2000))
     progress = core.state.leadership.progress["b"]          # type: ignore[union-attr]  # it leads
     begun = core.state.now_us
-    assert progress.told_commit == 0 and core.state.scheduled_us == begun + 2000
+    assert progress.sent_commit == 0 and core.state.scheduled_us == begun + 2000
     effects = core.step(Propose(1, 1, 100, 100), begun + 500, 0.0, 100)
     (replicate,) = [e for e in effects if isinstance(e, Replicate)]
     assert replicate.request.committed_index == 1           # it travelled
     replicated(core, replicate.request.seq)
     committed_us = core.state.now_us                        # the new commit index has its own time to wait
-    assert core.state.leadership.tell_commit_us == committed_us + 2000      # type: ignore[union-attr]
+    assert core.state.leadership.send_commit_us == committed_us + 2000      # type: ignore[union-attr]
     effects = core.step(Tick(), committed_us + 2000, 0.0, 101)
     (send,) = [e for e in effects if isinstance(e, Send)]
     assert isinstance(send.message, UpdateRequest) and send.message.committed_index == 2
@@ -235,4 +235,4 @@ def test_a_commit_index_waits_for_operations_to_travel_with_and_then_goes_alone(
 
 def test_without_a_delay_a_commit_index_is_sent_immediately() -> None:
     core, _ = leader_of_two(Timing())
-    assert core.state.leadership is not None and core.state.leadership.progress["b"].told_commit == 1
+    assert core.state.leadership is not None and core.state.leadership.progress["b"].sent_commit == 1

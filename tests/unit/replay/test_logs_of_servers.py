@@ -23,22 +23,22 @@ def insert(key: int, text: bytes = b"v") -> tuple[RowOp, dict[int, bytes | None]
     return RowOp.INSERT, {0: int64(key), 1: text}
 
 
-def with_log(folder: Path, log: CraftedLog, fill: Callable[[Tablet], object] = lambda tablet: None) -> Path:
+def with_log(directory: Path, log: CraftedLog, fill: Callable[[Tablet], object] = lambda tablet: None) -> Path:
     """A tablet, filled, whose log is then replaced."""
-    with Tablet.create(folder, client_of(log.schema), tablet_id=TABLET_ID, maintenance="manual") as tablet:
+    with Tablet.create(directory, client_of(log.schema), tablet_id=TABLET_ID, maintenance="manual") as tablet:
         fill(tablet)
-    shutil.rmtree(folder / "wals" / TABLET_ID)
-    log.save(folder / "wals")
-    return folder
+    shutil.rmtree(directory / "wals" / TABLET_ID)
+    log.save(directory / "wals")
+    return directory
 
 
-def rows_of(folder: Path, **options: Any) -> list[tuple[Any, ...]]:
-    with Tablet.open(folder, maintenance="manual", **options) as tablet:
+def rows_of(directory: Path, **options: Any) -> list[tuple[Any, ...]]:
+    with Tablet.open(directory, maintenance="manual", **options) as tablet:
         return list(tablet.scanner().ordered().read_all_tuples())
 
 
-def replayed(folder: Path, **more: Any) -> list[tuple[object, ...]]:
-    result = replay(folder, data_dirs=[folder], **more)
+def replayed(directory: Path, **more: Any) -> list[tuple[object, ...]]:
+    result = replay(directory, data_dirs=[directory], **more)
     assert result.tablet is not None
     return list(result.tablet.rows())
 
@@ -52,10 +52,10 @@ def test_rows_above_our_limits_are_taken_from_the_log(key_bytes: int, tmp_path: 
     log.applied([(RowOp.INSERT, {0: b"a" * key_bytes, 1: b"committed"})])
     log.write([(RowOp.INSERT, {0: b"b" * key_bytes, 1: b"x" * 100_000})])
     expected = [("a" * key_bytes, "committed"), ("b" * key_bytes, "x" * 100_000)]
-    folder = with_log(tmp_path / "t", log)
-    assert replayed(folder, include_pending=True) == expected
-    assert rows_of(folder) == expected
-    with Tablet.open(folder, maintenance="manual", max_cell_size="1MiB") as tablet:     # our COMMIT says so too
+    directory = with_log(tmp_path / "t", log)
+    assert replayed(directory, include_pending=True) == expected
+    assert rows_of(directory) == expected
+    with Tablet.open(directory, maintenance="manual", max_cell_size="1MiB") as tablet:  # our COMMIT says so too
         assert tablet.get("b" * key_bytes) == expected[1]
         session = tablet.new_session()
         session.apply(tablet.new_update({"k": "b" * key_bytes, "v": "changed"}))
@@ -94,32 +94,32 @@ def test_operation_ids_that_overflowed_are_read_as_meant(tmp_path: Path) -> None
     for entry in log.entries:
         ids = entry.replicate.id if entry.HasField("replicate") else entry.commit.commited_op_id
         ids.index -= 2**32 if ids.index >= 2**31 else 0
-    folder = with_log(tmp_path / "t", log)
-    report = replay(folder, data_dirs=[folder]).report
+    directory = with_log(tmp_path / "t", log)
+    report = replay(directory, data_dirs=[directory]).report
     assert report.problems == [] and report.last_opid == f"1.{2**31 + 3}"
-    assert replayed(folder) == [(key, "v") for key in range(5)]
-    assert rows_of(folder) == rows_of(folder) == [(key, "v") for key in range(6)]
+    assert replayed(directory) == [(key, "v") for key in range(5)]
+    assert rows_of(directory) == rows_of(directory) == [(key, "v") for key in range(6)]
 
 
 # -- a beginning that changed no row -----------------------------------------------------------------------------------
 def test_a_log_collected_before_any_flush_is_complete(tmp_path: Path) -> None:
     log = CraftedLog(next_index=500)
     log.applied([insert(1), insert(2)])
-    folder = with_log(tmp_path / "t", log)
-    for whole in ([folder], None):
-        result = replay(folder, data_dirs=whole)
+    directory = with_log(tmp_path / "t", log)
+    for whole in ([directory], None):
+        result = replay(directory, data_dirs=whole)
         assert result.report.problems == [] and result.report.rows == 2
-    assert rows_of(folder) == rows_of(folder) == [(1, "v"), (2, "v")]
+    assert rows_of(directory) == rows_of(directory) == [(1, "v"), (2, "v")]
 
 
 def test_a_log_whose_collected_start_had_rows_is_incomplete(tmp_path: Path) -> None:
     log = CraftedLog(next_index=500)
     log.applied([insert(1)])
     log.applied([(RowOp.UPDATE, {0: int64(7), 1: b"changed"})])
-    folder = with_log(tmp_path / "t", log)
-    assert [p.kind for p in replay(folder).report.problems] == ["missing_operations"]
+    directory = with_log(tmp_path / "t", log)
+    assert [p.kind for p in replay(directory).report.problems] == ["missing_operations"]
     with pytest.raises(Contradiction):
-        Tablet.open(folder)
+        Tablet.open(directory)
 
 
 # -- a lost end --------------------------------------------------------------------------------------------------------
@@ -141,15 +141,15 @@ def test_rows_that_were_flushed_outlive_the_end_of_the_log(has_commit: bool, tmp
     old = log.write([(RowOp.UPSERT, {0: int64(key), 1: b"old"}) for key in (0, 1, 8)])
     if has_commit:
         log.commit(old, 3)
-    folder = with_log(tmp_path / "t", log, fill)
+    directory = with_log(tmp_path / "t", log, fill)
     expected = [(key, "new") for key in range(3)]
-    result = replay(folder, data_dirs=[folder])
+    result = replay(directory, data_dirs=[directory])
     assert [p.kind for p in result.report.problems] == ["lost_tail"] and result.tablet is not None
     assert list(result.tablet.rows()) == expected
     if not has_commit:
         expected.append((8, "old"))
-        assert replayed(folder, include_pending=True) == expected
+        assert replayed(directory, include_pending=True) == expected
     with caplog.at_level(logging.WARNING, logger="kudu_storage"):
-        assert rows_of(folder) == expected
+        assert rows_of(directory) == expected
     assert "not flushed are lost" in caplog.text
-    assert rows_of(folder) == expected
+    assert rows_of(directory) == expected

@@ -29,8 +29,8 @@ LOGS = ["s01_all_types_lz4", "s06_partitioned", "s07_big_cells", "s08_alter_sche
 
 
 def replicas(case: str) -> list[TabletFiles]:
-    return [files for folder in sorted((REPLAY / case).iterdir()) if (folder / "wals").is_dir()
-            for files in find_tablets(folder)]
+    return [files for directory in sorted((REPLAY / case).iterdir()) if (directory / "wals").is_dir()
+            for files in find_tablets(directory)]
 
 
 def read_back(out: Path, tablet_id: str) -> Replay:
@@ -120,8 +120,8 @@ def test_a_log_that_was_collected_needs_the_flushed_rows(tmp_path: Path) -> None
 
 def test_a_corrupt_log_is_not_rebuilt(tmp_path: Path) -> None:
     shutil.copytree(REPLAY / "s01_all_types_lz4", tmp_path / "source")
-    files = next(f for folder in (tmp_path / "source").iterdir() if (folder / "wals").is_dir()
-                 for f in find_tablets(folder))
+    files = next(f for directory in (tmp_path / "source").iterdir() if (directory / "wals").is_dir()
+                 for f in find_tablets(directory))
     segment = next(path for path in sorted(files.wal_dir.iterdir()) if path.name.startswith("wal-"))
     data = bytearray(segment.read_bytes())
     data[len(data) // 3] ^= 4
@@ -191,13 +191,13 @@ def test_a_failure_at_any_step_leaves_no_tablet_and_allows_a_retry(tmp_path: Pat
 
 # -- the command -------------------------------------------------------------------------------------------------------
 def test_the_command_rebuilds_and_says_so(tmp_path: Path) -> None:
-    folder = replicas("s06_partitioned")[0].wal_dir.parent.parent
-    done = CliRunner().invoke(replay, [str(folder), "--rebuild", str(tmp_path / "out"), "--quiet"])
+    directory = replicas("s06_partitioned")[0].wal_dir.parent.parent
+    done = CliRunner().invoke(replay, [str(directory), "--rebuild", str(tmp_path / "out"), "--quiet"])
     assert done.exit_code == 0, done.output
-    assert done.output.count("rows and checksum are the same") == len(find_tablets(folder))
+    assert done.output.count("rows and checksum are the same") == len(find_tablets(directory))
     collected = replicas("s16_log_gc")[0].wal_dir.parent.parent
     done = CliRunner().invoke(replay, [str(collected), "--rebuild", str(tmp_path / "other"), "--quiet"])
     assert done.exit_code == 1 and "not rebuilt: " in done.output and not (tmp_path / "other").exists()
     for wrong in (["--at", "1"], ["--include-pending"]):
-        assert CliRunner().invoke(replay, [str(folder), "--rebuild", str(tmp_path), *wrong]).exit_code == 2
-    assert CliRunner().invoke(replay, [str(folder), "--uuid", "0" * 32]).exit_code == 2
+        assert CliRunner().invoke(replay, [str(directory), "--rebuild", str(tmp_path), *wrong]).exit_code == 2
+    assert CliRunner().invoke(replay, [str(directory), "--uuid", "0" * 32]).exit_code == 2

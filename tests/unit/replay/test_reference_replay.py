@@ -20,11 +20,11 @@ from kudu_storage.schema.schema import Schema
 ROOT = fixtures_root()
 
 
-def read_log(folder: Path) -> tuple[list[Any], Schema]:
-    """All entries of a log folder, and the schema of its first segment."""
+def read_log(directory: Path) -> tuple[list[Any], Schema]:
+    """All entries of a log directory, and the schema of its first segment."""
     entries: list[Any] = []
     schema = None
-    for path in sorted(folder.glob("wal-*")):
+    for path in sorted(directory.glob("wal-*")):
         data = path.read_bytes()
         schema = schema or Schema.from_pb(spec.parse_segment(data).header.schema)
         found, outcome = spec.read_entries(data)

@@ -73,9 +73,9 @@ def test_a_crash_may_lose_an_earlier_commit_and_keep_a_later_one(
     log.applied([(RowOp.INSERT, {0: int64(0), 1: b"zero"})])
     log.write([lost])
     log.commit(log.write([kept]), 1)
-    folder = log.save(tmp_path)
+    directory = log.save(tmp_path)
     for ask, expected in ((False, shown), (True, with_pending)):
-        result = replay(folder, include_pending=ask)
+        result = replay(directory, include_pending=ask)
         assert (result.report.problems, result.report.pending) == ([], ["1.2"])
         assert result.tablet is not None
         assert list(result.tablet.rows()) == expected
@@ -88,8 +88,8 @@ def test_nothing_is_applied_past_a_pending_schema_change(tmp_path: Path) -> None
     log.alter(log.schema, 1)
     log.applied([(RowOp.INSERT, {0: int64(1), 1: b"one", 2: int64(11)})])
     log.schema = KEY_AND_TEXT       # of the segment's header
-    folder = log.save(tmp_path)
-    without, included = replay(folder), replay(folder, include_pending=True)
+    directory = log.save(tmp_path)
+    without, included = replay(directory), replay(directory, include_pending=True)
     assert without.report.problems == included.report.problems == []
     assert without.tablet is not None and included.tablet is not None
     assert list(without.tablet.rows()) == [(0, "zero")]
@@ -175,12 +175,12 @@ def test_a_read_error_keeps_the_rows_before_it(tmp_path: Path, monkeypatch: pyte
     log = CraftedLog()
     for i in range(10):
         log.applied([(RowOp.INSERT, {0: int64(i), 1: b"x" * 100})])
-    folder = log.save(tmp_path)
+    directory = log.save(tmp_path)
     whole = Segment.scanner
     monkeypatch.setattr(Segment, "scanner", lambda segment, *place: _FailingScanner(whole(segment, *place)))
-    replayed = replay(folder, include_pending=True).report
+    replayed = replay(directory, include_pending=True).report
     assert replayed.rows == 1
-    for report in (replayed, verify(folder)):
+    for report in (replayed, verify(directory)):
         assert [(p.kind, p.segment) for p in report.problems] == [("io_error", 1)]
         assert [(s.status, s.entries) for s in report.segments] == [("unreadable", 1)]
 
@@ -255,15 +255,15 @@ def test_an_orphaned_commit_needs_replay_if_any_of_its_stores_is_not_flushed(
 def test_no_entry_counts_of_a_batch_that_cannot_be_parsed(tmp_path: Path) -> None:
     log = CraftedLog()
     log.applied([(RowOp.INSERT, {0: int64(0), 1: b"zero"})])
-    folder = log.save(tmp_path)
+    directory = log.save(tmp_path)
     log.entries = []
     log.applied([(RowOp.INSERT, {0: int64(1), 1: b"one"})])
     batch = message_class("kudu.log.LogEntryBatchPB")(entry=log.entries).SerializeToString()
-    with open(folder / "wal-000000001", "ab") as segment:
+    with open(directory / "wal-000000001", "ab") as segment:
         segment.write(spec.build_entry(batch + b"\x0a\x7f\x01", spec.Codec.NONE))
-    result = replay(folder)
+    result = replay(directory)
     assert result.tablet is not None
     assert list(result.tablet.rows()) == [(0, "zero")]
     assert result.report.problems == []
-    for report in (result.report, verify(folder)):
+    for report in (result.report, verify(directory)):
         assert [(s.status, s.entries) for s in report.segments] == [("torn_tail", 2)]

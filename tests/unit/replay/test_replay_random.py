@@ -13,8 +13,8 @@ from kudu_storage.schema.keys import encode_key
 SEEDS = range(300)
 
 
-def write_log(log: RandomLog, folder: Path) -> Path:
-    target = folder / TABLET_ID.decode()
+def write_log(log: RandomLog, directory: Path) -> Path:
+    target = directory / TABLET_ID.decode()
     target.mkdir()
     for number, segment in enumerate(log.segments, 1):
         (target / f"wal-{number:09d}").write_bytes(segment)
@@ -38,9 +38,9 @@ def test_random_histories_replay_to_their_model(first_seed: int, tmp_path: Path)
     untrusted = 0
     for seed in range(first_seed, first_seed + 50):
         log = random_log(seed)
-        folder = tmp_path / str(seed)
-        folder.mkdir()
-        result = replay(write_log(log, folder))
+        directory = tmp_path / str(seed)
+        directory.mkdir()
+        result = replay(write_log(log, directory))
         report = result.report
         assert report.last_opid == str(log.last_opid), seed
         assert report.ops_by_type == dict(log.ops_by_type), seed
@@ -65,9 +65,9 @@ def test_a_log_that_lost_its_first_segments_shows_only_true_rows(seed: int, tmp_
     log = random_log(seed)
     if len(log.segments) < 2:
         pytest.skip("this history fits into one segment")
-    folder = write_log(log, tmp_path)
-    (folder / "wal-000000001").unlink()
-    result = replay(folder)
+    directory = write_log(log, tmp_path)
+    (directory / "wal-000000001").unlink()
+    result = replay(directory)
     if result.tablet is None or result.report.last_opid != str(log.last_opid):
         assert result.report.problems
         return

@@ -15,7 +15,7 @@ from support.replicas import tablet_group
 from support.replicas.replica_group import TIMING, Group, Register
 from support.replicas.replica_process import free_addresses
 from support.tablet.write_requests import inserts
-from support.waiting import TEST_S, WAIT_S, Seldom, in_loop, until, until_answer
+from support.waiting import TEST_S, WAIT_S, Seldom, in_loop, until, until_result
 
 import consensus
 import kudu_storage
@@ -59,7 +59,7 @@ async def test_a_steady_group_runs_no_python_except_apply_even_with_a_member_dow
         leader = await elect_a(group)
         for name in "bc":
             # A write that meets a heartbeat, or opens a fast path, runs some.
-            await until_answer(lambda: python_of(lambda: leader.submit(b"x", WAIT_S)), lambda ran: not ran)
+            await until_result(lambda: python_of(lambda: leader.submit(b"x", WAIT_S)), lambda ran: not ran)
             await group.level()
             assert group.values(name) == group.values(leader.name)
             await group.stop(name)
@@ -86,7 +86,7 @@ async def test_more_batches_than_the_fast_path_holds_go_to_the_core_in_their_ord
 async def test_each_replica_of_a_tablet_takes_the_fast_path(tmp_path):
     async with tablet_group.group(tmp_path) as nodes:
         keys, cores = itertools.count(), [node.tablet.member.raft for node in nodes]
-        await until_answer(lambda: nodes[0].write(inserts((next(keys), "x"))),
+        await until_result(lambda: nodes[0].write(inserts((next(keys), "x"))),
                            lambda _: all(core.fast_path and core.fast_path.steps > 20 for core in cores))
         rows = [(key, "x") for key in range(next(keys))]
         await until(lambda: all(node.rows() == rows for node in nodes))
@@ -104,7 +104,7 @@ async def test_writing_back_fast_path_state_runs_no_python(tmp_path):
     async with Group(tmp_path, "ab", wire=True, timing=PATIENT, peers=free_addresses("abc")) as group:
         follower = (await group.start("c", disk=disk))._member
         leader = await elect_a(group)
-        await until_answer(lambda: leader.submit(b"x", WAIT_S),
+        await until_result(lambda: leader.submit(b"x", WAIT_S),
                            lambda _: follower.raft.fast_path and follower.raft.fast_path.steps)
         await group.level()
         logged_bytes = follower.marks.total_bytes
@@ -172,7 +172,7 @@ def test_a_group_runs_on_uvloop_through_the_loss_of_its_leader(tmp_path, durabil
     async def main():
         async with Group(tmp_path, wire=True, timing=PATIENT, durability=durability) as group:
             leader = await elect_a(group)
-            await until_answer(lambda: python_of(lambda: leader.submit(b"x", WAIT_S)), lambda ran: not ran)
+            await until_result(lambda: python_of(lambda: leader.submit(b"x", WAIT_S)), lambda ran: not ran)
             count = await leader.propose(b"last", timeout=WAIT_S)
             await group.level()
             await group.stop("a")

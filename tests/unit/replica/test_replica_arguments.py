@@ -72,7 +72,7 @@ def test_a_timeout_is_a_number_of_seconds() -> None:
 
 
 def test_nothing_is_replicated_for_a_call_that_is_refused(tmp_path: Path) -> None:
-    class Told:
+    class Recorder:
         done = set_result = set_exception = lambda *_: None
 
     async def main() -> None:
@@ -82,8 +82,8 @@ def test_nothing_is_replicated_for_a_call_that_is_refused(tmp_path: Path) -> Non
             calls: list[Callable[[], Awaitable[Any]]] = [
                 lambda: leader.propose(5), lambda: leader.propose("text"), lambda: leader.propose_many(b"abc"),
                 lambda: leader.propose_many([b"a", 5]), lambda: leader.submit(5), lambda: leader.submit_many(["a"]),
-                lambda: leader.submit_for(Told(), 5), lambda: leader.submit_each_for(Told(), [b"a", 5]),
-                lambda: leader.submit_each_for(Told(), b"abc"), lambda: leader.propose(b"x", timeout="1"),
+                lambda: leader.submit_for(Recorder(), 5), lambda: leader.submit_each_for(Recorder(), [b"a", 5]),
+                lambda: leader.submit_each_for(Recorder(), b"abc"), lambda: leader.propose(b"x", timeout="1"),
                 lambda: leader.propose(b"x", timeout=-1), lambda: leader.propose(b"x", timeout=math.nan),
                 lambda: leader.read_barrier(timeout="1"), lambda: leader.transfer_leadership(5),
                 lambda: leader.transfer_leadership(""), lambda: leader.change_config(add={"b": "127.0.0.1"}),

@@ -44,7 +44,7 @@ class Leader(FakeLog):
         count = min(last - first + 1, max_bytes // KIB)
         return Slice((Run(1, first, first + count - 1),), LogBatches([]), count * KIB)
 
-    async def seconds_until_level(self) -> float:
+    async def seconds_until_caught_up(self) -> float:
         loop = asyncio.get_running_loop()
         catch_up, began_s, sent = CatchUp(loop, self, MIB), loop.time(), 0
         while (seconds := loop.time() - began_s) < 10:
@@ -64,34 +64,34 @@ class Leader(FakeLog):
 
 def test_under_light_load_a_lagging_peer_gets_small_paced_requests() -> None:
     leader = Leader(100 * KIB)
-    assert run(leader.seconds_until_level()) == pytest.approx(BEHIND_BYTES / BYTES_PER_S, rel=0.25)
+    assert run(leader.seconds_until_caught_up()) == pytest.approx(BEHIND_BYTES / BYTES_PER_S, rel=0.25)
     assert set(leader.sizes[25:-1]) == {REQUEST_BYTES_MIN}
 
 
 @pytest.mark.parametrize("load", [0, 10 * MIB])
 def test_catch_up_is_not_paced_while_the_group_commits_nothing(load: int) -> None:
     leader = Leader(load, commits_s=0)
-    assert run(leader.seconds_until_level()) < len(leader.sizes) * READ_S
+    assert run(leader.seconds_until_caught_up()) < len(leader.sizes) * READ_S
     assert set(leader.sizes[:-1]) == {MIB}
 
 
 def test_pacing_ends_when_the_majority_needs_the_peer() -> None:
-    assert 0.5 < run(Leader(10 * MIB, commits_s=0.5).seconds_until_level()) < 0.5 + 2 * BUSY_S
+    assert 0.5 < run(Leader(10 * MIB, commits_s=0.5).seconds_until_caught_up()) < 0.5 + 2 * BUSY_S
 
 
 @pytest.mark.parametrize("load", [BYTES_PER_S // 2, BYTES_PER_S, 4 * BYTES_PER_S, 20 * BYTES_PER_S])
 def test_a_lagging_peer_catches_up_under_any_load(load: int) -> None:
-    assert run(Leader(load).seconds_until_level()) < BEHIND_BYTES / BYTES_PER_S
+    assert run(Leader(load).seconds_until_caught_up()) < BEHIND_BYTES / BYTES_PER_S
 
 
 def test_requests_over_a_slow_link_keep_their_size() -> None:
     leader = Leader(100 * KIB, link_s=0.05)
-    run(leader.seconds_until_level())
+    run(leader.seconds_until_caught_up())
     assert set(leader.sizes[:-1]) == {MIB}
 
 
 def test_a_failed_paced_read_is_reported() -> None:
     leader = Leader(10 * MIB, collected_at=20)
     with pytest.raises(Collected):
-        run(leader.seconds_until_level())
+        run(leader.seconds_until_caught_up())
     assert leader.sizes[-1] == REQUEST_BYTES_MIN

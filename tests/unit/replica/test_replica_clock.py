@@ -39,8 +39,8 @@ async def test_an_update_from_the_future_changes_nothing() -> None:
     bench = Bench()
     bench.driver.received("b", update(now_hybrid(AHEAD_US_MAX + 60 * SECOND_US)), "call")
     assert bench.take() == ["reply call: UpdateResponse"]
-    answer = bench.transport.replies[-1][1]
-    assert (answer.error, answer.term) == (UpdateError.MALFORMED, 1)
+    response = bench.transport.replies[-1][1]
+    assert (response.error, response.term) == (UpdateError.MALFORMED, 1)
     state = bench.raft.state
     assert (state.term, state.leader_id, state.times.floor) == (1, None, 0)
     assert bench.driver._clock.timestamp() < now_hybrid(SECOND_US)
@@ -148,7 +148,7 @@ async def test_a_response_from_the_future_does_not_move_the_clock() -> None:
     """What peers promise is never more than what this leader promised itself (safe_time.S1), so it cannot move
     anything."""
     bench = Bench()
-    answer = UpdateResponse("b", 1, time_floor=now_hybrid(AHEAD_US_MAX + 60 * SECOND_US))
-    bench.driver.received("b", answer, None)
+    response = UpdateResponse("b", 1, time_floor=now_hybrid(AHEAD_US_MAX + 60 * SECOND_US))
+    bench.driver.received("b", response, None)
     assert bench.driver._clock.timestamp() < now_hybrid(SECOND_US)
     bench.driver.close()

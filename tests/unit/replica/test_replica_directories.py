@@ -1,4 +1,4 @@
-"""Folders of replicas, made while others make the same."""
+"""Directories of replicas, made while others make the same."""
 from __future__ import annotations
 
 import os
@@ -12,7 +12,7 @@ from kudu_storage.errors import DiskError
 
 
 class Overtaken(Disk):
-    """Somebody else makes each folder just before, or (`as_file`) a file of that name."""
+    """Somebody else makes each directory just before, or (`as_file`) a file of that name."""
 
     as_file = False
 

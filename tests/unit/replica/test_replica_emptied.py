@@ -33,7 +33,7 @@ def test_a_group_bootstraps_when_its_last_member_starts(tmp_path: Path) -> None:
     async def main() -> None:
         group = Group(tmp_path)
         a, c = await group.start("a"), await group.start("c")
-        await until(lambda: a._member.raft.state.probe and "c" in a._member.raft.state.probe.births)
+        await until(lambda: a._member.raft.state.probe and "c" in a._member.raft.state.probe.incarnations)
         assert not admitted(a) and not admitted(c) and a.leader is None
         await group.start("b")
         leader = await group.leader()

@@ -42,12 +42,12 @@ def test_each_change_of_peer_health_is_logged_once_and_the_last_failure_is_kept(
     assert [failure.name for failure in failures.all()] == ["b"]
 
 
-async def told(group: Group, name: str, text: str) -> None:
+async def until_logged(group: Group, name: str, text: str) -> None:
     """By the one that leads, whichever it is."""
-    def is_told() -> bool:
+    def is_reported() -> bool:
         peers = [peer for replica in group.replicas.values() for peer in replica.status().peers]
         return any(peer.name == name and text in (peer.last_failure or "") for peer in peers)
-    await until(is_told, text)
+    await until(is_reported, text)
 
 
 def test_the_leader_says_why_it_cannot_use_a_peer(tmp_path: Path) -> None:
@@ -56,14 +56,14 @@ def test_the_leader_says_why_it_cannot_use_a_peer(tmp_path: Path) -> None:
             leader = await group.leader()
             name = next(n for n in "abc" if n != leader.name)
             await group.stop(name)
-            await told(group, name, "refused")
+            await until_logged(group, name, "refused")
             here = {name: group.peers[name]}
             async with RaftReplica(tmp_path / "x", me=name, peers=here, sm=Register(), group="another"):
-                await told(group, name, "no replica of this group")
+                await until_logged(group, name, "no replica of this group")
             async with RaftReplica(tmp_path / "y", me="y", peers={"y": here[name]}, sm=Register()):
-                await told(group, name, "a server with a different UUID is running at the peer's address")
+                await until_logged(group, name, "a server with a different UUID is running at the peer's address")
             with socket.create_server(("127.0.0.1", int(here[name].rpartition(":")[2]))):
-                await told(group, name, "took longer than")         # it listens, and says nothing
+                await until_logged(group, name, "took longer than")  # it listens, and says nothing
             await group.start(name)
             await group.level()
             await until(lambda: (name, True) in [(failure.name, failure.over) for replica in group.replicas.values()

@@ -37,13 +37,13 @@ def run(main: Any) -> Any:
     return asyncio.run(asyncio.wait_for(main, 120))
 
 
-def entries(folder: Path) -> tuple[list[tuple[int, int]], list[tuple[int, int]]]:
-    """(term, index) of all REPLICATEs and all COMMITs of the one log below `folder`, in file order."""
+def entries(directory: Path) -> tuple[list[tuple[int, int]], list[tuple[int, int]]]:
+    """(term, index) of all REPLICATEs and all COMMITs of the one log below `directory`, in file order."""
     from kudu_storage.protos import message_class
 
     replicates, commits = [], []
     make: Any = message_class("kudu.log.LogEntryBatchPB")
-    (path,) = (folder / "wals").iterdir()
+    (path,) = (directory / "wals").iterdir()
     for file in list_segments(str(path)):
         with open_segment(file.path) as segment:
             scanner = segment.scanner()
@@ -452,7 +452,7 @@ def test_a_snapshot_transfer_resumes_after_a_lost_connection(tmp_path: Path, mon
     offsets: list[int] = []
     take = snapshot_transfer.Inbox.take
 
-    async def take_and_forget(inbox: snapshot_transfer.Inbox, piece: snapshot_transfer.Piece) -> int:
+    async def take_and_forget(inbox: snapshot_transfer.Inbox, piece: snapshot_transfer.SnapshotChunk) -> int:
         here = await take(inbox, piece)
         if piece.data:
             offsets.append(piece.offset)
@@ -704,7 +704,7 @@ def test_submit_futures_get_the_same_outcomes_as_propose(tmp_path: Path) -> None
     run(main())
 
 
-class Told:
+class Recorder:
     """What stands for a future. The second one breaks."""
 
     def __init__(self, breaks: bool = False) -> None:
@@ -727,16 +727,16 @@ def test_submit_for_calls_its_receiver_directly_and_survives_its_errors(tmp_path
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
-            told, breaks, failing, last = Told(), Told(breaks=True), Told(), Told()
-            for outcome, payload in ((told, b"a"), (breaks, b"b"), (failing, b"!no"), (last, b"c")):
+            reported, breaks, failing, last = Recorder(), Recorder(breaks=True), Recorder(), Recorder()
+            for outcome, payload in ((reported, b"a"), (breaks, b"b"), (failing, b"!no"), (last, b"c")):
                 leader.submit_for(outcome, payload)
                 assert not outcome.done()
             assert await leader.propose(b"d") == 4
-            assert (told.outcome, breaks.outcome, last.outcome) == (1, 2, 3)
+            assert (reported.outcome, breaks.outcome, last.outcome) == (1, 2, 3)
             assert isinstance(failing.outcome, ValueError) and leader.status().state == "running"
             other = next(r for r in group.replicas.values() if r is not leader)
             with pytest.raises(NotLeader):
-                other.submit_for(Told(), b"x")
+                other.submit_for(Recorder(), b"x")
     run(main())
 
 
@@ -744,20 +744,20 @@ def test_submit_each_for_delivers_all_outcomes_together(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path) as group:
             leader = await group.leader()
-            told, nobody = Told(), Told()
-            leader.submit_each_for(told, [b"a", b"!no", b"b"])
+            reported, nobody = Recorder(), Recorder()
+            leader.submit_each_for(reported, [b"a", b"!no", b"b"])
             leader.submit_each_for(nobody, [])
-            assert not told.done() and nobody.outcome == []
+            assert not reported.done() and nobody.outcome == []
             assert await leader.propose(b"c") == 3
-            first, refused, last = told.outcome
+            first, refused, last = reported.outcome
             assert (first, last) == (1, 2) and isinstance(refused, ValueError)
             other = next(r for r in group.replicas.values() if r is not leader)
             with pytest.raises(NotLeader):
-                other.submit_each_for(Told(), [b"x"])
+                other.submit_each_for(Recorder(), [b"x"])
     run(main())
 
 
-class Again(Told):
+class Again(Recorder):
     """Proposes the next one as soon as it is told."""
 
     goes_on = True
@@ -796,12 +796,12 @@ def test_proposing_from_a_result_callback_does_not_starve_the_event_loop(names: 
 def test_applied_bytes_are_released_before_the_result_callback_runs(tmp_path: Path,
                                                                     monkeypatch: pytest.MonkeyPatch) -> None:
     """What was just applied does not count as waiting any more."""
-    class Large(Told):
-        again: Told | None = None
+    class Large(Recorder):
+        again: Recorder | None = None
 
         def set_result(self, result: Any) -> None:
             super().set_result(result)
-            self.again = Told()
+            self.again = Recorder()
             leader.submit_for(self.again, b"x" * 6000)
 
     async def main() -> None:

@@ -53,9 +53,9 @@ class Port:
         if by_hand:
             self.log.writer.write_by_hand()
         self.loop = TimedLoop()
-        self.told: list[Any] = []
-        events = Events(lambda batch: self.told.append(batch), lambda after: self.told.append(f"cut {after}"),
-                        lambda error: self.told.append(type(error).__name__))
+        self.notified: list[Any] = []
+        events = Events(lambda batch: self.notified.append(batch), lambda after: self.notified.append(f"cut {after}"),
+                        lambda error: self.notified.append(type(error).__name__))
         self.port = ReplicaLog(self.log, cast(asyncio.AbstractEventLoop, self.loop), LogMarks(), self._encode,
                             lambda record, index: record_config(record, index, NAMES))
         self.port.events = events
@@ -77,10 +77,10 @@ class Port:
         self.log.writer.pump()
         await asyncio.sleep(0.01)
 
-    async def until_told(self) -> None:
+    async def until_notified(self) -> None:
         deadline = time.monotonic() + DEADLINE_S
-        while not self.told or self.told[-1] != self.batch:
-            assert time.monotonic() < deadline, self.told
+        while not self.notified or self.notified[-1] != self.batch:
+            assert time.monotonic() < deadline, self.notified
             await asyncio.sleep(0)
 
     async def is_written_here(self, size_bytes: int = 10) -> bool:
@@ -89,8 +89,8 @@ class Port:
         first = self.log.writer.next_index
         assert self.port.append(self.batch, [Run(1, first, first)], Proposed([bytes(size_bytes)], 99), 77) is None
         self.port.write_short()
-        here = self.told[-1:] == [self.batch]
-        await self.until_told()
+        here = self.notified[-1:] == [self.batch]
+        await self.until_notified()
         return here
 
     async def until_written_here(self) -> None:
@@ -127,9 +127,9 @@ def test_one_report_covers_everything_that_one_sync_made_durable(ported: Any) ->
         p.propose(1, 2, b"x", b"y")
         p.propose(1, 4, b"z")
         await asyncio.sleep(0)
-        assert p.told == []
+        assert p.notified == []
         await p.write()
-        assert p.told == [3]
+        assert p.notified == [3]
     ported(test)
 
 
@@ -161,13 +161,13 @@ def test_a_truncation_is_reported_and_the_replacement_is_read(ported: Any) -> No
         p.batch += 1
         p.port.truncate(p.batch, 1)
         await asyncio.sleep(0.01)
-        assert p.told == [1, 2]
+        assert p.notified == [1, 2]
         p.append(Run(3, 2, 2, Kind.NO_OP))
         p.propose(3, 3, b"d")
         assert p.read(2, 3) == [(3, 2, 2), (3, 3, 3)]
         assert [(r.term, r.first, r.last) for r in (await p.port.fetch(1, 3)).runs] == [(1, 1, 1)]
         await p.write()
-        assert p.told == [1, 2, 4]
+        assert p.notified == [1, 2, 4]
         assert [(e.term, e.index) for e in p.log.read()] == [(1, 1), (3, 2), (3, 3)]
     ported(test)
 
@@ -264,10 +264,11 @@ def test_a_full_disk_is_reported_as_one_truncation_at_the_first_lost_index(porte
         p.log.writer.pump()
         p.propose(1, 5, b"appended before the loop knew")
         await asyncio.sleep(0.01)
-        assert p.told == [1, "cut 2"]
+        assert p.notified == [1, "cut 2"]
         p.append(Run(2, 3, 3, Kind.NO_OP))
         await p.write()
-        assert p.told == [1, "cut 2", p.batch] and [(e.term, e.index) for e in p.log.read()] == [(1, 1), (1, 2), (2, 3)]
+        assert p.notified == [1, "cut 2", p.batch] \
+            and [(e.term, e.index) for e in p.log.read()] == [(1, 1), (1, 2), (2, 3)]
     ported(test)
 
 
@@ -280,7 +281,7 @@ def test_an_older_term_may_follow_operations_rolled_back_by_a_full_disk(ported: 
         p.propose(5, 2, b"lost")
         p.log.writer.pump()
         await asyncio.sleep(0.01)
-        assert p.told == [1, "cut 1"]
+        assert p.notified == [1, "cut 1"]
         other = Log.open(Path(p.log.path).parent / "other", create=True)
         other.term = 4
         other.append(b"other").wait()
@@ -293,7 +294,7 @@ def test_an_older_term_may_follow_operations_rolled_back_by_a_full_disk(ported: 
 
 
 def test_a_failed_sync_is_reported_once_and_nothing_follows_it(ported: Any) -> None:
-    told: list[list[Any]] = []
+    reported: list[list[Any]] = []
 
     async def test(p: Port) -> None:
         p.propose(1, 1, b"a")
@@ -302,13 +303,13 @@ def test_a_failed_sync_is_reported_once_and_nothing_follows_it(ported: Any) -> N
         p.propose(1, 2, b"b")
         p.propose(1, 3, b"c")
         await p.write()
-        told.append(list(p.told))
+        reported.append(list(p.notified))
         await asyncio.sleep(0.01)
-        told.append(p.told)
+        reported.append(p.notified)
     # Closing the log says it again: of an assertion within nothing would be seen.
     with pytest.raises(OSError, match="sync failed"):
         ported(test)
-    assert told == [[1, "LogPoisoned"]] * 2
+    assert reported == [[1, "LogPoisoned"]] * 2
 
 
 def test_a_gap_in_appended_indexes_is_an_internal_error(ported: Any) -> None:
@@ -335,7 +336,7 @@ def test_without_syncs_small_writes_run_on_the_loop_and_all_are_reported(ported:
         await p.until_written_here()
         assert not await p.is_written_here(1 << 20)
         await p.until_written_here()
-        assert p.told == list(range(1, p.batch + 1))
+        assert p.notified == list(range(1, p.batch + 1))
     ported(test, by_hand=False, durability="os", compression="none")
 
 

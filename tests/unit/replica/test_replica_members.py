@@ -157,9 +157,9 @@ def test_a_wildcard_address_is_not_a_valid_peer_address() -> None:
 
 def test_a_corrupt_address_list_does_not_keep_a_replica_from_starting(tmp_path: Path) -> None:
     path = book_path(str(tmp_path), "x")
-    for damage in (b"", b"{", b"[]", b'{"a": 5}', b"\xff"):
+    for corruption in (b"", b"{", b"[]", b'{"a": 5}', b"\xff"):
         open_book(path, {"a": "h:1"}, config(a="h:1"), None, Disk())
-        Path(path).write_bytes(damage)
+        Path(path).write_bytes(corruption)
         assert open_book(path, {"a": "h:1"}, config(a="h:1"), None, Disk()).given == {"a": Given("h:1", "h:1")}
 
 
@@ -192,12 +192,12 @@ def test_an_invalid_address_in_the_log_stops_no_replica(tmp_path: Path) -> None:
             leader = await group.leader()
             encode = leader._member.port._encode_config
 
-            def damaged(config: Config) -> bytes:
+            def corrupted(config: Config) -> bytes:
                 record: Any = message_class("kudu.consensus.ChangeConfigRecordPB").FromString(encode(config))
                 record.new_config.peers[-1].last_known_addr.host = "no host"
                 return bytes(record.SerializeToString())
 
-            leader._member.port._encode_config = damaged
+            leader._member.port._encode_config = corrupted
             await leader.change_config(add={"c": "127.0.0.1:3"}, learner=True)
             await leader.propose(b"x")
             await group.level()

@@ -1,4 +1,4 @@
-"""Who waits for what before a read is answered."""
+"""Who waits for what before a read is served."""
 from __future__ import annotations
 
 import asyncio

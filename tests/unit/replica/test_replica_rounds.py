@@ -45,9 +45,9 @@ def test_results_may_come_in_any_pieces(counts: list[int], pieces: list[int]) ->
             if last >= first:
                 rounds.applied(2, first, list(range(first, last + 1)))
             first = last + 1
-        told = [c.future.result() for c in calls]
-        assert [x for results in told for x in results] == list(range(1, total + 1))
-        assert [len(results) for results in told] == counts
+        reported = [c.future.result() for c in calls]
+        assert [x for results in reported for x in results] == list(range(1, total + 1))
+        assert [len(results) for results in reported] == counts
     finally:
         loop.close()
 

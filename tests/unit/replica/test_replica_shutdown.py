@@ -113,16 +113,16 @@ def test_an_older_snapshot_does_not_replace_the_one_from_the_leader(tmp_path: Pa
             return StateSnapshot(OpId(1, 50), b"", b"own")
 
         path = str(tmp_path / "snapshot")
-        keeper = SnapshotManager(path, 1 << 30, Disk(), capture)
+        holder = SnapshotManager(path, 1 << 30, Disk(), capture)
         with Log.open(tmp_path / "log", create=True) as log:
-            keeper.use(log, asyncio.get_running_loop(), None, 1)
-            installed = asyncio.ensure_future(keeper.write(StateSnapshot(OpId(2, 100), b"", b"the leader's")))
+            holder.use(log, asyncio.get_running_loop(), None, 1)
+            installed = asyncio.ensure_future(holder.write(StateSnapshot(OpId(2, 100), b"", b"the leader's")))
             await asyncio.sleep(0)
-            assert await keeper.take() == OpId(1, 50)
+            assert await holder.take() == OpId(1, 50)
             await installed
             found = read_snapshot(path)
             assert found is not None and (found.last, found.data) == (OpId(2, 100), b"the leader's")
-            keeper.release_anchor()
+            holder.release_anchor()
 
     asyncio.run(main())
 
@@ -139,7 +139,7 @@ def test_closing_during_the_start_releases_the_directory_and_the_port(turns: int
         outcome = (await asyncio.gather(starting, return_exceptions=True))[0]
         assert outcome is None or isinstance(outcome, ReplicaClosed)
         assert replica.state == "closed"
-        await group.start("a")              # neither its folder nor its port is taken
+        await group.start("a")              # neither its directory nor its port is taken
         assert await (await group.leader()).propose(b"x") == 1
         await group.stop("a")
 

@@ -68,18 +68,18 @@ def test_a_thread_times_out_when_the_event_loop_hangs(tmp_path: Path) -> None:
     async def main() -> None:
         async with Group(tmp_path, "a") as group:
             leader = await group.leader()
-            answers: list[Any] = []
+            results: list[Any] = []
             thread = threading.Thread(
-                target=lambda: answers.append(caught(lambda: leader.threadsafe.propose(b"x", timeout=0.01))))
+                target=lambda: results.append(caught(lambda: leader.threadsafe.propose(b"x", timeout=0.01))))
             thread.start()
             thread.join(30)         # the loop does nothing else meanwhile
-            assert isinstance(answers[0], Timeout) and answers[0].maybe_applied
+            assert isinstance(results[0], Timeout) and results[0].maybe_applied
     asyncio.run(main())
 
 
 def test_a_waiting_thread_fails_when_the_event_loop_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(threadsafe, "POLL_S", 0.01)
-    answers: list[Any] = []
+    results: list[Any] = []
 
     async def main() -> None:
         network = MemoryNetwork()       # alone of two: nothing is committed
@@ -87,14 +87,14 @@ def test_a_waiting_thread_fails_when_the_event_loop_ends(tmp_path: Path, monkeyp
                               transport=network.transport("a"))
         await replica.start()
         threads.append(threading.Thread(
-            target=lambda: answers.append(caught(lambda: replica.threadsafe.wait_for_leader(timeout=None)))))
+            target=lambda: results.append(caught(lambda: replica.threadsafe.wait_for_leader(timeout=None)))))
         threads[0].start()
         await until(lambda: replica._watchers)
 
     threads: list[threading.Thread] = []
     asyncio.run(main())
     threads[0].join(30)
-    assert isinstance(answers[0], Timeout)
+    assert isinstance(results[0], Timeout)
 
 
 def test_a_replica_belongs_to_the_asyncio_run_that_started_it(tmp_path: Path) -> None:

@@ -36,15 +36,15 @@ def test_each_proposal_expires_at_its_deadline_and_not_before() -> None:
 def test_a_finished_proposal_leaves_no_entry_and_no_timer() -> None:
     async def main() -> None:
         timeouts = Timeouts(asyncio.get_running_loop())
-        told, failed, waits = call(), call(), call()
-        for made in (told, failed):
+        reported, failed, waits = call(), call(), call()
+        for made in (reported, failed):
             timeouts.add(made, 1.0)
         timeouts.add(waits, 3.0)
-        told.settle("result")
+        reported.settle("result")
         failed.fail(Timeout("otherwise", maybe_applied=True))
         assert len(timeouts._wheel) == 1
         await asyncio.wait([waits.future])
-        assert told.future.result() == "result" and "otherwise" in str(failed.future.exception())
+        assert reported.future.result() == "result" and "otherwise" in str(failed.future.exception())
         assert "timed out waiting for the proposal" in str(waits.future.exception())
         assert timeouts._wheel.timer is None and len(timeouts._wheel) == 0
     run(main())

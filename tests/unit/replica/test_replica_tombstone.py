@@ -26,10 +26,10 @@ LAST = OpId(1, 4)
 
 
 @asynccontextmanager
-async def beside_tombstone(folder: Path, last: OpId | None, copier: FakeAdmin | None = None, *, copying: bool = False
+async def beside_tombstone(directory: Path, last: OpId | None, copier: FakeAdmin | None = None, *, copying: bool = False
                            ) -> AsyncIterator[tuple[Node, Node, asyncio.Queue[str]]]:
     """Two peers of the tombstone `t`, and why calls of the first one failed."""
-    endpoint, path = Endpoint("t", "127.0.0.1:0"), str(folder / "meta" / TABLET)
+    endpoint, path = Endpoint("t", "127.0.0.1:0"), str(directory / "meta" / TABLET)
     MetadataFile.open(path, voters("a", "b", "t"), endpoint.names, Disk())
     tombstone = Tombstone(endpoint, TABLET, path, last, HybridClock(), None, copier, copying=copying)
     await endpoint.start()
@@ -46,9 +46,9 @@ async def beside_tombstone(folder: Path, last: OpId | None, copier: FakeAdmin | 
 
 async def denial(node: Node, term: int, last: OpId) -> VoteDenial | None:
     node.transport.send("t", VoteRequest(node.name, term, last))
-    answer = (await node.next())[1]
-    assert answer.granted == (answer.denial is None)
-    return answer.denial
+    response = (await node.next())[1]
+    assert response.granted == (response.denial is None)
+    return response.denial
 
 
 def test_a_tombstone_votes_once_per_term_by_its_last_opid_and_persists_it(tmp_path: Path) -> None:

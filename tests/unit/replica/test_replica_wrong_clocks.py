@@ -20,8 +20,8 @@ HOUR_S = 3600
 class Clocks(Group):
     """Each replica's machine is ahead by `ahead[name]` seconds."""
 
-    def __init__(self, folder: Path, ahead_s: float = 0) -> None:
-        super().__init__(folder)
+    def __init__(self, directory: Path, ahead_s: float = 0) -> None:
+        super().__init__(directory)
         self.ahead = dict.fromkeys("abcd", ahead_s)
         self.skipped_s = 0.0        # time that passes for all clocks, and not for the test
 

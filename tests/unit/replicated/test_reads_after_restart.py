@@ -12,7 +12,7 @@ import pytest
 from support.replicas.tablet_group import SERVICE, Node, group, level
 from support.servers.tablet_calls import COLUMNS, Caller, code, tablet_id
 from support.tablet.write_requests import TABLET, inserts
-from support.waiting import WAIT_S, in_loop, until, until_answer
+from support.waiting import WAIT_S, in_loop, until, until_result
 
 from kudu_servers.base import clock_bound
 from kudu_servers.base.clock_bound import ClockBound
@@ -191,7 +191,7 @@ async def serving(root: Path) -> AsyncIterator[Caller]:
 
 
 async def snapshot(server: Caller, **fields: int) -> Any:
-    return await until_answer(lambda: server.call("Checksum", call_seq_id=0, new_request={
+    return await until_result(lambda: server.call("Checksum", call_seq_id=0, new_request={
         "tablet_id": tablet_id(1), "projected_columns": COLUMNS, "read_mode": READ_AT_SNAPSHOT, **fields}),
         lambda response: code(response) is None)
 

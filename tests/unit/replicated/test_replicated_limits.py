@@ -1,4 +1,4 @@
-"""Replicated tablets at their limits: long answers, large operations, and the memory that a server keeps for them."""
+"""Replicated tablets at their limits: long responses, large operations, and the memory that a server keeps for them."""
 from __future__ import annotations
 
 import asyncio
@@ -124,11 +124,11 @@ async def test_a_new_leader_applies_its_backlog_although_no_flush_frees_memory(t
 @in_loop
 async def test_memory_is_counted_in_steps_that_fit_the_budget(tmp_path, monkeypatch):
     async with group(tmp_path, 1, options=ROOMY) as (node,):
-        told = []
+        reported = []
         node.shared.scheduler.memory_budget_bytes = 2 * MIB
-        monkeypatch.setattr(node.shared.scheduler, "weighed", lambda _, memory, log: told.append(memory))
+        monkeypatch.setattr(node.shared.scheduler, "report_usage", lambda _, memory, log: reported.append(memory))
         await fill(node, 4)
-        assert told[-1:] == [node.tablet.rows.memory_bytes]
+        assert reported[-1:] == [node.tablet.rows.memory_bytes]
 
 
 @in_loop

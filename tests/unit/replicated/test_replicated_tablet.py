@@ -279,14 +279,14 @@ async def test_a_replica_whose_log_fails_stops_alone(tmp_path, call, error, lead
         await until(lambda: b.rows() == [(1, "one"), (2, "two")])
 
 
-@pytest.mark.parametrize("with_folder", [True, False])
+@pytest.mark.parametrize("with_directory", [True, False])
 @in_loop
-async def test_a_replica_that_lost_its_log_does_not_pass_for_new(tmp_path, with_folder):
+async def test_a_replica_that_lost_its_log_does_not_pass_for_new(tmp_path, with_directory):
     async with group(tmp_path, 1) as (node,):
         await node.tablet.close()
         for segment in list(tmp_path.rglob("wal-*")):
             segment.unlink()
-        if with_folder:
+        if with_directory:
             shutil.rmtree(node.log.path)
         with pytest.raises(MissingSegment, match="its WAL is missing"):
             await node.open()

@@ -57,7 +57,7 @@ def read(path: Path, schema: Schema = TABLE, **options: Any) -> list[dict[str, A
 
 
 def refusal(path: Path, schema: Schema = TABLE, **options: Any) -> str:
-    """Without the folder."""
+    """Without the directory."""
     with pytest.raises(RowFileError) as raised:
         read(path, schema, **options)
     return str(raised.value).replace(f"{path.parent}/", "")

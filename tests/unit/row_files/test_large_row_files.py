@@ -1,4 +1,4 @@
-"""Files above the first MiB: questions that later rows answer, encodings that later bytes tell, pipes, memory."""
+"""Files above the first MiB: questions that later rows settle, encodings that later bytes tell, pipes, memory."""
 from __future__ import annotations
 
 import contextlib

@@ -156,9 +156,9 @@ def test_an_rpc_expires_at_its_deadline_and_a_late_response_is_dropped() -> None
         late = parse_request(await peer.frame())
         assert late.timeout_ms == 1500      # the server was told
         await peer.send(b"".join(encode_response(late.call_id, b"late")))
-        answered = asyncio.ensure_future(client.call(ECHO, b"", timeout_s=1))
+        responded = asyncio.ensure_future(client.call(ECHO, b"", timeout_s=1))
         await peer.send(b"".join(encode_response(parse_request(await peer.frame()).call_id, b"in time")))
-        assert bytes((await answered).message) == b"in time"
+        assert bytes((await responded).message) == b"in time"
         client.check()
         await client.close()
         peer.close()
@@ -348,9 +348,9 @@ def test_idle_connection_is_closed_and_a_busy_one_is_not() -> None:
         assert client.state is State.OPEN
         await peer.send(b"".join(encode_response(0, b"")))
         await until(lambda: bool(done.all))
-        answered = loop.time()
+        responded = loop.time()
         await client.closed()
-        assert 65 <= loop.time() - answered <= 130
+        assert 65 <= loop.time() - responded <= 130
         assert client.error is None
         peer.close()
 
@@ -409,7 +409,7 @@ def test_slow_server_holds_no_more_memory_than_the_bound() -> None:
         waiting = [asyncio.ensure_future(one_more(number)) for number in range(40)]
         await turns()
         assert client.queued_bytes <= 1 * MIB + len(message) + KIB
-        for _ in range(accepted + len(waiting)):     # now it reads, and answers
+        for _ in range(accepted + len(waiting)):     # now it reads, and responds
             request = parse_request(await peer.frame())
             assert client.queued_bytes <= 1 * MIB + len(message) + KIB
             await peer.send(b"".join(encode_response(request.call_id, b"")))
@@ -481,11 +481,11 @@ def test_request_above_the_limit_is_refused_here() -> None:
 def test_error_of_the_server_keeps_its_code_and_extensions(code: int, kind: type[RemoteError]) -> None:
     async def main() -> None:
         client, peer = await served_by_hand()
-        answer = asyncio.ensure_future(client.call(ECHO, b""))
+        response = asyncio.ensure_future(client.call(ECHO, b""))
         request = parse_request(await peer.frame())
         await peer.send(b"".join(encode_error(request.call_id, code, "why", {102: b"\x08\x02"})))
         with pytest.raises(kind, match="why") as failed:
-            await answer
+            await response
         for error in (failed.value, pickle.loads(pickle.dumps(failed.value)), copy.copy(failed.value)):
             assert (error.code, error.extensions, str(error)) == (code, {102: b"\x08\x02"}, str(failed.value))
         assert client.state is State.OPEN
@@ -576,13 +576,13 @@ def test_call_ids_start_again_after_the_last_and_skip_those_in_use() -> None:
         held = client.start_call(ECHO, b"", lambda _: None)
         numbers = []
         for _ in range(7):
-            answer = asyncio.ensure_future(client.call(ECHO, b""))
+            response = asyncio.ensure_future(client.call(ECHO, b""))
             request = parse_request(await peer.frame())
             if request.call_id == held.call_id:
                 request = parse_request(await peer.frame())
             numbers.append(request.call_id)
             await peer.send(b"".join(encode_response(request.call_id, b"")))
-            await answer
+            await response
             client.check()
         assert numbers == [1, 2, 3, 1, 2, 3, 1]
         await client.close()

@@ -44,12 +44,12 @@ LARGE = bytes(range(251)) * 9000
 WITH_SIDECARS = Response((b"a", b"b"), [b"c", [LARGE, b"d"]])
 
 
-def answer_later(request: Any) -> Any:
+def respond_later(request: Any) -> Any:
     asyncio.get_running_loop().call_soon(request.respond, request.message, request.sidecars)
     return LATER
 
 
-METHODS = {"Later": answer_later, "Sidecars": lambda _: WITH_SIDECARS,
+METHODS = {"Later": respond_later, "Sidecars": lambda _: WITH_SIDECARS,
            "Id": only_for(["tester"], lambda request: request.request_id.SerializeToString())}
 
 
@@ -297,7 +297,7 @@ def test_a_burst_is_taken_in_one_callback_wherever_the_readers_memory_ends() -> 
 @pytest.mark.parametrize("fills_the_room", [True, False], ids=["the room is filled", "a frame is begun"])
 @pytest.mark.parametrize("name", ["Echo", "FollowUp"])
 def test_a_peer_that_half_closes_after_a_request_gets_its_response(name: str, fills_the_room: bool) -> None:
-    def answer_in_a_follow_up(request: Any) -> Any:
+    def respond_in_a_follow_up(request: Any) -> Any:
         follow_up(asyncio.get_running_loop(), lambda: request.respond(request.message))
         return LATER
 
@@ -305,7 +305,7 @@ def test_a_peer_that_half_closes_after_a_request_gets_its_response(name: str, fi
         return b"".join(encode_request(1, Method(SERVICE, name), bytes(size)))
 
     async def main() -> None:
-        server = Server(ServiceRegistry([service({"FollowUp": answer_in_a_follow_up})]), ServerOptions(idle_s=0))
+        server = Server(ServiceRegistry([service({"FollowUp": respond_in_a_follow_up})]), ServerOptions(idle_s=0))
         peer, served = await raw_client(server)
         await turns()
         room = len(served.room())

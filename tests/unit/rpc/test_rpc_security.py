@@ -93,7 +93,7 @@ def test_calls_with_large_sidecars_arrive_whole(authority: Authority, version: s
         offer = await serve_plain(peer, wrap=wrap)
         assert list(offer.supported_features) == ([1, 2] if wrap else [1, 2, 3])
         for call in called:
-            await peer.answer()
+            await peer.respond()
             reply = await call
             assert bytes(reply.message) == b"message"
             assert [bytes(sidecar) for sidecar in reply.sidecars] == sidecars
@@ -434,7 +434,7 @@ def test_calls_that_the_peer_does_not_read_are_bounded_and_can_be_taken_back(con
         await turns()
         assert not waiting.done()
         for _ in range(len(calls) - 1):
-            await peer.answer(lambda message: message[:1])
+            await peer.respond(lambda message: message[:1])
         await waiting
         await until(lambda: len(outcomes) == len(calls) - 1)
         assert sorted(bytes(reply.message)[0] for reply in outcomes) == sorted([0, 1, 3, 4] + [255] * (len(calls) - 5))
@@ -467,7 +467,7 @@ def test_first_call_is_not_in_the_record_that_ends_the_negotiation(context: ssl.
 
         await until(lambda: records() == 2)
         await peer.take_context()
-        await peer.answer()
+        await peer.respond()
         assert bytes((await call).message) == b"early"
         await client.close()
         peer.close()
@@ -482,7 +482,7 @@ def test_closing_within_a_grace_sends_all_and_says_that_it_is_the_end(context: s
         await serve_plain(peer)
         await client.opened()
         closing = asyncio.ensure_future(client.close(grace_s=5))
-        await peer.answer()
+        await peer.respond()
         assert len((await call).message) == 3 * MIB
         await peer.end()
         peer.close()
@@ -503,7 +503,7 @@ def test_paused_link_hands_on_nothing_and_later_all(context: ssl.SSLContext) -> 
         assert isinstance(link, TlsLink)
         link.pause_reading()
         for _ in calls:
-            await peer.answer()
+            await peer.respond()
         await turns()
         assert not any(call.done() for call in calls)
         link.resume_reading()
@@ -528,7 +528,7 @@ def test_server_that_says_goodbye_ends_the_connection(context: ssl.SSLContext) -
 
 
 # -- credentials -------------------------------------------------------------------------------------------------------
-class Told:
+class Recorder:
     """As kudu.master.ConnectToMasterResponsePB, of which only two fields matter here."""
 
     def __init__(self, authn_token: Any = None, ca_cert_der: tuple[bytes, ...] = ()) -> None:
@@ -541,12 +541,12 @@ class Told:
 def test_a_token_stays_with_the_certificates_of_the_same_response(authority: Authority, tmp_path: Any) -> None:
     other = Authority(tmp_path / "other")
     credentials = Credentials()
-    assert not credentials.adopt(Told(None, (other.der,)))
+    assert not credentials.adopt(Recorder(None, (other.der,)))
     assert credentials.held.ca_certificates == (other.der,)
-    assert credentials.adopt(Told(token_of(), (authority.der, b"no certificate")))
+    assert credentials.adopt(Recorder(token_of(), (authority.der, b"no certificate")))
     held = credentials.held
     assert held.ca_certificates == (authority.der,)
-    assert not credentials.adopt(Told(None, (other.der,)))      # the master gives none to who came with one
+    assert not credentials.adopt(Recorder(None, (other.der,)))  # the master gives none to who came with one
     assert credentials.held is held
     credentials.forget_token()
     assert not credentials.held.authn_token and not credentials.held.ca_certificates
@@ -601,7 +601,7 @@ def test_channel_tries_new_credentials_at_once(authority: Authority, context: ss
             else:
                 await peer.say(step=TOKEN_EXCHANGE)
                 await peer.take_context()
-                await peer.answer()
+                await peer.respond()
                 await peer.end()
             peer.close()
 
@@ -615,7 +615,7 @@ def test_channel_tries_new_credentials_at_once(authority: Authority, context: ss
                 await channel.call(ECHO, b"", timeout_s=20)
             with pytest.raises(TokenRefused):       # the back-off runs
                 channel.start_call(ECHO, b"", lambda _: None)
-            credentials.adopt(Told(token_of("new"), (authority.der,)))
+            credentials.adopt(Recorder(token_of("new"), (authority.der,)))
             assert bytes((await channel.call(ECHO, b"hello", timeout_s=20)).message) == b"hello"
             await channel.close()
             await serving

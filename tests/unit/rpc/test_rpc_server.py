@@ -60,7 +60,7 @@ def method(name: str) -> Method:
 
 
 class Held:
-    """A handler that answers when it is told to."""
+    """A handler that responds when it is told to."""
 
     def __init__(self) -> None:
         self.requests: list[Request] = []
@@ -103,18 +103,18 @@ def test_a_request_can_be_completed_like_a_future() -> None:
         client, served, _ = pair({"Hold": held})
         calls = [asyncio.ensure_future(client.call(method("Hold"), b"")) for _ in range(3)]
         await until(lambda: len(held.requests) == 3)
-        told: list[Any] = []
-        asyncio.get_running_loop().set_exception_handler(lambda _, context: told.append(context["exception"]))
+        reported: list[Any] = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: reported.append(context["exception"]))
         first, second, third = held.requests
         assert not first.done()
         first.set_result(b"done")
         second.set_exception(CallRefused("no", code=RpcCode.ERROR_SERVER_TOO_BUSY))
         third.set_result(object())      # type: ignore[arg-type]  # a bug of the state machine's
         assert first.done() and second.done() and third.done()
-        answers = await asyncio.gather(*calls, return_exceptions=True)
-        assert isinstance(answers[0], Reply) and bytes(answers[0].message) == b"done"
-        assert isinstance(answers[1], ServerTooBusy)
-        assert isinstance(answers[2], RemoteError) and len(told) == 1
+        responses = await asyncio.gather(*calls, return_exceptions=True)
+        assert isinstance(responses[0], Reply) and bytes(responses[0].message) == b"done"
+        assert isinstance(responses[1], ServerTooBusy)
+        assert isinstance(responses[2], RemoteError) and len(reported) == 1
         served.check()
         await client.close()
 
@@ -122,7 +122,7 @@ def test_a_request_can_be_completed_like_a_future() -> None:
 
 
 class HeldTogether:
-    """A handler of several requests at a time that answers when it is told to."""
+    """A handler of several requests at a time that responds when it is told to."""
 
     def __init__(self) -> None:
         self.requests: list[Requests] = []
@@ -159,12 +159,12 @@ def test_each_request_of_a_batch_may_get_a_different_kind_of_response() -> None:
     async def main() -> None:
         held = HeldTogether()
         client, served, _ = pair({}, together={"Put": held})
-        answers = {b"large": b"x" * 10_000, b"refused": CallRefused("no", code=RpcCode.ERROR_SERVER_TOO_BUSY),
-                   b"parts": Response(b"parts", [b"sidecar"]), b"small": b"s"}
-        calls = {name: asyncio.ensure_future(client.call(method("Put"), name)) for name in answers}
+        responses = {b"large": b"x" * 10_000, b"refused": CallRefused("no", code=RpcCode.ERROR_SERVER_TOO_BUSY),
+                     b"parts": Response(b"parts", [b"sidecar"]), b"small": b"s"}
+        calls = {name: asyncio.ensure_future(client.call(method("Put"), name)) for name in responses}
         await until(lambda: served.pending_calls == 4)
         for requests in held.requests:
-            requests.set_result([answers[message] for message in requests.messages])
+            requests.set_result([responses[message] for message in requests.messages])
         assert len((await calls[b"large"]).message) == 10_000 and bytes((await calls[b"small"]).message) == b"s"
         assert bytes((await calls[b"parts"]).sidecars[0]) == b"sidecar"
         with pytest.raises(ServerTooBusy):
@@ -194,7 +194,8 @@ def test_a_handler_of_several_that_fails_refuses_all_of_them() -> None:
 
         client, served, _ = pair({}, together={"Put": fails})
         calls = [client.call(method("Put"), b"") for _ in range(3)]
-        assert all(isinstance(answer, ServerTooBusy) for answer in await asyncio.gather(*calls, return_exceptions=True))
+        assert all(isinstance(response, ServerTooBusy)
+                   for response in await asyncio.gather(*calls, return_exceptions=True))
         served.check()
         await client.close()
 
@@ -210,8 +211,8 @@ def test_more_than_may_be_handled_are_not_taken_together() -> None:
         served.check()
         for requests in held.requests:
             requests.set_result([b""] * len(requests.messages))
-        answers = await asyncio.gather(*calls, return_exceptions=True)
-        assert [isinstance(answer, ServerTooBusy) for answer in answers] == [False] * 3 + [True] * 2
+        responses = await asyncio.gather(*calls, return_exceptions=True)
+        assert [isinstance(response, ServerTooBusy) for response in responses] == [False] * 3 + [True] * 2
         await client.close()
 
     run(main())
@@ -364,14 +365,14 @@ def test_requests_that_wait_hold_no_more_memory_than_the_bound() -> None:
         held = Held()
         client, served, _ = pair({"Hold": held}, server_options=ServerOptions(idle_s=0, pending_bytes_max=1 * MIB))
         calls = [asyncio.ensure_future(client.call(method("Hold"), bytes(100 * KIB))) for _ in range(60)]
-        answered = 0
-        while answered < 60:
-            await until(lambda: len(held.requests) > answered)      # noqa: B023  # called before it changes
+        responded = 0
+        while responded < 60:
+            await until(lambda: len(held.requests) > responded)     # noqa: B023  # called before it changes
             await turns()
             assert served.pending_calls <= 11
             served.check()
-            held.requests[answered].respond(b"")
-            answered += 1
+            held.requests[responded].respond(b"")
+            responded += 1
         await asyncio.gather(*calls)
         served.check()
         await client.close()
@@ -431,9 +432,9 @@ def test_call_whose_deadline_passed_while_it_waited_is_not_handled() -> None:
         await asyncio.sleep(5)
         assert served.pending_calls == 1
         held.requests[0].respond(b"")
-        answers = {answer.call_id: answer for answer in [parse_response(await peer.frame()) for _ in range(3)]}
-        assert {number: answer.is_error for number, answer in answers.items()} == {0: False, 1: True, 2: False}
-        assert parse_error(answers[1].message).code == RpcCode.ERROR_SERVER_TOO_BUSY
+        responses = {response.call_id: response for response in [parse_response(await peer.frame()) for _ in range(3)]}
+        assert {number: response.is_error for number, response in responses.items()} == {0: False, 1: True, 2: False}
+        assert parse_error(responses[1].message).code == RpcCode.ERROR_SERVER_TOO_BUSY
         served.check()
         peer.close()
         await server.stop()
@@ -450,11 +451,11 @@ def test_final_responses_arrive_although_the_peer_kept_sending() -> None:
         await until(lambda: bool(held.requests))
         stopping = asyncio.ensure_future(server.stop(grace_s=5))
         await turns()
-        answer = bytes(2 * MIB)
-        held.requests[0].respond(answer)
+        response = bytes(2 * MIB)
+        held.requests[0].respond(response)
         await peer.send(b"".join(encode_request(1, ECHO, bytes(100 * KIB))))
         await turns()
-        assert parse_response(await peer.frame()).message == answer
+        assert parse_response(await peer.frame()).message == response
         await peer.end()
         peer.close()
         await stopping

@@ -363,9 +363,9 @@ def test_a_leaders_dead_connection_does_not_hide_the_end_of_its_latest() -> None
         def __init__(self, connection: Connection) -> None:
             self.request = SimpleNamespace(peer=connection)
 
-    told: list[tuple[str, bool]] = []
+    reported: list[tuple[str, bool]] = []
     unused: Any = None
-    route = Route("tablet", unused, unused, lambda *change: told.append(change), None)
+    route = Route("tablet", unused, unused, lambda *change: reported.append(change), None)
     dead, latest = Connection(), Connection()
     for connection in (dead, latest):
         call: Any = Call(connection)
@@ -373,7 +373,7 @@ def test_a_leaders_dead_connection_does_not_hide_the_end_of_its_latest() -> None
     for connection in (latest, dead):
         (ended,) = connection.end_callbacks
         ended(None)
-        assert told == [("leader", True), ("leader", False)]
+        assert reported == [("leader", True), ("leader", False)]
 
 
 def test_the_search_for_the_leader_master_does_not_wait_for_a_silent_one(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,7 +22,7 @@ HOUR_MS = 3_600_000
 
 
 async def held_up(operator: Operator, call: Awaitable[Any]) -> asyncio.Future[Any]:
-    """Starts the call, and checks that it is still pending after the server has answered many others."""
+    """Starts the call, and checks that it is still pending after the server has served many others."""
     pending = asyncio.ensure_future(call)
     for _ in range(100):
         await operator.call("GetStatus")

@@ -46,7 +46,7 @@ class Server:
 
     def has(self, rows_bytes):
         self.rows_bytes = rows_bytes
-        self.scheduler.weighed(self.tablet, rows_bytes, 0)
+        self.scheduler.report_usage(self.tablet, rows_bytes, 0)
 
 
 @pytest.fixture(autouse=True)

@@ -15,7 +15,7 @@ from support.commands import run_ours
 from support.servers.flagged_servers import Operator, master, tablet_server
 from support.servers.master_calls import SERVICE, request
 from support.servers.tablet_calls import code, tablet_id
-from support.waiting import WAIT_S, in_loop, until, until_answer
+from support.waiting import WAIT_S, in_loop, until, until_result
 
 from consensus.raft.progress import Health
 from kudu_storage.admin.single_server import SingleServer
@@ -126,7 +126,7 @@ async def test_an_open_scanner_expires_by_the_new_time_to_live(tmp_path: Path) -
         assert (await server.scan(1, 1)).has_more_results
         await server.set("scanner_ttl_ms", 1)
         await server.set("scanner_gc_check_interval_us", 1000, force=True)
-        await until_answer(lambda: server.call("Quiesce", return_stats=True),
+        await until_result(lambda: server.call("Quiesce", return_stats=True),
                            lambda response: not response.num_active_scanners)
 
 

@@ -16,7 +16,7 @@ import pytest
 from support.files import copies
 from support.servers.lone_server import ONE, Served, serving
 from support.servers.tablet_calls import COLUMNS, Caller, code, tablet_id
-from support.waiting import WAIT_S, in_loop, until, until_answer
+from support.waiting import WAIT_S, in_loop, until, until_result
 
 from kudu_servers.base import space
 from kudu_servers.tablet_manager import backoff, files
@@ -120,7 +120,7 @@ async def test_a_creation_without_descriptors_is_not_taken_for_done(tmp_path: Pa
         with monkeypatch.context() as patch:
             patch.setattr(files, "read_single", no_descriptors)
             assert not {await server.create(1), await server.create(1)} & {None, "TABLET_ALREADY_EXISTS"}
-        await until_answer(lambda: server.create(1), lambda refusal: refusal is None)
+        await until_result(lambda: server.create(1), lambda refusal: refusal is None)
 
 
 @in_loop
@@ -302,7 +302,7 @@ async def test_a_group_goes_on_without_the_replica_whose_disk_is_at_its_reserve(
             return any([code(await server.try_write(1, keys)) is None for server in (b, c)])
 
         for first in range(0, 150_000, 30_000):
-            await until_answer(lambda first=first: write(range(first, first + 30_000)), bool)
+            await until_result(lambda first=first: write(range(first, first + 30_000)), bool)
         await b.has_rows(1, 150_000)
         assert full.failure is None and (await a.try_count(1)).rows_checksummed < 150_000
         await a.call("SetFlag", flag=RESERVES[0], value="0")

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.allocated import IS_TOLD, allocated_bytes
+from support.allocated import IS_REPORTED, allocated_bytes
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
@@ -54,12 +54,12 @@ class WeighingTransaction:
         self.peak_bytes = max(self.peak_bytes, allocated_bytes())
 
 
-def overlapping_rowsets(folder: Path, rows: int) -> Superblock:
+def overlapping_rowsets(directory: Path, rows: int) -> Superblock:
     """So many rows in each of them, keys by turns."""
     builder = kudu.schema_builder()
     builder.add_column("id", kudu.int64, nullable=False, primary_key=True)
     builder.add_column("text", kudu.string).compression("none")
-    with Tablet.create(folder, builder.build(), durability="os", maintenance="manual") as tablet:
+    with Tablet.create(directory, builder.build(), durability="os", maintenance="manual") as tablet:
         for first in range(ROWSETS):
             session = tablet.new_session()
             for key in range(first, rows * ROWSETS, ROWSETS):
@@ -67,15 +67,15 @@ def overlapping_rowsets(folder: Path, rows: int) -> Superblock:
             session.flush()
             tablet.maintenance.flush_memory()
         tablet_id = tablet.tablet_id
-    return read_superblock(folder / "tablet-meta" / tablet_id)
+    return read_superblock(directory / "tablet-meta" / tablet_id)
 
 
-def extra_bytes(folder: Path, rows: int) -> int:
+def extra_bytes(directory: Path, rows: int) -> int:
     """The most that merging them took at a time."""
-    if not IS_TOLD:
+    if not IS_REPORTED:
         pytest.skip("counting what is allocated takes mallinfo2(), of glibc 2.33")
-    superblock = overlapping_rowsets(folder, rows)
-    blocks = open_block_manager([folder])
+    superblock = overlapping_rowsets(directory, rows)
+    blocks = open_block_manager([directory])
     try:
         before = allocated_bytes()
         inputs = [MergeInput(RowSetFiles(blocks, rowset)) for rowset in superblock.message.rowsets]

@@ -16,7 +16,7 @@ from kudu_storage.protos import message_class
 from kudu_storage.tablet.stores.delta_files import STATS_KEY, DeltaFile
 
 ROWS = 3000
-Told = list[tuple[int, int, str, dict[int, bytes | None]]]
+Recorder = list[tuple[int, int, str, dict[int, bytes | None]]]
 
 
 def deltas(undo: bool) -> Iterator[tuple[int, int]]:
@@ -26,7 +26,8 @@ def deltas(undo: bool) -> Iterator[tuple[int, int]]:
         yield from ((row, t) for t in (reversed(times) if undo else times))
 
 
-def delta_file(undo: bool = True, *, stats: bool = True, rows: int = ROWS, shift: int = 0) -> tuple[DeltaFile, Told]:
+def delta_file(undo: bool = True, *, stats: bool = True, rows: int = ROWS,
+               shift: int = 0) -> tuple[DeltaFile, Recorder]:
     cells = DeltaCells(undo=undo)
     for row, timestamp in deltas(undo):
         cells.add(row, timestamp, encode_change("UPDATE", {7: struct.pack("<q", row * timestamp) * 4}))
@@ -49,13 +50,13 @@ def delta_file(undo: bool = True, *, stats: bool = True, rows: int = ROWS, shift
 @pytest.mark.parametrize("undo", [True, False])
 @pytest.mark.parametrize("batch", [1, 700, 2999, 5000])
 def test_a_window_holds_all_deltas_of_its_rows_in_order(undo: bool, batch: int) -> None:
-    file, told = delta_file(undo)
-    assert len(file.leaf_rows()) > 3 and file.delta_count == len(told)
+    file, reported = delta_file(undo)
+    assert len(file.leaf_rows()) > 3 and file.delta_count == len(reported)
     window = file.window()
     for first in range(0, ROWS, batch) if batch > 1 else (0, 1, 1498, 1499, 1500, 1501, 2998, 2999):
         end = min(first + batch, ROWS)
         found = [delta for run in window.runs(first, end) for delta in run.to_list() if first <= delta[0] < end]
-        assert found == [delta for delta in told if first <= delta[0] < end]
+        assert found == [delta for delta in reported if first <= delta[0] < end]
 
 
 def test_a_window_decodes_no_block_far_from_its_rows() -> None:

@@ -85,17 +85,17 @@ def delete_all(tablet: Tablet) -> None:
     session.flush()
 
 
-def as_a_server_leaves_it(folder: Path) -> None:
+def as_a_server_leaves_it(directory: Path) -> None:
     """The table has no age of its own."""
-    (path,) = (folder / "tablet-meta").iterdir()
+    (path,) = (directory / "tablet-meta").iterdir()
     message: Any = read_single(path, message_class(TYPE))
     message.extra_config.Clear()
     message.extra_config.SetInParent()
     write_superblock(path, message)
 
 
-def rows_at(folder: Path, at: int, **more: Any) -> list[tuple[object, ...]]:
-    result = replay(folder, at=at, data_dirs=[folder], **more)
+def rows_at(directory: Path, at: int, **more: Any) -> list[tuple[object, ...]]:
+    result = replay(directory, at=at, data_dirs=[directory], **more)
     assert result.tablet is not None
     return list(result.tablet.rows())
 
@@ -156,13 +156,13 @@ def test_the_report_says_how_far_back_snapshots_go_and_why(tmp_path: Path) -> No
     with Tablet.create(tmp_path / "t", schema(), maintenance="manual", history_seconds=0) as tablet:
         write(tablet, OLD)
         tablet.flush()
-    told = replay(tmp_path / "t", data_dirs=[tmp_path / "t"]).report
-    assert told.to_json()["history"]["seconds"] == 0 and told.to_json()["history"]["known_by"] == "table"
+    reported = replay(tmp_path / "t", data_dirs=[tmp_path / "t"]).report
+    assert reported.to_json()["history"]["seconds"] == 0 and reported.to_json()["history"]["known_by"] == "table"
     as_a_server_leaves_it(tmp_path / "t")
-    told = replay(tmp_path / "t", data_dirs=[tmp_path / "t"]).report
-    assert told.to_json()["history"]["seconds"] is None and "inferred from the files" in told.to_text()
-    told = replay(tmp_path / "t", data_dirs=[tmp_path / "t"], history_seconds=-1).report
-    assert told.to_json()["history"] == {"mark": 0, "seconds": -1, "known_by": "given"}
+    reported = replay(tmp_path / "t", data_dirs=[tmp_path / "t"]).report
+    assert reported.to_json()["history"]["seconds"] is None and "inferred from the files" in reported.to_text()
+    reported = replay(tmp_path / "t", data_dirs=[tmp_path / "t"], history_seconds=-1).report
+    assert reported.to_json()["history"] == {"mark": 0, "seconds": -1, "known_by": "given"}
 
 
 @pytest.mark.parametrize("seconds", [-2, 1 << 31, 1.5, "a week", True])

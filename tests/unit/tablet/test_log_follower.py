@@ -71,9 +71,9 @@ def test_a_follower_has_the_leaders_rows_and_commits(seed: int, tmp_path: Path) 
                         tablet.compact()
         follower.catch_up(leader)
         model.check_rows(copy, truth)
-    told = {entry.commit.commited_op_id.index: entry.commit.SerializeToString()
-            for segment in open_log(leader.log.path) for entry in segment_entries(segment) if entry.type == COMMIT}
-    assert follower.commits == {index: commit for index, commit in told.items() if index > 1}
+    reported = {entry.commit.commited_op_id.index: entry.commit.SerializeToString()
+                for segment in open_log(leader.log.path) for entry in segment_entries(segment) if entry.type == COMMIT}
+    assert follower.commits == {index: commit for index, commit in reported.items() if index > 1}
 
 
 def follower_of(schema: Any = KEY_AND_TEXT) -> tuple[LogFollower, Applier]:

@@ -1,4 +1,4 @@
-"""Which maintenance comes next, from the facts of all tablets: Kudu's answers, case by case."""
+"""Which maintenance comes next, from the facts of all tablets: Kudu's decisions, case by case."""
 from __future__ import annotations
 
 import pytest

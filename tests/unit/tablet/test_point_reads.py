@@ -1,5 +1,5 @@
 """Reads of flushed rows by key against scans of the same tablet: each type and encoding, few and many rowsets,
-snapshots, caches of all sizes, threads beside flushes and compactions, damaged blocks."""
+snapshots, caches of all sizes, threads beside flushes and compactions, corrupt blocks."""
 from __future__ import annotations
 
 import os
@@ -246,7 +246,7 @@ def test_get_is_correct_during_writes_flushes_and_compactions(tablet: Tablet) ->
         sys.setswitchinterval(interval)
 
 
-# -- damage ------------------------------------------------------------------------------------------------------------
+# -- corruption --------------------------------------------------------------------------------------------------------
 def test_corrupt_blocks_raise_or_do_not_affect_the_result(tmp_path: Path) -> None:
     """Never another row, never a crash, also for keys whose blocks are whole."""
     with Tablet.create(tmp_path / "t", numbers(), durability="os", maintenance="manual") as tablet:

@@ -108,10 +108,10 @@ def some_write(tablet: MiniTablet, rng: random.Random, keys: int) -> None:
         tablet.write("UPDATE", {**key, **{i: cells[i] for i in sorted(chosen)}})
 
 
-def filled(folder: Path, schema: Schema, seed: int) -> MiniTablet:
+def filled(directory: Path, schema: Schema, seed: int) -> MiniTablet:
     """Rowsets that overlap, REDO and UNDO files, changes in memory, rows in memory."""
     rng = random.Random(seed)
-    tablet = MiniTablet(folder, schema, target_bytes=rng.choice((4096, 1 << 20)))
+    tablet = MiniTablet(directory, schema, target_bytes=rng.choice((4096, 1 << 20)))
     keys = rng.choice((40, 200))
     for _ in range(rng.randrange(2, 4)):
         for _ in range(rng.randrange(30, 200)):

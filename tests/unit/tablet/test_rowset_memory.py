@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import pyarrow as pa
 import pytest
-from support.allocated import IS_TOLD, allocated_bytes
+from support.allocated import IS_REPORTED, allocated_bytes
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
@@ -46,7 +46,7 @@ def insert_duplicates(tablet):
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory):
+def directory(tmp_path_factory):
     path = tmp_path_factory.mktemp("rowsets") / "t"
     schema = kudu.schema_builder_from(rows_of(0), "id").build()
     with Tablet.create(path, schema, durability="os", maintenance="manual") as tablet:
@@ -67,11 +67,11 @@ def test_blocks_of_codewords_share_the_charge_for_their_dictionary(tmp_path):
         assert 12 * len(rows) < tablet.maintenance.cache_stats()["bytes"] < 20 * len(rows)
 
 
-@pytest.mark.skipif(not IS_TOLD, reason="counting what is allocated takes mallinfo2(), of glibc 2.33")
+@pytest.mark.skipif(not IS_REPORTED, reason="counting what is allocated takes mallinfo2(), of glibc 2.33")
 @pytest.mark.parametrize("use", [scan, get, get_many, insert_duplicates])
-def test_using_all_rowsets_leaves_no_more_than_the_cache_holds(folder, use):
+def test_using_all_rowsets_leaves_no_more_than_the_cache_holds(directory, use):
     for cache_bytes in 0, CACHE_BYTES:      # The first round also fills the process's pools of buffers.
-        with Tablet.open(folder, durability="os", maintenance="manual", block_cache_size=cache_bytes) as tablet:
+        with Tablet.open(directory, durability="os", maintenance="manual", block_cache_size=cache_bytes) as tablet:
             before = allocated_bytes()
             use(tablet)
             kept_bytes = allocated_bytes() - before

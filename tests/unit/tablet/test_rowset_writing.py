@@ -73,7 +73,7 @@ def step(tablet: MiniTablet, rng: random.Random, keys: int) -> str:
     elif what == "mark":
         tablet.mark = max(tablet.mark, tablet.now - rng.randrange(60))
     elif what == "undos":
-        tablet.forget_undos()
+        tablet.delete_ancient_undos()
     elif what == "rowsets":
         tablet.forget_rowsets()
     elif what == "orphans":
@@ -202,9 +202,9 @@ def test_undo_files_are_forgotten_as_a_whole_and_only_when_ancient(tablet: MiniT
         tablet.write("INSERT", some_cells(SCHEMA, rng, key))
     tablet.flush()
     tablet.mark = tablet.now
-    assert tablet.forget_undos() == 0
+    assert tablet.delete_ancient_undos() == 0
     tablet.mark = tablet.now + 1
-    assert tablet.forget_undos() == 1
+    assert tablet.delete_ancient_undos() == 1
     tablet.verify()
 
 

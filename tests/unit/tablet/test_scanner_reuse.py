@@ -55,7 +55,7 @@ WHOLE: dict[str, Callable[[Scanner], int]] = {
     "opened": lambda scan: len(scan.open().read_all_tuples()),
     "xbatches": lambda scan: sum(map(len, scan.xbatches())),
     "columns": lambda scan: len(scan.to_arrow()),
-    "answers": lambda scan: sum(answer.row_count for answer in scan.rowwise_answers().all()),
+    "answers": lambda scan: sum(response.row_count for response in scan.rowwise_answers().all()),
 }
 
 
@@ -169,11 +169,11 @@ def test_a_closed_scanner_raises(tablet: Tablet) -> None:
 def test_a_failed_read_fails_again_and_keeps_its_rows(tablet: Tablet) -> None:
     blocks = list(scanner(tablet).blocks())
 
-    def damaged() -> Iterator[Any]:
+    def corrupted() -> Iterator[Any]:
         yield from blocks[:2]
         raise BadChecksum("a block")
 
-    reading = Reading(damaged())
+    reading = Reading(corrupted())
     assert reading.take() is blocks[0]
     with pytest.raises(BadChecksum):
         reading.peek_all()

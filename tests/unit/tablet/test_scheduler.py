@@ -475,7 +475,7 @@ def test_under_memory_pressure_a_flush_does_not_wait_for_a_merge(threaded: Sched
     assert merging.begun.wait(WAIT_S)
     filling = Held(tablet(rows_in_memory(700 * MIB)))
     threaded.register(filling.tablet)
-    threaded.weighed(filling.tablet, 700 * MIB, 0)
+    threaded.report_usage(filling.tablet, 700 * MIB, 0)
     assert filling.begun.wait(WAIT_S)
     assert [running["action"]["kind"] for running in threaded.stats()["running"]] == ["merge", "flush_memrowset"]
     filling.go.set()
@@ -526,7 +526,7 @@ FULL_BYTES = 1001 * MIB
 
 def full(scheduler: Scheduler, one: FakeTablet) -> None:
     scheduler.register(one)
-    scheduler.weighed(one, FULL_BYTES, 0)
+    scheduler.report_usage(one, FULL_BYTES, 0)
     assert not scheduler.has_room
 
 
@@ -573,7 +573,7 @@ def test_memory_of_all_tablets_makes_each_writer_wait(clock: ManualClock) -> Non
     one, other = FakeTablet(OLD), FakeTablet(tablet(tablet_id=OTHER))
     for member, size in ((one, 600 * MIB), (other, 400 * MIB)):
         scheduler.register(member)
-        scheduler.weighed(member, size, 0)
+        scheduler.report_usage(member, size, 0)
     assert not scheduler.has_room
     writer, outcome = waiting_writer(scheduler, one)
     scheduler.unregister(other)                             # what it held is gone with it
@@ -624,10 +624,10 @@ def test_backpressure_follows_an_external_memory_tracker(clock: ManualClock) -> 
     used = 0
     scheduler = manual(clock, used_bytes=lambda: used)
     scheduler.register(one := FakeTablet(IDLE))
-    scheduler.weighed(one, FULL_BYTES, 0)
+    scheduler.report_usage(one, FULL_BYTES, 0)
     assert scheduler.has_room
     used = FULL_BYTES
-    scheduler.weighed(one, 0, 0)
+    scheduler.report_usage(one, 0, 0)
     assert not scheduler.has_room
 
 
@@ -636,10 +636,10 @@ def test_a_usage_report_that_calls_for_a_flush_wakes_the_thread(threaded: Schedu
     bounds = threaded.policy.maintenance
     threaded.register(one := FakeTablet(IDLE))
     assert clock.waiting.acquire(timeout=WAIT_S)
-    threaded.weighed(one, 1, 1)
+    threaded.report_usage(one, 1, 1)
     assert not clock.waiting.acquire(timeout=0.01)
     for weights in ((bounds.flush_bytes, 0), (0, bounds.log_bytes_max), (600 * MIB, 0)):
-        threaded.weighed(one, *weights)
+        threaded.report_usage(one, *weights)
         assert clock.waiting.acquire(timeout=WAIT_S), weights
     threaded.unregister(one)
 
@@ -731,7 +731,7 @@ def test_an_idle_tablet_that_reports_high_usage_is_polled_first(clock: ManualClo
     tablets = resting(scheduler)
     clock.time += 1000
     tablets[-1].current = OLD
-    scheduler.weighed(tablets[-1], MIB, MIB)
+    scheduler.report_usage(tablets[-1], MIB, MIB)
     assert tablets[-1].ran == [scheduler.run_one()]
     scheduler.check()
 

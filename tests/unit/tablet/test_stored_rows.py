@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from support.allocated import IS_TOLD, finder_bytes
+from support.allocated import IS_REPORTED, finder_bytes
 from support.files import cfiles
 from support.files.blocks import column, one_column
 from support.racing import together
@@ -120,7 +120,7 @@ def test_threads_that_load_the_index_of_a_delta_file_at_once_find_all_deltas() -
 
 
 # -- memory ------------------------------------------------------------------------------------------------------------
-@pytest.mark.skipif(not IS_TOLD or "LD_PRELOAD" in os.environ,
+@pytest.mark.skipif(not IS_REPORTED or "LD_PRELOAD" in os.environ,
                     reason="needs glibc's own malloc, which tells what is allocated")
 def test_a_finder_caches_a_key_block_in_only_one_form() -> None:
     """A batch of writes may use a finder in each rowset, and the cache does not bound what those hold."""

@@ -99,10 +99,10 @@ def test_live_rows_are_not_counted_where_the_superblock_does_not_support_it() ->
 
 # -- on disk -----------------------------------------------------------------------------------------------------------
 class Place:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         self.disk = RecordingDisk()
-        [root] = data_roots(folder)
-        self.path = folder / "superblock"
+        [root] = data_roots(directory)
+        self.path = directory / "superblock"
         self.blocks: BlockManager = open_block_manager([root], disk=self.disk)
         self.metadata = TabletMetadata.create(self.path, a_superblock(), self.blocks, disk=self.disk)
 

@@ -1,4 +1,4 @@
-"""Scan results as Kudu's wire layouts: bytes by hand, round trips, answers of bounded size, refusals."""
+"""Scan results as Kudu's wire layouts: bytes by hand, round trips, responses of bounded size, refusals."""
 from __future__ import annotations
 
 import struct
@@ -17,10 +17,10 @@ from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, Limit
 from kudu_storage.protos import message_class
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.scans.wire_blocks import (
-    ColumnarAnswer,
-    ColumnarAnswers,
-    RowwiseAnswer,
-    RowwiseAnswers,
+    ColumnarResponse,
+    ColumnarResponses,
+    RowwiseResponse,
+    RowwiseResponses,
 )
 
 BIG = 1 << 30
@@ -103,13 +103,13 @@ def test_chosen_columns_go_out_in_the_order_asked_for() -> None:
 def test_an_empty_projection_keeps_the_row_count() -> None:
     nothing = Schema(())
     scan = Given(nothing, [ColumnBlock.from_tuples(nothing, [()] * 5)] * 2)
-    for answers in (RowwiseAnswers(scan), ColumnarAnswers(scan)):
-        answer = answers.next(0)
-        assert answer.row_count == 10 and answer.size_bytes == 0 and not answers.has_more()
+    for responses in (RowwiseResponses(scan), ColumnarResponses(scan)):
+        response = responses.next(0)
+        assert response.row_count == 10 and response.size_bytes == 0 and not responses.has_more()
 
 
 def test_a_response_without_rows_is_empty_in_all_parts() -> None:
-    rows, columns = RowwiseAnswers(Given(SMALL, [])).next(), ColumnarAnswers(Given(SMALL, [])).next()
+    rows, columns = RowwiseResponses(Given(SMALL, [])).next(), ColumnarResponses(Given(SMALL, [])).next()
     assert (rows.row_count, rows.size_bytes, columns.row_count, columns.size_bytes) == (0, 0, 0, 0)
     assert decode_rowwise(SMALL, 0, rows.rows, rows.indirect).to_tuples() == []
     assert decode_columnar(SMALL, 0, columns.columns).to_tuples() == []
@@ -117,38 +117,38 @@ def test_a_response_without_rows_is_empty_in_all_parts() -> None:
 
 def test_messages_name_the_sidecars() -> None:
     scan = Given(SMALL, [small_block()])
-    rows, columns = RowwiseAnswers(scan).next(), ColumnarAnswers(scan).next()
+    rows, columns = RowwiseResponses(scan).next(), ColumnarResponses(scan).next()
     response = message_class("kudu.tserver.ScanResponsePB")()
     rows.describe(response.data, 3)
     columns.describe(response.columnar_data)
     assert (response.data.num_rows, response.data.rows_sidecar, response.data.indirect_data_sidecar) == (4, 3, 4)
     assert len(rows.sidecars) == 2 and len(columns.sidecars) == 7
-    told = [(c.data_sidecar, c.varlen_data_sidecar if c.HasField("varlen_data_sidecar") else None,
-             c.non_null_bitmap_sidecar if c.HasField("non_null_bitmap_sidecar") else None)
-            for c in response.columnar_data.columns]
+    reported = [(c.data_sidecar, c.varlen_data_sidecar if c.HasField("varlen_data_sidecar") else None,
+                 c.non_null_bitmap_sidecar if c.HasField("non_null_bitmap_sidecar") else None)
+                for c in response.columnar_data.columns]
     assert response.columnar_data.num_rows == 4
-    assert told == [(0, None, None), (1, None, 2), (3, 4, 5), (6, None, None)]
+    assert reported == [(0, None, None), (1, None, 2), (3, 4, 5), (6, None, None)]
 
 
 # -- round trips -------------------------------------------------------------------------------------------------------
-def decoded_rows(schema: Schema, answer: RowwiseAnswer, pad: bool = False) -> list[tuple[Any, ...]]:
-    return decode_rowwise(schema, answer.row_count, answer.rows, answer.indirect, pad_unixtime=pad).to_tuples()
+def decoded_rows(schema: Schema, response: RowwiseResponse, pad: bool = False) -> list[tuple[Any, ...]]:
+    return decode_rowwise(schema, response.row_count, response.rows, response.indirect, pad_unixtime=pad).to_tuples()
 
 
-def decoded_columns(schema: Schema, answer: ColumnarAnswer) -> list[tuple[Any, ...]]:
-    return decode_columnar(schema, answer.row_count, answer.columns).to_tuples()
+def decoded_columns(schema: Schema, response: ColumnarResponse) -> list[tuple[Any, ...]]:
+    return decode_columnar(schema, response.row_count, response.columns).to_tuples()
 
 
 @given(st.lists(rows_of(ALL_TYPES), max_size=4), st.integers(0, 3000), st.booleans())
 def test_rows_round_trip_for_any_response_size(parts: list[list[tuple[Any, ...]]], bytes_max: int, pad: bool) -> None:
     scan = Given(ALL_TYPES, [ColumnBlock.from_tuples(ALL_TYPES, part) for part in parts])
     expected = [row for part in parts for row in part]
-    by_row = list(RowwiseAnswers(scan, pad_unixtime=pad, group_rows=3).all(bytes_max))
-    assert [row for answer in by_row for row in decoded_rows(ALL_TYPES, answer, pad)] == expected
-    by_column = list(ColumnarAnswers(scan).all(bytes_max))
-    assert [row for answer in by_column for row in decoded_columns(ALL_TYPES, answer)] == expected
-    for answer in [*by_row, *by_column]:
-        assert answer.row_count == 1 or 0 < answer.size_bytes <= bytes_max
+    by_row = list(RowwiseResponses(scan, pad_unixtime=pad, group_rows=3).all(bytes_max))
+    assert [row for response in by_row for row in decoded_rows(ALL_TYPES, response, pad)] == expected
+    by_column = list(ColumnarResponses(scan).all(bytes_max))
+    assert [row for response in by_column for row in decoded_columns(ALL_TYPES, response)] == expected
+    for response in [*by_row, *by_column]:
+        assert response.row_count == 1 or 0 < response.size_bytes <= bytes_max
 
 
 @given(st.lists(st.tuples(st.integers(0, 99), st.one_of(st.none(), st.text(max_size=5))), max_size=40),
@@ -186,8 +186,8 @@ def test_a_response_takes_only_the_rows_that_fit() -> None:
 def test_a_row_larger_than_the_batch_size_is_sent_alone() -> None:
     schema = Schema((column("a", "STRING"),))
     block = ColumnBlock.from_tuples(schema, [("x" * 1000,), ("y",), ("z" * 1000,)])
-    for answers in (RowwiseAnswers(Given(schema, [block])), ColumnarAnswers(Given(schema, [block]))):
-        assert [answer.row_count for answer in answers.all(100)] == [1, 1, 1]
+    for responses in (RowwiseResponses(Given(schema, [block])), ColumnarResponses(Given(schema, [block]))):
+        assert [response.row_count for response in responses.all(100)] == [1, 1, 1]
 
 
 def test_encoders_refuse_unsupported_input() -> None:
@@ -294,8 +294,8 @@ def test_shared_sidecars_have_the_bytes_of_copied_ones(size_bytes: int) -> None:
                                             for row in range(count)])
             for count, null in ((3, 1), (4501, -1), (5, -1), (4500, 77), (4503, -1), (2, -1))])
 
-    shared = list(ColumnarAnswers(blocks(), shares=True).all(size_bytes))       # they alone keep their blocks alive
-    copied = list(ColumnarAnswers(blocks()).all(size_bytes))
+    shared = list(ColumnarResponses(blocks(), shares=True).all(size_bytes))     # they alone keep their blocks alive
+    copied = list(ColumnarResponses(blocks()).all(size_bytes))
     assert any(isinstance(sidecar, list) for response in shared for sidecar in response.sidecars)
     for one, other in zip(shared, copied, strict=True):
         assert (one.row_count, one.size_bytes) == (other.row_count, other.size_bytes)
@@ -304,5 +304,5 @@ def test_shared_sidecars_have_the_bytes_of_copied_ones(size_bytes: int) -> None:
 
 def test_a_response_does_not_hold_a_block_of_which_it_sends_little() -> None:
     block = ColumnBlock.from_tuples(SMALL, [(row, row, "a long text", True) for row in range(5000)])
-    assert isinstance(ColumnarAnswers(Given(SMALL, [block]), places=[0], shares=True).next().sidecars[0], memoryview)
-    assert isinstance(ColumnarAnswers(Given(SMALL, [block]), places=[0, 2], shares=True).next().sidecars[0], list)
+    assert isinstance(ColumnarResponses(Given(SMALL, [block]), places=[0], shares=True).next().sidecars[0], memoryview)
+    assert isinstance(ColumnarResponses(Given(SMALL, [block]), places=[0, 2], shares=True).next().sidecars[0], list)

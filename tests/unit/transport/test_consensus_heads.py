@@ -1,4 +1,4 @@
-"""Updates and their answers read and written natively: always what protobuf makes of the same bytes, or nothing."""
+"""Updates and their responses read and written natively: always what protobuf makes of the same bytes, or nothing."""
 from __future__ import annotations
 
 from collections.abc import Iterator
@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kudu_storage._native.messages.consensus_fields import (
-    make_update_answer,
     make_update_head,
-    update_answer,
+    make_update_response,
     update_head,
+    update_response,
 )
 from kudu_storage.protos import message_class
 
@@ -46,7 +46,7 @@ def head_by_protobuf(data: bytes) -> tuple[Any, ...]:
             m.committed_index, m.all_replicated_index, m.safe_timestamp, m.last_idx_appended_to_leader, floor_of(m))
 
 
-def answer_by_protobuf(data: bytes) -> tuple[Any, ...]:
+def response_by_protobuf(data: bytes) -> tuple[Any, ...]:
     m = response_pb.FromString(data)
     assert m.IsInitialized()
     last, ours = m.status.last_received, m.status.last_received_current_leader
@@ -66,12 +66,12 @@ def test_a_request_is_what_protobuf_would_have_written(term: int, preceding: tup
 @given(st.binary(max_size=200), NUMBERS, IDS, IDS, NUMBERS, TIMES)
 def test_a_response_is_encoded_as_protobuf_would_encode_it(uuid: bytes, term: int, last: tuple[int, int],
                                                            ours: tuple[int, int], committed: int, floor: int) -> None:
-    data = make_update_answer(uuid, term, last, ours, committed, floor)
-    assert update_answer(data) == answer_by_protobuf(data) == (term, last, ours, committed, floor, False)
+    data = make_update_response(uuid, term, last, ours, committed, floor)
+    assert update_response(data) == response_by_protobuf(data) == (term, last, ours, committed, floor, False)
     assert response_pb.FromString(data).responder_uuid == uuid
 
 
-def damaged(data: bytes) -> Iterator[bytes]:
+def corrupted(data: bytes) -> Iterator[bytes]:
     """Cut at every byte, each bit flipped, each stretch of a few bytes twice, each byte as a longer varint."""
     for at in range(len(data)):
         for more in range(1, 11):
@@ -87,18 +87,18 @@ def damaged(data: bytes) -> Iterator[bytes]:
 
 def test_a_corrupt_request_is_accepted_only_if_protobuf_accepts_it() -> None:
     data = make_update_head(NAMES, 3, (2, 300), 299, 298, 1 << 60, 301, 1 << 61)
-    taken = [(found, bad) for bad in damaged(data) if (found := update_head(bad)) is not None]
+    taken = [(found, bad) for bad in corrupted(data) if (found := update_head(bad)) is not None]
     assert len(taken) > 100
     for found, bad in taken:
         assert found == head_by_protobuf(bad)
 
 
 def test_a_corrupt_response_is_accepted_only_if_protobuf_accepts_it() -> None:
-    data = make_update_answer(b"b" * 32, 3, (3, 300), (3, 299), 298, 1 << 61, True)
-    taken = [(found, bad) for bad in damaged(data) if (found := update_answer(bad)) is not None]
+    data = make_update_response(b"b" * 32, 3, (3, 300), (3, 299), 298, 1 << 61, True)
+    taken = [(found, bad) for bad in corrupted(data) if (found := update_response(bad)) is not None]
     assert len(taken) > 100
     for found, bad in taken:
-        assert found == answer_by_protobuf(bad)
+        assert found == response_by_protobuf(bad)
 
 
 def test_unusual_messages_are_left_to_protobuf() -> None:
@@ -110,13 +110,13 @@ def test_unusual_messages_are_left_to_protobuf() -> None:
     refused.status.last_received.term, refused.status.last_received.index = 3, 300
     refused.status.error.code = 2
     refused.status.error.status.code = 1
-    assert update_answer(refused.SerializeToString()) is None
-    assert update_answer(b"") is None
+    assert update_response(refused.SerializeToString()) is None
+    assert update_response(b"") is None
 
 
 def test_only_operation_ids_are_written() -> None:
     for wrong in ((1,), (1, 2, 3), [1, 2], None):
         with pytest.raises(TypeError):
-            make_update_answer(b"b", 1, wrong, (1, 1), 1, 0)        # type: ignore[arg-type]
+            make_update_response(b"b", 1, wrong, (1, 1), 1, 0)      # type: ignore[arg-type]
     with pytest.raises(OverflowError):
-        make_update_answer(b"b", 1 << 64, (1, 1), (1, 1), 1, 0)
+        make_update_response(b"b", 1 << 64, (1, 1), (1, 1), 1, 0)

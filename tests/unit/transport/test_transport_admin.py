@@ -51,17 +51,17 @@ def asked(conversation: Callable[[Ask, FakeAdmin, Node], Awaitable[None]], *, ad
     asyncio.run(run())
 
 
-def code(answer: Any) -> tuple[TabletError, AppStatus]:
-    assert answer.HasField("error")
-    return TabletError(answer.error.code), AppStatus(answer.error.status.code)
+def code(response: Any) -> tuple[TabletError, AppStatus]:
+    assert response.HasField("error")
+    return TabletError(response.error.code), AppStatus(response.error.status.code)
 
 
 def test_the_last_opid_is_reported() -> None:
     async def conversation(ask: Ask, admin: FakeAdmin, _: Node) -> None:
         for opid_type, index in ((1, 12), (2, 11)):
-            answer = await ask("GetLastOpId", opid_type=opid_type)
-            assert not answer.HasField("error")
-            assert (answer.opid.term, answer.opid.index) == (3, index)
+            response = await ask("GetLastOpId", opid_type=opid_type)
+            assert not response.HasField("error")
+            assert (response.opid.term, response.opid.index) == (3, index)
         assert (await ask("GetLastOpId")).opid.index == 12      # received, if not said
         assert code(await ask("GetLastOpId", opid_type=0)) == (TabletError.UNKNOWN_ERROR, AppStatus.INVALID_ARGUMENT)
         admin.committed = None
@@ -76,11 +76,11 @@ def test_consensus_state_is_reported_for_all_or_the_requested_tablets() -> None:
         without_admin = Node(a.endpoint, "peers only")
         await other.start()
         await without_admin.start()
-        answer = await ask("GetConsensusState")
-        assert {tablet.tablet_id for tablet in answer.tablets} == {TABLET.encode(), b"another tablet"}
-        assert answer.replica_management_info.replacement_scheme == 1
-        answer = await ask("GetConsensusState", tablet_ids=[TABLET.encode(), b"unknown"])
-        (tablet,) = answer.tablets
+        response = await ask("GetConsensusState")
+        assert {tablet.tablet_id for tablet in response.tablets} == {TABLET.encode(), b"another tablet"}
+        assert response.replica_management_info.replacement_scheme == 1
+        response = await ask("GetConsensusState", tablet_ids=[TABLET.encode(), b"unknown"])
+        (tablet,) = response.tablets
         state = tablet.cstate
         assert (state.current_term, state.leader_uuid) == (3, a.endpoint.uuid)
         assert state.committed_config.opid_index == 7 and not state.HasField("pending_config")
@@ -169,9 +169,9 @@ CHANGE = {"type": 2, "server": {"permanent_uuid": C.encode()}}
 def test_refusals_of_the_core_have_kudus_codes(refusal: Refusal, tablet_code: TabletError) -> None:
     async def conversation(ask: Ask, admin: FakeAdmin, _: Node) -> None:
         admin.refusal = refusal
-        answer = await ask("ChangeConfig", **CHANGE)
-        assert code(answer)[0] is tablet_code
-        assert refusal.value in answer.error.status.message
+        response = await ask("ChangeConfig", **CHANGE)
+        assert code(response)[0] is tablet_code
+        assert refusal.value in response.error.status.message
 
     asked(conversation)
 
@@ -179,9 +179,9 @@ def test_refusals_of_the_core_have_kudus_codes(refusal: Refusal, tablet_code: Ta
 def test_an_error_of_the_replica_is_passed_on_unchanged() -> None:
     async def conversation(ask: Ask, admin: FakeAdmin, _: Node) -> None:
         admin.error = WaitTimeout("not committed in time")
-        answer = await ask("ChangeConfig", **CHANGE)
-        assert code(answer) == (TabletError.UNKNOWN_ERROR, AppStatus.TIMED_OUT)
-        assert "not committed in time" in answer.error.status.message
+        response = await ask("ChangeConfig", **CHANGE)
+        assert code(response) == (TabletError.UNKNOWN_ERROR, AppStatus.TIMED_OUT)
+        assert "not committed in time" in response.error.status.message
 
     asked(conversation)
 
@@ -263,8 +263,8 @@ def test_a_copy_is_begun_by_the_replica_that_is_here_or_denied_in_kudus_codes() 
 
 def test_a_copy_of_a_tablet_without_a_replica_is_delegated_to_the_server() -> None:
     async def conversation(ask: Ask, admin: FakeAdmin, a: Node) -> None:
-        answer = await ask("StartTabletCopy", **SOURCE, tablet_id=b"e" * 32)
-        assert code(answer) == (TabletError.UNKNOWN_ERROR, AppStatus.NOT_SUPPORTED)
+        response = await ask("StartTabletCopy", **SOURCE, tablet_id=b"e" * 32)
+        assert code(response) == (TabletError.UNKNOWN_ERROR, AppStatus.NOT_SUPPORTED)
         a.endpoint.service._copier = admin
         assert not (await ask("StartTabletCopy", **SOURCE, tablet_id=b"e" * 32)).HasField("error")
         assert admin.asked == [("copy", CopyRequest("e" * 32, C, "h:1", -1))]
@@ -274,9 +274,9 @@ def test_a_copy_of_a_tablet_without_a_replica_is_delegated_to_the_server() -> No
 
 def test_a_server_says_which_instance_it_is() -> None:
     async def conversation(ask: Ask, _: FakeAdmin, a: Node) -> None:
-        answer = await ask("GetNodeInstance")
-        assert answer.node_instance.permanent_uuid.decode() == a.endpoint.uuid
-        assert answer.node_instance.instance_seqno == a.endpoint.instance_seqno
+        response = await ask("GetNodeInstance")
+        assert response.node_instance.permanent_uuid.decode() == a.endpoint.uuid
+        assert response.node_instance.instance_seqno == a.endpoint.instance_seqno
 
     asked(conversation)
 

@@ -12,7 +12,7 @@ from consensus.replica.spool import SpoolFile
 from consensus.transport.snapshot_transfer import (
     SNAPSHOT_BYTES_MAX,
     Inbox,
-    Piece,
+    SnapshotChunk,
     SnapshotId,
     SnapshotService,
     encode_piece,
@@ -27,14 +27,14 @@ TABLET = "0123456789abcdef" * 2
 DATA = b"0123456789"
 
 
-def piece(offset: int, data: bytes, whole: bytes = DATA, size: int | None = None) -> Piece:
-    return Piece(TABLET, SnapshotId(crc32c(whole), len(whole) if size is None else size), offset, data)
+def piece(offset: int, data: bytes, whole: bytes = DATA, size: int | None = None) -> SnapshotChunk:
+    return SnapshotChunk(TABLET, SnapshotId(crc32c(whole), len(whole) if size is None else size), offset, data)
 
 
 class Receiver:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         self.disk = RecordingDisk()
-        self.spool = SpoolFile(str(folder / "spool"), self.disk)
+        self.spool = SpoolFile(str(directory / "spool"), self.disk)
         self.service = SnapshotService()
         self.got: list[bytes] = []
         self.error: Exception | None = None
@@ -45,7 +45,7 @@ class Receiver:
             raise self.error
         self.got.append(data)
 
-    def give(self, sent: Piece) -> int:
+    def give(self, sent: SnapshotChunk) -> int:
         request: Any = SimpleNamespace(message=memoryview(encode_piece(sent)))
         return int.from_bytes(asyncio.run(self.service._install(request)), "little")
 
@@ -58,10 +58,10 @@ def receiver(tmp_path: Path) -> Receiver:
 def test_chunks_assemble_into_the_snapshot(receiver: Receiver, tmp_path: Path) -> None:
     assert receiver.give(piece(0, b"")) == 0
     assert receiver.give(piece(0, b"01234")) == 5 and receiver.got == []
-    assert receiver.give(piece(0, b"")) == 5        # where a sender that lost the answer goes on
+    assert receiver.give(piece(0, b"")) == 5        # where a sender that lost the response goes on
     assert receiver.give(piece(5, b"56789")) == 10
     assert receiver.got == [DATA] and list(tmp_path.iterdir()) == []
-    assert receiver.give(piece(0, b"")) == 10       # the last answer was lost, too: it is installed, once
+    assert receiver.give(piece(0, b"")) == 10       # the last response was lost, too: it is installed, once
     assert receiver.got == [DATA]
 
 

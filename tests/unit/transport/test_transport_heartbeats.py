@@ -37,13 +37,13 @@ TIMING = replace(TABLET_TIMING, heartbeat_us=40 * MS, election_timeout_us=300 * 
 
 
 class Replica:
-    def __init__(self, endpoint: Endpoint, tablet_id: str, folder: Path) -> None:
+    def __init__(self, endpoint: Endpoint, tablet_id: str, directory: Path) -> None:
         config = voters("a", "b", "c")
         self.endpoint, self.name = endpoint, endpoint.me
         self.transport: Any = endpoint.transport(tablet_id)
         self.clock = LoopClock(asyncio.get_running_loop())
-        metadata = MetadataFile.open(str(folder / "meta"), config, endpoint.names, Disk())
-        self.log = Log.open(folder / "wal", create=True, durability="os")
+        metadata = MetadataFile.open(str(directory / "meta"), config, endpoint.names, Disk())
+        self.log = Log.open(directory / "wal", create=True, durability="os")
         self.member = Member(self.name, tablet_id, log=self.log, metadata=metadata, recovered=Recovered(config),
                              timing=TIMING, clock=self.clock, random=SystemRandom(), transport=self.transport,
                              make_machine=lambda _: FakeMachine([]), owner=FakeOwner([]))
@@ -57,11 +57,11 @@ class Replica:
         self.log.close()
 
 
-def at_rest(folder: Path, story: Callable[[Replica, Replica, Replica], Awaitable[None]]) -> None:
+def at_rest(directory: Path, story: Callable[[Replica, Replica, Replica], Awaitable[None]]) -> None:
     """Tell a story of the leader and the followers of one of four tablets. The servers outlive their replicas."""
     async def run() -> None:
         async with group("a", "b", "c") as nodes:
-            replicas = [Replica(node.endpoint, tablet, folder / tablet / node.name)
+            replicas = [Replica(node.endpoint, tablet, directory / tablet / node.name)
                         for tablet in "wxyz" for node in nodes]
             try:
                 for replica in replicas:
@@ -140,6 +140,6 @@ def test_corrupt_heartbeats_are_refused_or_get_a_response(tmp_path: Path) -> Non
         with pytest.raises(RemoteError, match=f"the limit is {REQUEST_BYTES_MAX}"):
             await connection.call(Method(SERVICE, "Heartbeat"), bytes(REQUEST_BYTES_MAX + 1))
         await connection.close()
-        assert leader.driver.failure is None and follower.clock.believes(leader.clock.timestamp())
+        assert leader.driver.failure is None and follower.clock.is_plausible(leader.clock.timestamp())
 
     at_rest(tmp_path, story)

@@ -55,9 +55,9 @@ def test_an_update_and_its_response_arrive_unchanged(error: UpdateError | None) 
             assert [(run.term, run.first, run.last) for run in message.runs] == [(2, 11, 11), (3, 12, 12)]
             assert message.payload == Operations(batch(ops), 1012, 11, 12)
             assert call is message.call
-            answer = UpdateResponse("b", 3, OpId(3, 12), OpId(3, 12), 9, error, 0, 7)
-            b.transport.reply(call, answer)
-            assert await a.next() == ("b", replace(answer, seq=5), None)
+            response = UpdateResponse("b", 3, OpId(3, 12), OpId(3, 12), 9, error, 0, 7)
+            b.transport.reply(call, response)
+            assert await a.next() == ("b", replace(response, seq=5), None)
 
     on_loop(run)
 
@@ -96,9 +96,9 @@ def test_many_updates_in_flight_may_complete_in_any_order() -> None:
             assert [message.last_index for _, message, _ in came] == list(range(1, 201))
             for _, message, call in reversed(came):
                 b.transport.reply(call, UpdateResponse("b", 3, OpId(3, message.last_index)))
-            answers = [(await a.next())[1] for _ in range(200)]
-            assert {answer.seq for answer in answers} == set(range(1, 201))
-            assert all(answer.seq == answer.last_received.index for answer in answers)
+            responses = [(await a.next())[1] for _ in range(200)]
+            assert {response.seq for response in responses} == set(range(1, 201))
+            assert all(response.seq == response.last_received.index for response in responses)
 
     on_loop(run)
 

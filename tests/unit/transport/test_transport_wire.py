@@ -157,10 +157,10 @@ def test_a_malformed_request_gets_the_term_and_no_log_status_in_response() -> No
 
 @pytest.mark.parametrize("error", [None, UpdateError.PRECEDING_ENTRY_DIDNT_MATCH])
 def test_a_response_reports_that_its_server_is_quiescing(error: UpdateError | None) -> None:
-    answer = UpdateResponse(B, 3, error=error, seq=7, time_floor=5, quiescing=True)
-    data = wire.encode_update_response(answer, Names())
+    response = UpdateResponse(B, 3, error=error, seq=7, time_floor=5, quiescing=True)
+    data = wire.encode_update_response(response, Names())
     assert message_class("kudu.consensus.ConsensusResponsePB").FromString(data).server_quiescing
-    assert wire.decode_update_response(data, B, 7) == answer
+    assert wire.decode_update_response(data, B, 7) == response
 
 
 def test_a_host_that_is_no_text_is_no_address() -> None:
@@ -209,15 +209,15 @@ def test_the_term_of_a_kudu_voter_that_hears_a_leader_is_not_taken() -> None:
     message: Any = message_class("kudu.consensus.VoteResponsePB")(responder_uuid=B.encode(), responder_term=9)
     codes.set_consensus_error(message.consensus_error, VoteDenial.LEADER_IS_ALIVE.value,
                               codes.AppStatus.INVALID_ARGUMENT, "")
-    answer = wire.decode_vote_response(message.SerializeToString(), B, VoteRequest(A, 4, OpId(3, 7)))
-    assert answer == VoteResponse(B, 4, False, False, 0, VoteDenial.LEADER_IS_ALIVE)
+    response = wire.decode_vote_response(message.SerializeToString(), B, VoteRequest(A, 4, OpId(3, 7)))
+    assert response == VoteResponse(B, 4, False, False, 0, VoteDenial.LEADER_IS_ALIVE)
 
 
 def test_a_denial_for_a_reason_that_we_do_not_know_is_a_denial() -> None:
     message: Any = message_class("kudu.consensus.VoteResponsePB")(vote_granted=True, responder_term=9)
     codes.set_consensus_error(message.consensus_error, 5, codes.AppStatus.INVALID_ARGUMENT, "")    # NOT_IN_QUORUM
-    answer = wire.decode_vote_response(message.SerializeToString(), B, VoteRequest(A, 4, OpId(3, 7)))
-    assert answer is not None and not answer.granted and answer.denial is None
+    response = wire.decode_vote_response(message.SerializeToString(), B, VoteRequest(A, 4, OpId(3, 7)))
+    assert response is not None and not response.granted and response.denial is None
 
 
 def test_a_server_without_the_tablet_gives_no_vote() -> None:

@@ -439,15 +439,15 @@ def test_a_replica_that_lags_serves_what_it_has_and_sends_other_readers_away(tab
             replica = served.tablets[tablet.tablet_id]
             replica.in_step.clear()
             written = replica.clean_time - 1
-            answer = await caller.ask("Scan", scan_of(tablet, read_mode=YOUR_WRITES, propagated_timestamp=written))
-            assert answer.snap_timestamp == replica.clean_time
+            response = await caller.ask("Scan", scan_of(tablet, read_mode=YOUR_WRITES, propagated_timestamp=written))
+            assert response.snap_timestamp == replica.clean_time
             for mode in (AT_SNAPSHOT, YOUR_WRITES):
                 request = scan_of(tablet, read_mode=mode, propagated_timestamp=written + 1)
                 assert await caller.verdict("Scan", request) == "ERROR_SERVER_TOO_BUSY"
             replica.in_step.set()
-            ahead = answer.propagated_timestamp + from_micros(8_000_000)
-            answer = await caller.ask("Scan", scan_of(tablet, read_mode=AT_SNAPSHOT, propagated_timestamp=ahead))
-            assert answer.propagated_timestamp > answer.snap_timestamp > ahead
+            ahead = response.propagated_timestamp + from_micros(8_000_000)
+            response = await caller.ask("Scan", scan_of(tablet, read_mode=AT_SNAPSHOT, propagated_timestamp=ahead))
+            assert response.propagated_timestamp > response.snap_timestamp > ahead
             replica.clean_time = 0
             assert await caller.verdict("Scan", scan_of(tablet)) == "TABLET_NOT_RUNNING UNINITIALIZED"
 

@@ -23,7 +23,7 @@ from support.files.copies import SOURCE
 from support.servers.lone_server import ALONE, ONE, Served, serving
 from support.servers.tablet_calls import COLUMNS, SERVICES, Caller, code, tablet_id
 from support.tablet.write_requests import request_id
-from support.waiting import WAIT_S, in_loop, until, until_answer
+from support.waiting import WAIT_S, in_loop, until, until_result
 
 from kudu_servers.tablet_manager.backoff import Backoff
 from kudu_servers.tablet_manager.manager import TabletManager
@@ -121,7 +121,7 @@ async def test_nothing_holds_a_tombstoned_tablet(tmp_path: Path) -> None:
         await server.states()
         tablet = weakref.ref(server.server.manager.running(ONE))
         assert await server.delete(1) is None
-        await until_answer(server.states, lambda _: gc.collect() >= 0 and tablet() is None)
+        await until_result(server.states, lambda _: gc.collect() >= 0 and tablet() is None)
 
 
 @in_loop
@@ -204,7 +204,7 @@ async def test_a_stop_does_not_wait_for_a_copy_and_the_next_start_leaves_a_tombs
             assert (await target.statuses())[1].last_status == "Tombstoned" and await target.votes(1, "c", 7)
 
 
-# -- damage ------------------------------------------------------------------------------------------------------------
+# -- corruption --------------------------------------------------------------------------------------------------------
 def flip(path: Path, at: int = -9) -> None:
     data = bytearray(path.read_bytes())
     data[at] ^= 1
@@ -219,17 +219,17 @@ async def test_a_replica_that_lacks_a_part_fails_alone_gives_no_vote_and_can_be_
         6: ("wals", lambda log: flip(log / "wal-000000001", 2))}
     async with serving(tmp_path / "b") as server:
         await server.fill(*harms, 9)
-    for number, (folder, harm) in harms.items():
-        harm(tmp_path / "b" / folder / tablet_id(number).decode())
+    for number, (directory, harm) in harms.items():
+        harm(tmp_path / "b" / directory / tablet_id(number).decode())
     async with serving(tmp_path / "a") as source, serving(tmp_path / "b") as server:
         await source.fill(*harms)
         assert await server.states() == {**dict.fromkeys(harms, "FAILED"), 9: "RUNNING"}
         await server.has_rows(9, 100)
         async with copies.serving(*source.server.manager.tablets()) as broken:
             broken.spoil = lambda method, request: method == "FetchData" and not request.fail("no piece")
-            for number, (folder, _) in harms.items():
+            for number, (directory, _) in harms.items():
                 refused = await server.try_count(number)
-                assert code(refused) == "TABLET_FAILED" and folder in refused.error.status.message
+                assert code(refused) == "TABLET_FAILED" and directory in refused.error.status.message
                 assert await server.delete(number, at_most=5) is None and not await server.votes(number, "c", 7)
                 assert await server.create(number) == "TABLET_ALREADY_EXISTS"
                 assert await server.copy(number, Caller(broken.address, SOURCE)) is None
@@ -331,13 +331,13 @@ async def test_a_master_hears_of_changes_at_once_and_of_all_when_it_must(tmp_pat
     calls: asyncio.Queue[tuple[Any, asyncio.Future[bytes]]] = asyncio.Queue()
 
     def take(request: Request) -> asyncio.Future[bytes]:
-        answer: asyncio.Future[bytes] = asyncio.Future()
-        calls.put_nowait((message_class("kudu.master.TSHeartbeatRequestPB").FromString(request.message), answer))
-        return answer
+        response: asyncio.Future[bytes] = asyncio.Future()
+        calls.put_nowait((message_class("kudu.master.TSHeartbeatRequestPB").FromString(request.message), response))
+        return response
 
     async def heard(**fields: Any) -> str:
-        beat, answer = await asyncio.wait_for(calls.get(), WAIT_S)
-        answer.set_result(message_class("kudu.master.TSHeartbeatResponsePB")(**fields).SerializeToString())
+        beat, response = await asyncio.wait_for(calls.get(), WAIT_S)
+        response.set_result(message_class("kudu.master.TSHeartbeatResponsePB")(**fields).SerializeToString())
         report = beat.tablet_report
         return " ".join(["new" if beat.HasField("registration") else "part" if report.is_incremental else "full",
                          *(f"+{int(tablet.tablet_id, 16)}" for tablet in report.updated_tablets),

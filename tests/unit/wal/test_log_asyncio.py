@@ -247,16 +247,16 @@ def join(threads: list[threading.Thread]) -> None:
 def test_of_event_loops_that_race_to_await_a_token_only_one_is_accepted(tmp_path: Path) -> None:
     for turn in range(60):
         disk, start = RecordingDisk(), threading.Barrier(3)
-        told, refused = [], []
+        reported, refused = [], []
 
         with Log.open(tmp_path / str(turn), create=True, disk=disk) as log:
-            async def main(number: int, log: Log = log, told: list[int] = told, refused: list[int] = refused,
+            async def main(number: int, log: Log = log, reported: list[int] = reported, refused: list[int] = refused,
                            start: threading.Barrier = start) -> None:
                 token = log.append(b"x")
                 start.wait()
                 try:
                     await token
-                    told.append(number)
+                    reported.append(number)
                 except InvalidArgument:
                     refused.append(number)
 
@@ -267,7 +267,7 @@ def test_of_event_loops_that_race_to_await_a_token_only_one_is_accepted(tmp_path
                 os.sched_yield()
             disk.release()
             join(threads)
-            assert (len(told), len(refused)) == (1, 2)
+            assert (len(reported), len(refused)) == (1, 2)
             run(_wait(log.append(b"and the log serves the next one")))
 
 

@@ -198,11 +198,11 @@ def test_invalid_numbers_are_refused(tmp_path: Path) -> None:
     ("tablet_id", [5, b"x", "", "é", "a\0b", "a\nb", "x" * 1000]), ("schema", [5, "x", {}]),
     ("schema_version", [None, "x", -1, 1.5, 1 << 32]), ("disk", [5, "x", object()])])
 def test_invalid_options_are_refused_and_create_nothing(option: str, values: list[Any], tmp_path: Path) -> None:
-    folder = tmp_path / "log"
+    directory = tmp_path / "log"
     for value in values:
         with refused(InvalidArgument):
-            Log.open(folder, create=True, **{option: value})
-        assert not folder.exists()
+            Log.open(directory, create=True, **{option: value})
+        assert not directory.exists()
 
 
 @pytest.mark.parametrize("path", [None, 5, [], "", b"", "a\0b", "/" + "long/" * 2000])
@@ -211,7 +211,7 @@ def test_invalid_paths_are_refused(path: Any, create: bool, tmp_path: Path, monk
     monkeypatch.chdir(tmp_path)
     with refused(InvalidArgument):
         Log.open(path, create=create)
-    assert os.listdir(tmp_path) == []       # "" is not the current folder
+    assert os.listdir(tmp_path) == []       # "" is not the current directory
 
 
 def test_paths_may_be_bytes_in_any_encoding(tmp_path: Path) -> None:
@@ -226,11 +226,11 @@ def test_paths_may_be_bytes_in_any_encoding(tmp_path: Path) -> None:
 def test_a_segment_name_that_is_not_a_regular_file_is_reported_and_kept(first: bool, tmp_path: Path) -> None:
     """Opening a pipe would wait for ever."""
     for kind in ("pipe", "folder", "dangling link"):
-        folder = tmp_path / kind
-        with Log.open(folder, create=True, segment_size="16KiB") as log:
+        directory = tmp_path / kind
+        with Log.open(directory, create=True, segment_size="16KiB") as log:
             for _ in range(20):
                 log.append(bytes(2000)).wait()
-        path = folder / ("wal-000000001" if first else "wal-000000009")
+        path = directory / ("wal-000000001" if first else "wal-000000009")
         with contextlib.suppress(FileNotFoundError):
             path.unlink()
         if kind == "pipe":
@@ -240,7 +240,7 @@ def test_a_segment_name_that_is_not_a_regular_file_is_reported_and_kept(first: b
         else:
             path.symlink_to("nowhere")
         with pytest.raises((DiskError, CorruptionError, NotFound)) as caught:
-            Log.open(folder)
+            Log.open(directory)
         assert path.name in str(caught.value)
         assert os.path.lexists(path)
 

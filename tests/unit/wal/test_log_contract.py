@@ -1,4 +1,4 @@
-"""What scripts rely on: answers at the ends, bad input, waiting, durability, retention, the cache, the process."""
+"""What scripts rely on: results at the ends, bad input, waiting, durability, retention, the cache, the process."""
 from __future__ import annotations
 
 import contextlib
@@ -332,9 +332,9 @@ for i in range(2000):
             log.flush()
 """
     for durability in ("fsync", "os", "interval:3600s"):
-        folder = tmp_path / durability[:2]
-        run(script, folder, durability)
-        with Log.open(folder) as log:
+        directory = tmp_path / durability[:2]
+        run(script, directory, durability)
+        with Log.open(directory) as log:
             assert payloads(log) == [b"%d" % i for i in range(2000)]
 
 
@@ -544,8 +544,8 @@ def test_a_read_can_start_at_any_index_of_the_open_segment(cache: int, tmp_path:
         assert log.stats()["segments"] > 1
 
 
-@pytest.mark.parametrize("damage", ["missing", "empty", "short", "zeros", "ones", "directory", "unreadable"])
-def test_the_index_is_only_a_hint(damage: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("corruption", ["missing", "empty", "short", "zeros", "ones", "directory", "unreadable"])
+def test_the_index_is_only_a_hint(corruption: str, tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, segment_size="16KiB") as log:
         for i in range(300):
             log.append(b"%d" % i * 30).wait()
@@ -553,18 +553,18 @@ def test_the_index_is_only_a_hint(damage: str, tmp_path: Path) -> None:
     chunk = tmp_path / "index.000000000"
     data = chunk.read_bytes()[:24 * 301]
     chunk.unlink()
-    if damage == "directory":
+    if corruption == "directory":
         chunk.mkdir()
-    elif damage != "missing":
+    elif corruption != "missing":
         chunk.write_bytes({"empty": b"", "short": data[:999], "zeros": bytes(len(data)), "ones": b"\xff" * len(data),
-                           "unreadable": data}[damage])
-        if damage == "unreadable":
+                           "unreadable": data}[corruption])
+        if corruption == "unreadable":
             chunk.chmod(0)
     with Log.open(tmp_path, cache_size=0) as log:
         assert [payloads(log, i)[0] for i in range(1, 301, 17)] == expected[::17]
         log.append(b"more").wait()
         assert payloads(log)[-1] == b"more"
-    if damage == "directory":
+    if corruption == "directory":
         chunk.rmdir()
 
 
@@ -746,8 +746,8 @@ def test_stats_and_repr_are_one_line_each(tmp_path: Path) -> None:
         assert repr(log.append(b"x")) == "<Append 1.4..1.4>"
 
 
-def header_bytes(folder: Path) -> int:
-    with open_segment(folder / "wal-000000001") as segment:
+def header_bytes(directory: Path) -> int:
+    with open_segment(directory / "wal-000000001") as segment:
         return segment.first_offset
 
 

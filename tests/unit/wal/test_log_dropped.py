@@ -84,7 +84,7 @@ def test_the_last_reference_closes_the_log_at_once(use: Callable[[Log], None], c
     assert disk.attempts("sync") > synced
     with open_segment(list_segments(tmp_path)[-1].path) as segment:
         assert segment.closed
-    with Log.open(tmp_path) as again:           # nobody has the folder
+    with Log.open(tmp_path) as again:           # nobody has the directory
         assert again.last == last
         assert bytes(again.get(last.index)) == b"not waited for"
 

@@ -21,9 +21,9 @@ from kudu_storage.wal.abandoned import waiting_thread
 from kudu_storage.wal.tail_reader import LogFollower
 
 
-def run(main: Callable[[Log], Coroutine[Any, Any, None]], folder: Path, **options: Any) -> None:
+def run(main: Callable[[Log], Coroutine[Any, Any, None]], directory: Path, **options: Any) -> None:
     async def within() -> None:
-        async with await Log.aopen(folder, create=True, disk=RecordingDisk(), **options) as log:
+        async with await Log.aopen(directory, create=True, disk=RecordingDisk(), **options) as log:
             await asyncio.wait_for(main(log), DEADLINE_S)
 
     asyncio.run(within())

@@ -1,4 +1,4 @@
-"""A log that jumps over operations is damaged: no reader passes the place in silence; what is before it can be read."""
+"""A log that jumps over operations is corrupt: no reader passes the place in silence; what is before it can be read."""
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
@@ -29,7 +29,7 @@ def commit_entry(index: int) -> Any:
     return message_class("kudu.log.LogEntryPB")(type=2, commit=commit(1, index))
 
 
-def write_segment(folder: Path, sequence: int, entries: list[Any], *, grouping: int = 1, closed: bool = True,
+def write_segment(directory: Path, sequence: int, entries: list[Any], *, grouping: int = 1, closed: bool = True,
                   codec: spec.Codec = spec.Codec.NONE, footer: Any = None) -> Path:
     header: Any = message_class("kudu.log.LogSegmentHeaderPB")(
         tablet_id=b"0" * 32, sequence_number=sequence, schema_version=0)
@@ -41,8 +41,8 @@ def write_segment(folder: Path, sequence: int, entries: list[Any], *, grouping: 
         batches[-1].append(one)
     if closed and footer is None:
         footer = spec.footer_of(batches)
-    folder.mkdir(exist_ok=True)
-    path = folder / f"wal-{sequence:09d}"
+    directory.mkdir(exist_ok=True)
+    path = directory / f"wal-{sequence:09d}"
     path.write_bytes(spec.build_segment(header, batches, codec, footer=footer if closed else None))
     return path
 
@@ -158,7 +158,7 @@ def test_a_segment_that_ends_before_what_its_footer_says_lacks_operations(tmp_pa
 
 
 def test_operations_that_were_replaced_while_they_were_read_are_not_missing(tmp_path: Path) -> None:
-    """A reader that began before is told that they are gone: the log is not damaged."""
+    """A reader that began before is told that they are gone: the log is not corrupt."""
     with Log.open(tmp_path, create=True, cache_size=0, compression="none", segment_size="16KiB") as log:
         for _ in range(40):
             log.append(bytes(1000)).wait()

@@ -63,13 +63,13 @@ def header(sequence: int) -> Any:
     return made
 
 
-def write_log(folder: Path, segments: list[list[list[Any]]], *, codec: spec.Codec = spec.Codec.LZ4) -> Slots:
+def write_log(directory: Path, segments: list[list[list[Any]]], *, codec: spec.Codec = spec.Codec.LZ4) -> Slots:
     """Segments of batches of entries, numbered from 1, all but the last one closed; the slots they must give."""
     slots: Slots = {}
     for sequence, batches in enumerate(segments, start=1):
         footer = spec.footer_of(batches) if sequence < len(segments) else None
         data = spec.build_segment(header(sequence), batches, codec, footer=footer)
-        (folder / f"wal-{sequence:09d}").write_bytes(data)
+        (directory / f"wal-{sequence:09d}").write_bytes(data)
         slots = apply(slots, data)
     return slots
 
@@ -88,14 +88,14 @@ def apply(slots: Slots, data: bytes) -> Slots:
 
 
 @contextlib.contextmanager
-def opened(folder: Path) -> Iterator[list[Segment]]:
+def opened(directory: Path) -> Iterator[list[Segment]]:
     with contextlib.ExitStack() as stack:
-        yield [stack.enter_context(open_segment(file.path)) for file in list_segments(folder)]
+        yield [stack.enter_context(open_segment(file.path)) for file in list_segments(directory)]
 
 
-def rebuild_from(folder: Path, target: Path | None = None) -> int:
-    with opened(folder) as segments:
-        return rebuild(target or folder, segments)
+def rebuild_from(directory: Path, target: Path | None = None) -> int:
+    with opened(directory) as segments:
+        return rebuild(target or directory, segments)
 
 
 def chunk_slots(path: Path) -> Slots:
@@ -119,9 +119,9 @@ def chunk_slots(path: Path) -> Slots:
     return found
 
 
-def all_slots(folder: Path) -> Slots:
+def all_slots(directory: Path) -> Slots:
     found: Slots = {}
-    for path in sorted(folder.glob("index.*")):
+    for path in sorted(directory.glob("index.*")):
         found.update(chunk_slots(path))
     return found
 
@@ -132,40 +132,40 @@ def ops(*ids: tuple[int, int]) -> list[list[Any]]:
 
 
 # -- chunks of real servers --------------------------------------------------------------------------------------------
-def real_folders() -> list[Path]:
+def real_directories() -> list[Path]:
     stored = fixtures_root()
     roots = [REPLAY, *([stored / "kudu-fixtures"] if stored else [])]
     return sorted(path.parent for root in roots for path in root.glob("*/*/wals/*/index.000000000")
                   if path.parts[-5] != "damaged")
 
 
-def case_name(folder: Path) -> str:
-    return "/".join((folder.parts[-4], folder.parts[-3], folder.name[:4]))
+def case_name(directory: Path) -> str:
+    return "/".join((directory.parts[-4], directory.parts[-3], directory.name[:4]))
 
 
-@pytest.mark.parametrize("folder", real_folders(), ids=case_name)
-def test_a_rebuilt_index_equals_the_one_that_kudu_wrote(folder: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("directory", real_directories(), ids=case_name)
+def test_a_rebuilt_index_equals_the_one_that_kudu_wrote(directory: Path, tmp_path: Path) -> None:
     """Slot by slot, for operations that the segments still hold: of the stored chunks only the unused end is cut off.
 
     A server's chunk can have two kinds of slots beyond ours: those of operations whose segments were collected (a chunk
     is removed only as a whole; s16 has some), and, where a log ends below operations that were replaced, those above
     its end, which nobody clears (no stored log ends so; test_a_replaced_operation_and_all_above_it_leave_no_slot).
     """
-    count = rebuild_from(folder, tmp_path)
-    ours, theirs = all_slots(tmp_path), chunk_slots(folder / "index.000000000")
+    count = rebuild_from(directory, tmp_path)
+    ours, theirs = all_slots(tmp_path), chunk_slots(directory / "index.000000000")
     first_kept = min(ours)
     collected = {index: slot for index, slot in theirs.items() if index < first_kept}
     assert ours == {index: slot for index, slot in theirs.items() if index >= first_kept}
     assert count == len(ours)
-    first_segment = min(file.sequence or 0 for file in list_segments(folder))
+    first_segment = min(file.sequence or 0 for file in list_segments(directory))
     assert all(sequence < first_segment for _, sequence, _ in collected.values())
-    assert bool(collected) == ("s16" in str(folder))
+    assert bool(collected) == ("s16" in str(directory))
 
 
 def test_the_reader_finds_every_slot_of_a_real_chunk_and_the_batch_it_names() -> None:
-    (folder,) = (REPLAY / "r03_replaced_ops" / "t1" / "wals").iterdir()
-    known = chunk_slots(folder / "index.000000000")
-    with IndexReader(folder) as reader, opened(folder) as segments:
+    (directory,) = (REPLAY / "r03_replaced_ops" / "t1" / "wals").iterdir()
+    known = chunk_slots(directory / "index.000000000")
+    with IndexReader(directory) as reader, opened(directory) as segments:
         for index, slot in known.items():
             found = reader.lookup(index)
             assert found == IndexSlot(*slot)
@@ -262,7 +262,7 @@ def test_a_rebuild_that_meets_corruption_fails_and_keeps_the_old_chunks(tmp_path
     assert sorted(p.name for p in tmp_path.iterdir()) == before
 
 
-def malformed_log(folder: Path, *, closed: bool) -> int:
+def malformed_log(directory: Path, *, closed: bool) -> int:
     """Operation 1, then a batch that passes its checksum and is a REPLICATE and nonsense; the offset of that one."""
     bad = message_class("kudu.log.LogEntryBatchPB")(entry=[replicate(1, 2)]).SerializeToString() + b"\x0a\x7f"  # type: ignore[call-arg]
     data = spec.build_segment(header(1), ops((1, 1)), spec.Codec.NONE)
@@ -270,7 +270,7 @@ def malformed_log(folder: Path, *, closed: bool) -> int:
     data += spec.build_entry(bad, spec.Codec.NONE)
     if closed:
         data += spec.build_footer(spec.footer_of(ops((1, 1))))
-    (folder / "wal-000000001").write_bytes(data)
+    (directory / "wal-000000001").write_bytes(data)
     return offset
 
 
@@ -343,19 +343,19 @@ def test_a_chunk_is_synced_before_its_rename_and_the_directory_after(tmp_path: P
     monkeypatch.setattr(log_index.os, "rename", lambda a, b: (calls.append("rename"), rename(a, b)))
     monkeypatch.setattr(log_index, "sync_directory", lambda path: (calls.append("folder"), sync_directory(path)))
     rebuild_from(tmp_path)
-    assert calls == ["sync", "sync", "rename", "rename", "folder", "sync"]     # the last one is the folder's own
+    assert calls == ["sync", "sync", "rename", "rename", "folder", "sync"]     # the last one is the directory's own
 
 
 @settings(max_examples=25, deadline=None)
 @given(st.integers(0, 10_000))
 def test_any_log_gives_the_slots_that_protobuf_and_the_slow_reader_give(tmp_path_factory: pytest.TempPathFactory,
                                                                         seed: int) -> None:
-    folder, log, expected = tmp_path_factory.mktemp("log"), random_log(seed), {}
+    directory, log, expected = tmp_path_factory.mktemp("log"), random_log(seed), {}
     for number, data in enumerate(log.segments, start=1):
-        (folder / f"wal-{number:09d}").write_bytes(data)
+        (directory / f"wal-{number:09d}").write_bytes(data)
         expected = apply(expected, data)
-    assert rebuild_from(folder) == len(expected)
-    assert all_slots(folder) == expected
+    assert rebuild_from(directory) == len(expected)
+    assert all_slots(directory) == expected
     assert max(expected) == log.last_opid.index
 
 
@@ -363,19 +363,19 @@ def test_any_log_gives_the_slots_that_protobuf_and_the_slow_reader_give(tmp_path
 @given(st.lists(st.lists(st.tuples(st.integers(-6, 6), st.integers(1, 4)), min_size=1, max_size=5), max_size=6))
 def test_jumps_across_a_chunk_boundary_give_the_slots_of_the_model(tmp_path_factory: pytest.TempPathFactory,
                                                                    log: list[list[tuple[int, int]]]) -> None:
-    folder = tmp_path_factory.mktemp("log")
+    directory = tmp_path_factory.mktemp("log")
     segments = [[[replicate(term, SLOTS_PER_CHUNK + start + n) for n in range(length)]
                  for term, (start, length) in enumerate(batches, start=1)] for batches in log]
-    expected = write_log(folder, segments) if segments else {}
-    assert rebuild_from(folder) == len(expected)
-    assert all_slots(folder) == expected
-    assert list_chunks(folder) == sorted({index // SLOTS_PER_CHUNK for index in expected})
+    expected = write_log(directory, segments) if segments else {}
+    assert rebuild_from(directory) == len(expected)
+    assert all_slots(directory) == expected
+    assert list_chunks(directory) == sorted({index // SLOTS_PER_CHUNK for index in expected})
 
 
 # -- the newest segments only ------------------------------------------------------------------------------------------
-def refresh_from(folder: Path, first: int) -> int:
-    with opened(folder) as segments:
-        return refresh(folder, [segment for segment in segments if segment.sequence >= first])
+def refresh_from(directory: Path, first: int) -> int:
+    with opened(directory) as segments:
+        return refresh(directory, [segment for segment in segments if segment.sequence >= first])
 
 
 def test_refreshing_writes_the_slots_of_the_newest_segments_into_existing_chunks(tmp_path: Path) -> None:
@@ -418,14 +418,14 @@ def test_refreshing_from_segments_without_operations_changes_nothing(tmp_path: P
 @given(st.integers(0, 10_000), st.integers(0, 8))
 def test_an_index_of_the_older_segments_refreshed_from_the_newer_ones_is_the_whole_index(
         tmp_path_factory: pytest.TempPathFactory, seed: int, older: int) -> None:
-    folder, log, expected = tmp_path_factory.mktemp("log"), random_log(seed), {}
+    directory, log, expected = tmp_path_factory.mktemp("log"), random_log(seed), {}
     for number, data in enumerate(log.segments, start=1):
-        (folder / f"wal-{number:09d}").write_bytes(data)
+        (directory / f"wal-{number:09d}").write_bytes(data)
         expected = apply(expected, data)
-    with opened(folder) as segments:
-        rebuild(folder, segments[:older])
-        refresh(folder, segments[older:])
-    assert all_slots(folder) == expected
+    with opened(directory) as segments:
+        rebuild(directory, segments[:older])
+        refresh(directory, segments[older:])
+    assert all_slots(directory) == expected
 
 
 # -- reading what is not right -----------------------------------------------------------------------------------------
@@ -576,7 +576,7 @@ def test_gc_removes_only_chunks_entirely_below_the_retained_index(tmp_path: Path
 
 
 def calls_of(disk: RecordingDisk) -> list[tuple[str, str]]:
-    """(kind, name of the file or folder)."""
+    """(kind, name of the file or directory)."""
     names: dict[int, str] = {}
     found = []
     for kind, fd, status, _, _, _, data in disk.calls():

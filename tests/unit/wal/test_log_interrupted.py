@@ -80,9 +80,9 @@ CALLS: dict[str, Callable[[Log], Any]] = {
 def test_a_log_is_intact_after_ctrl_c_at_any_line(call: str, tmp_path: Path) -> None:
     line, step = 1, 1
     while True:
-        folder = tmp_path / str(line)
+        directory = tmp_path / str(line)
         disk = RecordingDisk()
-        log = Log.open(folder, create=True, **options(disk))
+        log = Log.open(directory, create=True, **options(disk))
         log.append_many([b"%0500d" % i for i in range(1, 11)]).wait()
         log.append_many([b"%0500d" % i for i in range(11, 41)]).wait()
         came = interrupted_at(line, lambda: CALLS[call](log))  # noqa: B023
@@ -99,7 +99,7 @@ def test_a_log_is_intact_after_ctrl_c_at_any_line(call: str, tmp_path: Path) -> 
             log.anchors.check()
             assert len(log.anchors) == 0, line
             log.close()
-        with Log.open(folder, **options(disk)) as again:
+        with Log.open(directory, **options(disk)) as again:
             assert again.append(b"and again").wait().last.index == again.last.index
             assert len(list(again.read())) == again.last.index - again.first_index + 1
         if came is True:
@@ -136,7 +136,7 @@ def test_a_handler_or_finalizer_within_a_call_finishes_or_is_refused(outer: str,
         disk = RecordingDisk()
         log = Log.open(tmp_path / str(line), create=True, **options(disk))
         log.append_many([b"%0500d" % i for i in range(1, 41)]).wait()
-        left, told = line, []
+        left, reported = line, []
 
         def trace(frame: FrameType, event: str, _: Any) -> Any:
             nonlocal left
@@ -149,14 +149,14 @@ def test_a_handler_or_finalizer_within_a_call_finishes_or_is_refused(outer: str,
                     try:
                         CALLS[inner](log)  # noqa: B023
                     except KuduStorageError as error:
-                        told.append(error)  # noqa: B023
+                        reported.append(error)  # noqa: B023
             return trace
 
         try:
             sys.settrace(trace)
             CALLS[outer](log)
         except KuduStorageError as error:
-            told.append(error)
+            reported.append(error)
         finally:
             sys.settrace(None)
         log.close()

@@ -36,8 +36,8 @@ def payload(index: int) -> bytes:
     return b"%d-" % index * (index % 40)
 
 
-def fill(folder: Path, count: int, batch: int, compression: str = "none") -> None:
-    with Log.open(folder, create=True, durability="os", segment_size="16KiB", compression=compression) as log:
+def fill(directory: Path, count: int, batch: int, compression: str = "none") -> None:
+    with Log.open(directory, create=True, durability="os", segment_size="16KiB", compression=compression) as log:
         for start in range(1, count + 1, batch):
             log.append_many([payload(i) for i in range(start, min(start + batch, count + 1))]).wait()
 
@@ -166,7 +166,7 @@ def test_corruption_is_reported_and_never_returned_as_data(tmp_path: Path) -> No
     good = path.read_bytes()
     expected = {i: payload(i) for i in range(1, 61)}
     rng = random.Random(5)
-    told = 0
+    reported = 0
     for _ in range(300):
         bad = bytearray(good)
         bad[rng.randrange(200, len(good) - 60)] ^= 1 << rng.randrange(8)
@@ -177,9 +177,9 @@ def test_corruption_is_reported_and_never_returned_as_data(tmp_path: Path) -> No
                     entry = log.get(index)
                     assert bytes(entry) == expected[index]
                 except CorruptionError:
-                    told += 1
+                    reported += 1
         path.write_bytes(good)
-    assert told > 100
+    assert reported > 100
 
 
 def test_open_files_and_memory_are_bounded_in_the_process(tmp_path: Path) -> None:
@@ -234,10 +234,10 @@ def by_protobuf(body: bytes) -> list[tuple[Any, ...]]:
     return found
 
 
-def by_iterator(body: bytes, folder: Path) -> list[tuple[Any, ...]]:
+def by_iterator(body: bytes, directory: Path) -> list[tuple[Any, ...]]:
     if not body:
         return []
-    path = folder / "entries"
+    path = directory / "entries"
     path.write_bytes(encode_entry(body, 1))
     fd = os.open(path, os.O_RDONLY)
     try:

@@ -180,19 +180,19 @@ def test_any_file_operation_of_a_preallocation_may_fail(durability: str, number:
     for number_of_call, kind in enumerate(kinds):
         attempt = kinds[:number_of_call + 1].count(kind)
         disk = RecordingDisk()
-        folder = tmp_path / f"{kind}-{attempt}"
-        with opened(folder, disk, durability=durability) as log:
+        directory = tmp_path / f"{kind}-{attempt}"
+        with opened(directory, disk, durability=durability) as log:
             log.append(b"before").wait()
             disk.fail(kind, attempt, number, partial=7)
             made = log._writer.prepare()
             # Without an old one to remove, or without space set aside, it is as good.
             assert made == (kind == "unlink" or (kind == "allocate" and number == errno.EIO))
-            assert (folder / AHEAD).exists() == made
+            assert (directory / AHEAD).exists() == made
             roll(log)
             assert log.stats()["segments_made_ahead"] == made
             assert not log.stats()["poisoned"]
             count = log.last.index
-        with opened(folder) as log:
+        with opened(directory) as log:
             assert log.last.index == count
 
 

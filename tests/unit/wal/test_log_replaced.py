@@ -23,8 +23,8 @@ from kudu_storage.wal.tools.verify import verify
 GOLDEN = Path(__file__).resolve().parents[2] / "golden" / "replay" / "r03_replaced_ops"
 
 
-def entries_of(folder: Path) -> list[Any]:
-    return [entry for path in sorted(folder.glob("wal-*")) for entry in spec.read_entries(path.read_bytes())[0]]
+def entries_of(directory: Path) -> list[Any]:
+    return [entry for path in sorted(directory.glob("wal-*")) for entry in spec.read_entries(path.read_bytes())[0]]
 
 
 def first_slots(paths: list[Path]) -> bytes:
@@ -57,10 +57,10 @@ def assert_reads_as(log: Log, live: list[Any], starts: list[int] | None = None) 
 @pytest.mark.parametrize("replica", ["t1", "t2", "t3"])
 def test_operations_that_real_servers_replaced_are_not_read(replica: str, tmp_path: Path) -> None:
     (source,) = (GOLDEN / replica / "wals").iterdir()
-    folder = tmp_path / "log"
-    shutil.copytree(source, folder)
-    live = live_operations(entries_of(folder))
-    with Log.open(folder) as log:
+    directory = tmp_path / "log"
+    shutil.copytree(source, directory)
+    live = live_operations(entries_of(directory))
+    with Log.open(directory) as log:
         assert_reads_as(log, live)
         log.append(b"goes on").wait()
         assert [e.index for e in log.read(log.last.index)] == [live[-1].id.index + 1]

@@ -160,8 +160,8 @@ def test_readers_race_truncations(tmp_path: Path) -> None:
 
 def test_closing_races_appends_waits_and_reads(tmp_path: Path) -> None:
     for turn in range(15):
-        folder = tmp_path / str(turn)
-        log = Log.open(folder, create=True, segment_size="16KiB", cache_size=1000)
+        directory = tmp_path / str(turn)
+        log = Log.open(directory, create=True, segment_size="16KiB", cache_size=1000)
         acknowledged: list[int] = []
         some = threading.Event()
 
@@ -188,7 +188,7 @@ def test_closing_races_appends_waits_and_reads(tmp_path: Path) -> None:
             log.close()         # noqa: B023
 
         together(append, append, read, close)
-        with Log.open(folder) as again:
+        with Log.open(directory) as again:
             assert again.last.index >= max(acknowledged)
             assert len(list(again.read())) == again.last.index
 

@@ -40,8 +40,8 @@ def numbers(entries: Any) -> list[int]:
     return [int(bytes(entry)) for entry in entries]
 
 
-def files_of(folder: str) -> dict[str, tuple[int, int]]:
-    return {entry.name: (entry.stat().st_size, entry.stat().st_mtime_ns) for entry in os.scandir(folder)}
+def files_of(directory: str) -> dict[str, tuple[int, int]]:
+    return {entry.name: (entry.stat().st_size, entry.stat().st_mtime_ns) for entry in os.scandir(directory)}
 
 
 def test_a_read_only_log_is_a_snapshot_until_it_is_refreshed(log: Log) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from support.wal import wal_format as spec
-from support.wal.segments import CODEC_FOLDERS, golden, memory_file, scan, scan_fd, shortened
+from support.wal.segments import CODEC_DIRECTORIES, golden, memory_file, scan, scan_fd, shortened
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.encoding import lz4
@@ -62,7 +62,7 @@ def header_bytes(**fields: Any) -> bytes:
 
 
 # -- the scan ----------------------------------------------------------------------------------------------------------
-@pytest.mark.parametrize("codec", CODEC_FOLDERS)
+@pytest.mark.parametrize("codec", CODEC_DIRECTORIES)
 @pytest.mark.parametrize("kind", ["closed", "unclosed"])
 @pytest.mark.parametrize("target_bytes", [1, 700, 5000, 1 << 20])
 def test_batches_equal_the_specification_whatever_the_chunk_size(codec: str, kind: str, target_bytes: int) -> None:
@@ -354,7 +354,7 @@ def test_scan_raises_a_typed_error_after_the_intact_entries(tmp_path: Path) -> N
     assert caught.value.intact == f"{seen} batches before it are intact" and caught.value.advice
 
 
-# -- the folder --------------------------------------------------------------------------------------------------------
+# -- the directory -----------------------------------------------------------------------------------------------------
 def test_names_follow_the_rule_of_the_real_reader(tmp_path: Path) -> None:
     for name in ("wal-000000010", "wal-000000002", "wal-x", "index.000000000", ".kudutmp.newsegmentAb12Cd", "wal",
                  "wal-1-2", ".wal-000000003", "walk-000000001"):
@@ -368,10 +368,10 @@ def test_a_missing_directory_raises_not_found(tmp_path: Path) -> None:
         list_segments(tmp_path / "nowhere")
 
 
-def open_copies(folder: Path, *pairs: tuple[str, str]) -> list[Any]:
+def open_copies(directory: Path, *pairs: tuple[str, str]) -> list[Any]:
     for name, target in pairs:
-        shutil.copyfile(golden(name), folder / target)
-    return [open_segment(folder / target) for _, target in pairs]
+        shutil.copyfile(golden(name), directory / target)
+    return [open_segment(directory / target) for _, target in pairs]
 
 
 def test_consecutive_segments_are_no_problem(tmp_path: Path) -> None:

@@ -20,19 +20,19 @@ from kudu_storage.wal.tools.entries import COMMIT, open_log, segment_entries
 Target = tuple[int, int, int]       # MemRowSet, rowset, delta store; -1: none
 
 
-def tally(folder: Path) -> StoreAnchors:
+def tally(directory: Path) -> StoreAnchors:
     anchors = StoreAnchors()
-    for segment in open_log(folder):
+    for segment in open_log(directory):
         for chunk in segment.scan(1):
             anchors.add(chunk)
     return anchors
 
 
-def expected(folder: Path) -> tuple[list[StoreUse], list[tuple[int, int]]]:
+def expected(directory: Path) -> tuple[list[StoreUse], list[tuple[int, int]]]:
     """The same, plainly; and the operations without a COMMIT, with their times."""
     waiting: dict[int, Any] = {}
     uses: dict[Target, dict[str, Any]] = {}
-    for segment in open_log(folder):
+    for segment in open_log(directory):
         for entry in segment_entries(segment):
             if entry.type != COMMIT:
                 index = entry.replicate.id.index
@@ -97,11 +97,11 @@ def test_each_store_records_its_first_index_and_its_operation_and_row_counts(tmp
     one, two, three = log.rows(), log.rows(3), log.rows()
     log.done(one, [memrowset(4)])
     log.done(two, [store(7, 0)], [memrowset(4)], [store(7, 0), store(9, 1)])
-    folder = log.save(tmp_path)
-    anchors = tally(folder)
+    directory = log.save(tmp_path)
+    anchors = tally(directory)
     assert [(u.memrowset_id, u.rowset_id, u.dms_id, u.first_index, u.operations, u.rows) for u in anchors.stores] == \
         [(4, None, None, 1, 2, 2), (None, 7, 0, 2, 1, 2), (None, 9, 1, 2, 1, 1)]
-    assert in_order(anchors.stores) == in_order(expected(folder)[0])
+    assert in_order(anchors.stores) == in_order(expected(directory)[0])
     assert anchors.in_flight is not None
     assert tuple(anchors.in_flight) == (3, three.replicate.timestamp, 1)
 
@@ -111,9 +111,9 @@ def test_rows_that_failed_or_are_flushed_name_no_store(tmp_path: Path) -> None:
     commit = log.done(log.rows(3), [memrowset(1)], [memrowset(2)], [memrowset(3)])
     commit.commit.result.ops[0].skip_on_replay = True
     commit.commit.result.ops[1].failed_status.code = 1
-    folder = log.save(tmp_path)
-    assert [u.memrowset_id for u in tally(folder).stores] == [3]
-    assert tally(folder).in_flight is None
+    directory = log.save(tmp_path)
+    assert [u.memrowset_id for u in tally(directory).stores] == [3]
+    assert tally(directory).in_flight is None
 
 
 def test_a_commit_whose_operation_is_older_than_the_log_has_no_time(tmp_path: Path) -> None:
@@ -144,8 +144,8 @@ def test_thousands_of_stores_and_of_waiting_operations_fit(tmp_path: Path) -> No
     for number, replicate in reversed(list(enumerate(written))):
         if number:
             log.done(replicate, [store(number % 1500, number % 2)])
-    folder = log.save(tmp_path)
-    anchors = tally(folder)
+    directory = log.save(tmp_path)
+    anchors = tally(directory)
     assert len(anchors.stores) == 1500
     assert anchors.in_flight is not None and anchors.in_flight.operations == 1
     assert {(u.rowset_id, u.dms_id): u.operations for u in anchors.stores} == \
@@ -185,10 +185,10 @@ def test_corrupt_batches_with_valid_checksums_are_refused_or_harmless(seed: int,
     log.schema.to_pb(header.schema)
     refused = 0
     for _ in range(300):
-        damaged = bytearray(good)
+        corrupted = bytearray(good)
         for _ in range(rng.randrange(1, 4)):
-            damaged[rng.randrange(len(damaged))] = rng.randrange(256)
-        cut = damaged[:rng.randrange(len(damaged))] if rng.random() < 0.3 else damaged
+            corrupted[rng.randrange(len(corrupted))] = rng.randrange(256)
+        cut = corrupted[:rng.randrange(len(corrupted))] if rng.random() < 0.3 else corrupted
         path = tmp_path / "wal-000000001"
         path.write_bytes(spec.build_header(header) + spec.build_entry(bytes(cut), spec.Codec.NONE))
         try:
@@ -203,11 +203,11 @@ def test_corrupt_batches_with_valid_checksums_are_refused_or_harmless(seed: int,
 @pytest.mark.parametrize("server", [*stopped.golden_servers(), *stopped.shared_servers()], ids=lambda s: s.name)
 def test_logs_of_real_servers_give_what_protobuf_reads(server: stopped.StoppedServer, tmp_path: Path) -> None:
     root = server.unpack(tmp_path)
-    folders = sorted((root / "wal" / "wals").iterdir())
-    assert folders
-    for folder in folders:
-        anchors = tally(folder)
-        uses, waiting = expected(folder)
+    directories = sorted((root / "wal" / "wals").iterdir())
+    assert directories
+    for directory in directories:
+        anchors = tally(directory)
+        uses, waiting = expected(directory)
         assert [u._replace(bytes=0) for u in in_order(anchors.stores)] == [u._replace(bytes=0) for u in in_order(uses)]
         assert [u.bytes for u in in_order(anchors.stores)] == pytest.approx([u.bytes for u in in_order(uses)], abs=1)
         first = None if anchors.in_flight is None else (anchors.in_flight.first_index, anchors.in_flight.operations)

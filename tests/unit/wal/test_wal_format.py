@@ -149,14 +149,14 @@ def test_segments_of_the_real_server_come_out_byte_for_byte_when_written_again()
     assert again >= 6
 
 
-def damages() -> list[tuple[str, str, dict[str, Any]]]:
+def corruptions() -> list[tuple[str, str, dict[str, Any]]]:
     if ROOT is None:
         return []
     stored = json.loads((ROOT / "kudu-fixtures" / "damaged" / "damage.json").read_text())["damages"]
     return [(d["name"], file, verdict) for d in stored for file, verdict in d["tool"].items() if "/wal-" in file]
 
 
-@pytest.mark.parametrize(("name", "file", "verdict"), recorded([pytest.param(*d, id=d[0]) for d in damages()], 3))
+@pytest.mark.parametrize(("name", "file", "verdict"), recorded([pytest.param(*d, id=d[0]) for d in corruptions()], 3))
 def test_reading_a_corrupt_segment_stops_where_the_kudu_tool_stops(name: str, file: str,
                                                                    verdict: dict[str, Any]) -> None:
     data = (_fixtures() / "damaged" / name / file).read_bytes()

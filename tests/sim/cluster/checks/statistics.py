@@ -20,8 +20,8 @@ def live_row_counts_are_right(run: Run) -> None:
 
 def _difference(handle: kudu.Table) -> str | None:
     async def live_row_count() -> int | None:
-        told = await handle.client.cluster.catalog.statistics(handle.id, Deadline(30))
-        return told.live_row_count if told.HasField("live_row_count") else None
+        notified = await handle.client.cluster.catalog.statistics(handle.id, Deadline(30))
+        return notified.live_row_count if notified.HasField("live_row_count") else None
 
     reported, counted = handle.client.run(live_row_count()), handle.count()
     return None if reported == counted else f"{handle.name} has {counted} rows, and the master says {reported}"

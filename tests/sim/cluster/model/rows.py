@@ -137,14 +137,14 @@ class Rows:
 
     def end(self, operations: Sequence[Operation], outcomes: Sequence[Outcome], until: float = math.inf) -> Floors:
         """Check what the client was told. Returns the versions that are now acknowledged."""
-        acknowledged, told = Floors(), _by_key(operations, outcomes)
+        acknowledged, reported = Floors(), _by_key(operations, outcomes)
         for key, own in _by_key(operations, operations).items():
-            if Outcome.UNKNOWN in told[key] or self.is_doomed(key):
+            if Outcome.UNKNOWN in reported[key] or self.is_doomed(key):
                 continue
             pending = self._versions[key][-1]
             history = tuple(version for version in self._versions[key] if version.rank < pending.rank)
             results = _results(history[-1].row, own)
-            for operation, outcome, (_, expected) in zip(own, told[key], results, strict=True):
+            for operation, outcome, (_, expected) in zip(own, reported[key], results, strict=True):
                 if outcome is not expected:
                     raise Violation(f"a write's outcome is '{outcome.value}' instead of '{expected.value}'\n"
                                     f"{operation.kind} of key {key}, value {operation.cells.get('value')}; "

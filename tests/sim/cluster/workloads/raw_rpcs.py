@@ -32,12 +32,12 @@ def call(handle: kudu.Table, server: TabletServer, method: str, request: Any) ->
         return await proxy.call(method, request, CallOptions(_TIMEOUT_S))
 
     try:
-        answer = handle.client.run(send())
+        response = handle.client.run(send())
     except RpcError as error:
         raise Unserved(f"{server.address}: {error}") from None
-    if answer.message.HasField("error"):
-        raise Unserved(f"{server.address}: {answer.message.error.status.message}")
-    return answer
+    if response.message.HasField("error"):
+        raise Unserved(f"{server.address}: {response.message.error.status.message}")
+    return response
 
 
 def _authorize(handle: kudu.Table, request: Any) -> None:

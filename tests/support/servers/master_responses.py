@@ -11,7 +11,7 @@ from kudu_storage.rpc import ClientConnection, Method
 CONNECT_TO_MASTER = Method("kudu.master.MasterService", "ConnectToMaster")
 
 
-def _answer_type() -> Any:
+def _response_type() -> Any:
     field = descriptor_pb2.FieldDescriptorProto
     file = descriptor_pb2.FileDescriptorProto(name="answer.proto", syntax="proto2")
     file.message_type.add(name="Answer", field=[
@@ -22,15 +22,15 @@ def _answer_type() -> Any:
     return message_factory.GetMessageClass(pool.FindMessageTypeByName("Answer"))
 
 
-Answer = _answer_type()
+Answer = _response_type()
 
 
-async def told_by(master: ClientConnection) -> Any:
-    """The answer of a master that leads; it says so with its CA certificate."""
+async def connect_response(master: ClientConnection) -> Any:
+    """The response of a master that leads; it says so with its CA certificate."""
     async with asyncio.timeout(60):
         while True:
             reply = await master.call(CONNECT_TO_MASTER, b"", timeout_s=20, required_flags=(3,))
-            answer = Answer.FromString(bytes(reply.message))
-            if answer.ca_cert_der:
-                return answer
+            response = Answer.FromString(bytes(reply.message))
+            if response.ca_cert_der:
+                return response
             await asyncio.sleep(0.05)       # it is elected meanwhile
