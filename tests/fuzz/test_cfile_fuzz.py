@@ -12,6 +12,7 @@ from contextlib import suppress
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 from support.files import cfiles
 from support.files.blocks import one_column
 
@@ -127,7 +128,7 @@ def test_changed_footers_with_fitting_checksums_are_read_or_refused(path: str) -
             exercise(bytes(corrupted))
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=tries(200))
 @given(st.binary(max_size=400), st.booleans())
 def test_noise_is_refused(noise: bytes, framed: bool) -> None:
     with pytest.raises(KuduStorageError):

@@ -105,7 +105,7 @@ def test_corrupt_text_parses_the_same_in_any_chunking(form: str, seed: int) -> N
     assert faults
 
 
-@settings(max_examples=200)
+@settings(max_examples=tries(200))
 @given(st.binary(max_size=300), st.sampled_from([csv_reader, json_reader]), st.randoms(use_true_random=False))
 def test_any_bytes_are_read_or_refused(text: bytes, reader: Callable[[Schema], TextRows], rng: random.Random) -> None:
     whole = read(reader(TEXTS), text)
@@ -119,7 +119,7 @@ def test_any_bytes_are_read_or_refused(text: bytes, reader: Callable[[Schema], T
 PIECES = st.text(st.sampled_from('ab ,"\n\r\'=é'), max_size=8)
 
 
-@settings(max_examples=400)
+@settings(max_examples=tries(400))
 @given(st.lists(st.tuples(PIECES, PIECES, PIECES), max_size=8), st.booleans())
 def test_what_pythons_writer_writes_is_read_as_its_reader_has_it(table: list[tuple[str, ...]],
                                                                  all_quoted: bool) -> None:
@@ -136,7 +136,7 @@ WORDS = st.text(st.sampled_from('ab"\\/\n\t\0é€😀{}[],:\ud83d\ude00'), max_
 JSON = st.fixed_dictionaries({}, optional={"a": st.none() | WORDS, "b": WORDS, "c": WORDS})
 
 
-@settings(max_examples=300)
+@settings(max_examples=tries(300))
 @given(st.lists(JSON, max_size=6), st.booleans(), st.sampled_from([None, 2]), st.booleans())
 def test_what_pythons_json_writes_is_read_as_it_was(rows: list[dict[str, Any]], ascii: bool, indent: int | None,
                                                     is_array: bool) -> None:
@@ -154,7 +154,7 @@ def test_what_pythons_json_writes_is_read_as_it_was(rows: list[dict[str, Any]], 
         assert fault[0] == "escape" and "\\ud" in text
 
 
-@settings(max_examples=60)
+@settings(max_examples=tries(60))
 @given(rows_of(ALL_TYPES))
 def test_what_we_write_is_read_as_it_was(rows: list[tuple[Any, ...]]) -> None:
     block = ColumnBlock.from_tuples(ALL_TYPES, rows)

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 
 from kudu_storage.errors import BadFrame, KuduStorageError
 from kudu_storage.protos import message_class
@@ -50,7 +51,7 @@ def cut(data: bytes, sizes: Sequence[int], chunk_bytes: int) -> list[Frame]:
                           st.integers(0, 2**32 - 1), st.lists(st.integers(0, 2**32 - 1), max_size=3)),
                 min_size=1, max_size=6),
        st.lists(st.integers(1, 5000), min_size=1, max_size=5), st.sampled_from([64, 1000, 1 << 16]))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=tries(150), deadline=None)
 def test_requests_come_out_as_they_went_in_however_they_are_cut(
         calls: list[Any], sizes: list[int], chunk_bytes: int) -> None:
     data = b"".join(b"".join(encode_request(number, METHOD, message, sidecars, timeout_ms=timeout,
@@ -90,7 +91,7 @@ def swallow(data: bytes) -> None:
 
 
 @given(st.binary(max_size=400))
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=tries(400), deadline=None)
 def test_any_bytes_are_frames_or_refused(data: bytes) -> None:
     parsed_or_refused(lambda: swallow(data))
     parsed_or_refused(lambda: swallow(struct.pack(">I", len(data)) + data))
@@ -100,7 +101,7 @@ def test_any_bytes_are_frames_or_refused(data: bytes) -> None:
 
 
 @given(st.data())
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=tries(300), deadline=None)
 def test_corrupt_frames_are_parsed_or_refused(data: st.DataObject) -> None:
     good = bytearray(b"".join(encode_request(3, METHOD, b"message", [b"one", b"two"], timeout_ms=5,
                                                required_flags=(1,))))
@@ -110,7 +111,7 @@ def test_corrupt_frames_are_parsed_or_refused(data: st.DataObject) -> None:
 
 
 @given(st.binary(max_size=200), st.booleans(), st.booleans())
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=tries(300), deadline=None)
 def test_any_negotiation_step_is_taken_or_refused(main: bytes, skip: bool, is_server: bool) -> None:
     machine: Any = ServerNegotiation() if is_server else ClientNegotiation("tester")
     if skip:

@@ -110,7 +110,7 @@ def test_flipped_bits_of_a_handshake_never_make_another_server_trusted(
 
 
 @given(st.one_of(st.binary(max_size=300), st.text(max_size=300)), st.booleans())
-@settings(max_examples=200)
+@settings(max_examples=tries(200))
 def test_any_text_is_certificates_or_refused(text: str | bytes, in_lines: bool) -> None:
     if in_lines:
         begin, end = "-----BEGIN CERTIFICATE-----\n", "\n-----END CERTIFICATE-----\n"
@@ -137,7 +137,7 @@ def test_corrupt_certificates_are_hashed_or_refused(authorities: tuple[Authority
 
 
 @given(st.binary(max_size=100))
-@settings(max_examples=200)
+@settings(max_examples=tries(200))
 def test_any_bytes_are_a_token_or_refused(data: bytes) -> None:
     with contextlib.suppress(InvalidArgument):
         assert "token" in repr(Credentials(authn_token=data))

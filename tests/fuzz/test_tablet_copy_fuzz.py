@@ -11,6 +11,7 @@ import pytest
 from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 from support.files.copies import QUICK, filled, new_target, serving
 
 from kudu_servers.tablet_copy import CopyOptions, copy_tablet
@@ -254,7 +255,7 @@ def test_arbitrary_responses_end_in_an_error_or_a_complete_copy(tablet: Tablet, 
 
 
 @given(data=st.binary(min_size=1, max_size=300), offset=st.integers(0, 2**62), more=st.integers(0, 2**62))
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=tries(300), deadline=None)
 def test_a_piece_is_what_protobuf_reads_in_it(data: bytes, offset: int, more: int) -> None:
     total = offset + len(data) + more
     message: Any = message_class("kudu.tserver.FetchDataResponsePB")()

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 from support.rpc.consensus_wire import CHANGE_CONFIG, NO_OP, TABLET, WRITE, batch, config_record, request
 from support.rpc.transport_nodes import FakeAdmin
 
@@ -90,7 +91,7 @@ def test_messages_with_any_bit_flipped_are_parsed_or_refused(data: bytes) -> Non
 
 
 @given(st.binary(max_size=200))
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=tries(400), deadline=None)
 def test_arbitrary_bytes_are_parsed_or_refused(data: bytes) -> None:
     parse_all(data)
     consistent(data)
@@ -124,7 +125,7 @@ def test_shuffled_message_fragments_are_parsed_or_refused() -> None:
 
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(0, 6), st.sampled_from([NO_OP, WRITE]), st.binary(max_size=3)),
                 max_size=6))
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=tries(300), deadline=None)
 def test_operations_are_taken_exactly_if_they_follow_each_other(ops: Any) -> None:
     follow = all(op[0] >= 1 and op[1] >= 1 for op in ops) and all(
         after[1] == before[1] + 1 and after[0] >= before[0] for before, after in pairwise(ops))
@@ -137,7 +138,7 @@ def test_operations_are_taken_exactly_if_they_follow_each_other(ops: Any) -> Non
 
 
 @given(st.lists(st.binary(max_size=40), max_size=4))
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=tries(200), deadline=None)
 def test_admin_requests_with_arbitrary_fields_are_parsed_or_refused(values: list[bytes]) -> None:
     for name, use in (("RaftConfigPB", lambda message: config_from(message, NAMES)),
                       ("RaftPeerPB", lambda message: change_from(1, message, NAMES))):

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, rows_of
 
 from kudu_storage._native.columns.arrow import ArrowStream
@@ -102,7 +103,7 @@ def test_corrupt_columns_are_read_or_refused(seed: int) -> None:
     assert refused > 100
 
 
-@settings(max_examples=200)
+@settings(max_examples=tries(200))
 @given(st.integers(0, 5), st.binary(max_size=1500), st.binary(max_size=50))
 def test_any_bytes_are_read_or_refused(count: int, rows: bytes, indirect: bytes) -> None:
     read_or_refused(lambda: decode_rowwise(ALL_TYPES, count, rows, indirect))
@@ -112,7 +113,7 @@ def test_any_bytes_are_read_or_refused(count: int, rows: bytes, indirect: bytes)
     read_or_refused(lambda: decode_columnar(ALL_TYPES, count, parts))
 
 
-@settings(max_examples=50)
+@settings(max_examples=tries(50))
 @given(rows_of(ALL_TYPES))
 def test_blocks_that_were_read_are_as_those_that_were_sent(rows: list[tuple[Any, ...]]) -> None:
     encoder = RowwiseEncoder(ALL_TYPES)

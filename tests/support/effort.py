@@ -1,8 +1,8 @@
 """How far searches go: part of each in every run of the tests, all of it when asked for.
 
 KUDU_STORAGE_EFFORT=10 tries each seed, crash point and flipped bit that a search has, and takes hours; `.ci/run search`
-sets it. The full tier has 1, a seeded part of the same tries, and the first tier has 0.25. Other numbers go as far as they
-say.
+sets it. The full tier has 1, a seeded part of the same tries, and the first tier has 0.25. Other numbers go as far as
+they say.
 """
 from __future__ import annotations
 

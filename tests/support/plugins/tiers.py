@@ -45,11 +45,18 @@ def pytest_itemcollected(item: pytest.Item) -> None:
                 item.add_marker(name)
 
 
+def _runs(item: pytest.Item, *, is_full: bool) -> bool:
+    """Every test runs in at least one tier."""
+    names = {mark.name for mark in item.iter_markers()}
+    if names & {"real_time", "slow"}:
+        return is_full
+    return not (is_full and "simulated" in names)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    others = {"simulated"} if config.option.full else {"real_time", "slow"}
     kept, left_out = [], []
     for item in items:
-        (left_out if any(mark.name in others for mark in item.iter_markers()) else kept).append(item)
+        (kept if _runs(item, is_full=config.option.full) else left_out).append(item)
     items[:] = kept
     config.hook.pytest_deselected(items=left_out)
     config.stash[_LEFT_OUT_COUNT] = len(left_out)

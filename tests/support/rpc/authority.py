@@ -57,7 +57,7 @@ class Authority:
         self.certificate_path, self._key = directory / "ca.pem", directory / "ca.key"
         run_openssl("req", "-x509", "-config", directory / "openssl.cnf", "-extensions", "authority",
                     "-subj", f"/CN={name}", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
-                    "-days", "2", "-keyout", self._key, "-out", self.certificate_path)
+                    "-days", "30000", "-keyout", self._key, "-out", self.certificate_path)
         self.pem = self.certificate_path.read_text()
         self.der = ssl.PEM_cert_to_DER_cert(self.pem)
 

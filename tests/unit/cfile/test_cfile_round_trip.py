@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 from support.files import cfiles
 from support.files.blocks import cells, column, one_column
 
@@ -49,7 +50,7 @@ def drawn_block(data: st.DataObject, kind: str, nullable: bool) -> ColumnBlock:
 
 
 @pytest.mark.parametrize("kind", types.BY_NAME)
-@settings(deadline=None, max_examples=40)
+@settings(deadline=None, max_examples=tries(40))
 @given(data=st.data())
 def test_any_column_comes_back_and_the_twin_reads_it(kind: str, data: st.DataObject) -> None:
     nullable = data.draw(st.booleans())
@@ -171,7 +172,7 @@ def test_integer_keys_are_found_by_their_encoded_form(kind: str, encoding: int) 
     assert (reader.metadata["min_key"], reader.metadata["max_key"]) == (encoded(keys[0]), encoded(keys[-1]))
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=tries(60))
 @given(keys=st.sets(st.binary(max_size=12), max_size=400), probes=st.lists(st.binary(max_size=12), max_size=40),
        encoding=st.sampled_from([1, 2, 5]), block_bytes=st.sampled_from([512, 4096]))
 def test_byte_keys_are_found(keys: set[bytes], probes: list[bytes], encoding: int, block_bytes: int) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 from support.models.tablet_model import Model, check_rows, model_schema, random_operation, write_batch
 
 from kudu_storage import Tablet
@@ -51,7 +52,7 @@ def test_a_random_history_agrees_with_the_model_through_restarts(seed: int, tmp_
     assert (result.report.rows, result.report.checksum) == (len(model.rows), checksum)
 
 
-@settings(max_examples=40, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(max_examples=tries(40), suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(seed=st.integers(0, 2**32), sizes=st.lists(st.integers(1, 12), min_size=1, max_size=6))
 def test_random_operations_give_the_rows_that_the_rules_predict(seed: int, sizes: list[int],
                                                                 tmp_path_factory: pytest.TempPathFactory) -> None:

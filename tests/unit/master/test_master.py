@@ -30,6 +30,8 @@ from kudu_storage.errors import (
 )
 from kudu_storage.rpc import Method
 
+pytestmark = pytest.mark.simulated
+
 
 async def finished(caller: MasterCaller, table: Any, what: str = "Create") -> Any:
     await until_result(lambda: caller.done(f"Is{what}TableDone", table=table), lambda response: response.done)

@@ -22,6 +22,8 @@ from kudu_storage.errors import InvalidArgument, RemoteError
 from kudu_storage.protos import pb
 from kudu_storage.rpc import Proxy
 
+pytestmark = pytest.mark.simulated
+
 
 async def with_tablet(stage: Stage, master: Any, names: str) -> list[TabletServer]:
     servers = [await stage.tserver(name) for name in names]

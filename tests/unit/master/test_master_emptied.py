@@ -18,6 +18,8 @@ from kudu_servers.tablet_manager import replica
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_storage.errors import InvalidArgument
 
+pytestmark = pytest.mark.simulated
+
 
 async def stopped_cluster(stage: Stage) -> str:
     """Make the masters a, b and c, each with the table t in its catalog. Returns the cluster id."""

@@ -8,6 +8,8 @@ from support.waiting import in_loop, until
 from kudu_servers.master import service
 from kudu_servers.master.state import tservers
 
+pytestmark = pytest.mark.simulated
+
 
 @pytest.mark.parametrize("is_replaced", [True, False])
 @in_loop

@@ -3,10 +3,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from support.servers.master_stage import Stage
 from support.waiting import in_loop, until
 
 from kudu_storage.fs.blocks.store import BlockStore
+
+pytestmark = pytest.mark.simulated
 
 
 @in_loop

@@ -24,6 +24,8 @@ from kudu_storage.errors import BadFormat, RemoteError
 from kudu_storage.rpc import ConnectionOptions, Credentials
 from kudu_storage.rpc.negotiation import Identity
 
+pytestmark = pytest.mark.simulated
+
 
 def master_in(directory, address="127.0.0.1:0", **flags):
     return Master(fs_wal_dir=directory, rpc_bind_addresses=address, webserver_enabled=False, **flags)

@@ -4,6 +4,7 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
+import pytest
 from support.servers.master_stage import Stage
 from support.waiting import in_loop, until, until_result
 
@@ -11,6 +12,8 @@ from consensus.raft.configuration import Change, ChangeType
 from consensus.raft.inputs import ChangeConfig, Quiesce
 from kudu_servers.master.rules.entries import copy_of
 from kudu_storage.client import aio
+
+pytestmark = pytest.mark.simulated
 
 
 @in_loop

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 from support.models import delta_twin as twin
 from support.tablet.delta_rows import (
     COLUMNS,
@@ -161,7 +162,7 @@ def test_a_batch_of_no_rows_has_none() -> None:
 
 
 # -- histories that make sense: a rowset flushed at some point, read at others -----------------------------------------
-@settings(UNHURRIED, max_examples=200)
+@settings(UNHURRIED, max_examples=tries(200))
 @given(histories(), snapshots(), snapshots(), snapshots(), st.integers(0, 3))
 def test_a_flushed_rowset_shows_each_row_as_it_was(
         rows: list[list[twin.Op]], flushed_at: Snapshot, snapshot: Snapshot, since: Snapshot, in_memory: int) -> None:

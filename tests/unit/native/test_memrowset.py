@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 from support.files.blocks import column
 from support.models import delta_twin as twin
 from support.tablet.delta_rows import SCHEMA, UNHURRIED, applied_of, cells_of, histories, snapshots
@@ -106,7 +107,7 @@ def test_a_memrowset_that_is_neither_shared_nor_frozen_is_not_scanned() -> None:
 
 
 # -- snapshots ---------------------------------------------------------------------------------------------------------
-@settings(UNHURRIED, max_examples=200)
+@settings(UNHURRIED, max_examples=tries(200))
 @given(histories(), snapshots(), snapshots())
 def test_rows_are_shown_as_they_were(rows: list[list[twin.Op]], snapshot: Snapshot, since: Snapshot) -> None:
     written = MemRows(SCHEMA)
@@ -216,7 +217,7 @@ def flushed(rows: MemRows, snapshot: Snapshot, rows_max: int, mark: int = 0) \
     return blocks, keys, undo.take(), redo.take(), live
 
 
-@settings(UNHURRIED, max_examples=300)
+@settings(UNHURRIED, max_examples=tries(300))
 @given(histories(), snapshots(), st.integers(1, 4), st.integers(0, 17) | st.just(0))
 def test_a_flush_writes_what_the_twin_writes(rows: list[list[twin.Op]], snapshot: Snapshot, batch: int,
                                              mark: int) -> None:
@@ -235,7 +236,7 @@ def test_a_flush_writes_what_the_twin_writes(rows: list[list[twin.Op]], snapshot
     assert live == sum(not row.redos for _, row in expected)
 
 
-@settings(UNHURRIED, max_examples=200)
+@settings(UNHURRIED, max_examples=tries(200))
 @given(histories(), snapshots(), snapshots(), snapshots(), st.integers(1, 3))
 def test_a_flushed_rowset_reads_like_the_memrowset(rows: list[list[twin.Op]], flush_at: Snapshot, until: Snapshot,
                                                    read_at: Snapshot, rowset_rows: int) -> None:

@@ -19,6 +19,8 @@ from consensus.raft.refusals import UpdateError
 from consensus.raft.state import Recovered
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 
+pytestmark = pytest.mark.simulated
+
 OURS, THEIRS = 7, 70
 
 

@@ -19,6 +19,8 @@ from consensus.raft import Timing
 from consensus.replica.arguments import payload_of, payloads_of
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
 
+pytestmark = pytest.mark.simulated
+
 
 class Structure(ctypes.Structure):
     _fields_ = [("a", ctypes.c_uint8), ("b", ctypes.c_uint8)]

@@ -19,6 +19,8 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import InvalidArgument, ReplicaClosed, RequestDenied
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 
+pytestmark = pytest.mark.simulated
+
 
 def admitted(replica: RaftReplica) -> bool:
     return replica._member.raft.state.origin.admitted

@@ -17,6 +17,8 @@ from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import UpdateResponse
 from consensus.raft.refusals import UpdateError
 
+pytestmark = pytest.mark.simulated
+
 WHEN = datetime(2026, 1, 2, tzinfo=UTC)
 
 

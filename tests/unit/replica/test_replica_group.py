@@ -32,6 +32,8 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFrame, CorruptionError, InvalidArgument, LogLocked
 from kudu_storage.wal.reader import list_segments, open_segment
 
+pytestmark = pytest.mark.simulated
+
 
 def run(main: Any) -> Any:
     return asyncio.run(asyncio.wait_for(main, 120))

@@ -23,6 +23,8 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import message_class
 
+pytestmark = pytest.mark.simulated
+
 
 def config(**addresses: str) -> Config:
     return Config(tuple(Peer(name, address=address) for name, address in addresses.items()))

@@ -21,6 +21,8 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ReplicaClosed
 
+pytestmark = pytest.mark.simulated
+
 
 class TwoSteps(StateMachine):
     """Each operation is half applied until `gate` is open."""

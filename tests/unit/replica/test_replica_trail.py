@@ -23,6 +23,8 @@ from consensus.replica.trail import TrailFile, read_trail
 from kudu_servers.commands.raft_trail import find_trails
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound
 
+pytestmark = pytest.mark.simulated
+
 
 def texts(path: Path | str) -> list[str]:
     return [text for _, text in read_trail(str(path))]

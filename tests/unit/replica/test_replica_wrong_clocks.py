@@ -7,12 +7,15 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
+import pytest
 from support.replicas.replica_group import Group
 from support.waiting import until
 
 from consensus import RaftReplica
 from consensus.member.clock import LoopClock
 from kudu_storage.common.hybrid_clock import HybridClock
+
+pytestmark = pytest.mark.simulated
 
 HOUR_S = 3600
 

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import logging
 
+import pytest
 from support.replicas.tablet_group import group
 from support.waiting import in_loop
 
@@ -12,6 +13,8 @@ from consensus.raft.inputs import LeaderLost, SendFailed, SendFailure, Start, Ti
 from consensus.raft.timing import TABLET_TIMING
 from kudu_servers.tablet_replica.raft_event_log import RaftEventLog
 from kudu_storage.common.opid import MINIMUM_OPID
+
+pytestmark = pytest.mark.simulated
 
 FOLLOWING = "following leader b (db-b:7050) in term 2"
 

@@ -28,6 +28,8 @@ from kudu_storage.protos import message_class
 from kudu_storage.rpc import CallOptions, Proxy
 from kudu_storage.rpc.services import Service
 
+pytestmark = pytest.mark.simulated
+
 SECOND = from_micros(1_000_000)
 REFUSED = "TABLET_NOT_RUNNING"
 KEY = {"name": "k", "type": "INT64", "is_key": True}

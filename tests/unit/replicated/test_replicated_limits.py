@@ -21,6 +21,8 @@ from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.tablet_replica_files import STALE, request_key
 from kudu_storage.tablet_replica_files.admission import ROWS_MAX
 
+pytestmark = pytest.mark.simulated
+
 ROOMY = replace(OPTIONS, log={})
 
 

@@ -30,6 +30,8 @@ from kudu_storage.schema.row_codec import RowOp, encode_row_operations
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.policies import Action
 
+pytestmark = pytest.mark.simulated
+
 
 def outcome(response):
     assert not response.HasField("error"), response

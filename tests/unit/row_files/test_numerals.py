@@ -9,6 +9,7 @@ from decimal import Decimal, localcontext
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 
 from kudu_storage._native.encoding.reals import double_of, float_of
 from kudu_storage._native.row_files.numerals import numeral, real, signs
@@ -58,7 +59,7 @@ def test_a_number_gives_evidence_of_its_decimal_mark(text: str, sign: int) -> No
     assert signs(text.encode()) == sign
 
 
-@settings(max_examples=400)
+@settings(max_examples=tries(400))
 @given(st.floats(allow_nan=False, allow_infinity=False), st.integers(0, 40))
 def test_each_text_of_a_double_gives_what_python_gives(number: float, digits: int) -> None:
     for text in (repr(number), f"{number:.{digits}e}", f"{number:.25e}"):
@@ -66,7 +67,7 @@ def test_each_text_of_a_double_gives_what_python_gives(number: float, digits: in
         assert real(text.replace(".", ",").encode(), ",") == float(text)
 
 
-@settings(max_examples=300)
+@settings(max_examples=tries(300))
 @given(st.floats(min_value=1e-300, max_value=1e300))
 def test_numbers_halfway_between_two_doubles_are_rounded_to_the_even_one(number: float) -> None:
     with localcontext(prec=1200):
@@ -76,13 +77,13 @@ def test_numbers_halfway_between_two_doubles_are_rounded_to_the_even_one(number:
             assert real(text.encode(), ".") == float(text)
 
 
-@settings(max_examples=500)
+@settings(max_examples=tries(500))
 @given(st.integers(0, 2**64 - 1), st.integers(-400, 330))
 def test_the_nearest_double_of_any_digits_and_exponent(digits: int, exponent: int) -> None:
     assert double_of(digits, exponent) == float(f"{digits}e{exponent}")
 
 
-@settings(max_examples=500)
+@settings(max_examples=tries(500))
 @given(st.floats(width=32, allow_nan=False, allow_infinity=False, min_value=0), st.integers(0, 12))
 def test_the_nearest_single_is_not_a_double_rounded_again(number: float, more: int) -> None:
     """Just above the middle between two floats a double may be the middle itself."""

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 
 from kudu_storage._native.messages.rpc_frames import encode_responses
 from kudu_storage.common.limits import RPC_SIDECARS_MAX
@@ -129,7 +130,7 @@ def test_the_fast_path_parses_corrupt_headers_only_as_protobuf_does() -> None:
 
 
 @given(st.binary(max_size=60))
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=tries(400), deadline=None)
 def test_the_fast_path_parses_arbitrary_bytes_only_as_protobuf_does(data: bytes) -> None:
     agrees(data)
 
@@ -142,7 +143,7 @@ def test_names_of_methods_are_not_remembered_without_end() -> None:
 
 @given(st.integers(-40, 2**31 - 1), st.integers(0, 2**32 - 1), st.integers(0, 2 * COPY_BYTES_MAX),
        st.sampled_from([bytes, bytearray, memoryview]))
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=tries(200), deadline=None)
 def test_frames_are_put_together_as_the_format_says(call_id: int, timeout_ms: int, size: int, kind: Any) -> None:
     message = (MAIN * size)[:size]
     assert b"".join(encode_request(call_id, Method("a.Service", "Ask"), kind(message), timeout_ms=timeout_ms)) == frame(
@@ -152,7 +153,7 @@ def test_frames_are_put_together_as_the_format_says(call_id: int, timeout_ms: in
 
 
 @given(st.binary(max_size=1100), st.binary(max_size=300), st.binary(max_size=20), st.binary(max_size=20))
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=tries(200), deadline=None)
 def test_whole_frames_are_found_between_others(head: bytes, main: bytes, before: bytes, after: bytes) -> None:
     data = before + frame(head, main) + after
     end = len(data) - len(after)
@@ -257,7 +258,7 @@ def test_corrupt_requests_are_accepted_in_a_batch_exactly_as_one_by_one() -> Non
 
 
 @given(st.lists(st.tuples(st.integers(0, 2**31 - 1), st.binary(max_size=300))))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=tries(100), deadline=None)
 def test_small_frames_are_one_behind_the_other(parts: list[tuple[int, bytes]]) -> None:
     call_ids, messages = [part[0] for part in parts], [part[1] for part in parts]
     assert encode_responses(call_ids, messages) == b"".join(encode_response(*part)[0] for part in parts)

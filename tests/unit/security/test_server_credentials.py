@@ -21,6 +21,8 @@ from kudu_storage.errors import RemoteError
 from kudu_storage.rpc import ConnectionOptions, Credentials
 from kudu_storage.rpc.options import this_user
 
+pytestmark = pytest.mark.simulated
+
 
 @in_loop
 async def test_a_jwt_is_not_exchanged_for_an_authentication_token(tmp_path: Path) -> None:

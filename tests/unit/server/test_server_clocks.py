@@ -29,6 +29,8 @@ from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock, system_u
 from kudu_storage.common.hybrid_time import from_micros, to_micros
 from kudu_storage.errors import ClusterError, RemoteError
 
+pytestmark = pytest.mark.simulated
+
 SECOND_US = 1_000_000
 HOUR_US = 3600 * SECOND_US
 

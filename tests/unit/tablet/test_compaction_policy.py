@@ -7,6 +7,7 @@ from itertools import combinations
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 from support.tablet.delta_rows import UNHURRIED
 
 from kudu_storage.errors import InvalidArgument
@@ -42,7 +43,7 @@ def worth(rowsets: Sequence[RowSetFacts], picked: Sequence[int], policy: Compact
     return total - (union if total <= union else UNION_PENALTY * union)
 
 
-@settings(UNHURRIED, max_examples=150)
+@settings(UNHURRIED, max_examples=tries(150))
 @given(ROWSETS, st.integers(1, 120))
 def test_the_selection_is_optimal_within_the_budget(rowsets: list[RowSetFacts], budget_mib: int) -> None:
     policy = CompactionPolicy(budget_bytes=budget_mib * MIB)
@@ -101,7 +102,7 @@ def test_selection_among_many_rowsets_takes_bounded_work() -> None:
     assert worth(rowsets, found.rowset_ids, CompactionPolicy()) >= found.value - 1e-9
 
 
-@settings(UNHURRIED, max_examples=200)
+@settings(UNHURRIED, max_examples=tries(200))
 @given(ROWSETS)
 def test_rowset_positions_are_fractions_of_the_data(rowsets: list[RowSetFacts]) -> None:
     layout = lay_out(rowsets)

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 from support.rpc.consensus_wire import CHANGE_CONFIG, NO_OP, TABLET, WRITE, batch, config_record, request
 
 from consensus.raft.configuration import Change, ChangeType, Config, MemberType, Peer
@@ -63,7 +64,7 @@ def update(**fields: Any) -> UpdateRequest:
 
 @given(st.builds(UpdateRequest, st.just(A), st.integers(0, 2**62), op_ids, indexes, st.just(()), indexes, timestamps,
                  timestamps, indexes))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=tries(100), deadline=None)
 def test_updates_come_out_as_they_went_in(message: UpdateRequest) -> None:
     encoder = wire.UpdateEncoder(TABLET, A, B, NAMES)
     encoder.encode(update(safe_time=5, time_floor=6))       # nothing of an earlier one is left in a later one
@@ -135,7 +136,7 @@ def test_responses_with_numbers_that_would_overflow_are_bad_frames() -> None:
 
 @given(st.builds(UpdateResponse, st.just(B), indexes, op_ids, op_ids, indexes,
                  st.sampled_from([None, *codes.CONSENSUS_ERRORS]), st.just(7), timestamps))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=tries(100), deadline=None)
 def test_update_responses_round_trip(response: UpdateResponse) -> None:
     data = wire.encode_update_response(response, NAMES)
     assert wire.decode_update_response(data, B, 7) == response
@@ -187,7 +188,7 @@ def test_an_empty_response_is_a_bad_frame() -> None:
 
 # -- votes -------------------------------------------------------------------------------------------------------------
 @given(st.builds(VoteRequest, st.just(A), st.integers(1, 2**62), op_ids, st.booleans(), st.booleans()))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=tries(100), deadline=None)
 def test_vote_requests_come_out_as_they_went_in(message: VoteRequest) -> None:
     data = wire.encode_vote_request(message, TABLET, B, NAMES)
     assert wire.decode_vote_request(data, NAMES) == (TABLET, B.encode(), message)

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invariant, multiple, rule
+from support.effort import tries
 
 from kudu_storage.errors import Collected, InternalError, InvalidArgument
 from kudu_storage.wal.anchors import Anchor, AnchorInfo, AnchorRegistry
@@ -398,7 +399,7 @@ class RegistryMachine(RuleBasedStateMachine):
 
 
 TestRegistryMachine = RegistryMachine.TestCase
-TestRegistryMachine.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
+TestRegistryMachine.settings = settings(max_examples=tries(60), stateful_step_count=30, deadline=None)
 
 
 def test_a_gc_plan_describes_what_an_anchor_retains() -> None:

@@ -226,7 +226,7 @@ def test_terms_never_decrease(tmp_path: Path) -> None:
 
 
 def test_hybrid_times_rise_past_those_of_typed_entries_and_of_the_log(tmp_path: Path) -> None:
-    far = 8 * 10**18                # some centuries ahead
+    far = 16 * 10**18               # in the year 2093
     with Log.open(tmp_path, create=True) as log:
         log.append_replicate(replicate(1, 1, timestamp=far)).wait()
         log.append(b"x").wait()

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 from support.fixtures import fixtures_root
 from support.wal import wal_format as spec
 from support.wal.random_log import random_log
@@ -346,7 +347,7 @@ def test_a_chunk_is_synced_before_its_rename_and_the_directory_after(tmp_path: P
     assert calls == ["sync", "sync", "rename", "rename", "folder", "sync"]     # the last one is the directory's own
 
 
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=tries(25), deadline=None)
 @given(st.integers(0, 10_000))
 def test_any_log_gives_the_slots_that_protobuf_and_the_slow_reader_give(tmp_path_factory: pytest.TempPathFactory,
                                                                         seed: int) -> None:
@@ -359,7 +360,7 @@ def test_any_log_gives_the_slots_that_protobuf_and_the_slow_reader_give(tmp_path
     assert max(expected) == log.last_opid.index
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=tries(60), deadline=None)
 @given(st.lists(st.lists(st.tuples(st.integers(-6, 6), st.integers(1, 4)), min_size=1, max_size=5), max_size=6))
 def test_jumps_across_a_chunk_boundary_give_the_slots_of_the_model(tmp_path_factory: pytest.TempPathFactory,
                                                                    log: list[list[tuple[int, int]]]) -> None:
@@ -414,7 +415,7 @@ def test_refreshing_from_segments_without_operations_changes_nothing(tmp_path: P
     assert all_slots(tmp_path) == expected
 
 
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=tries(25), deadline=None)
 @given(st.integers(0, 10_000), st.integers(0, 8))
 def test_an_index_of_the_older_segments_refreshed_from_the_newer_ones_is_the_whole_index(
         tmp_path_factory: pytest.TempPathFactory, seed: int, older: int) -> None:

@@ -1,13 +1,13 @@
 """Batches that nobody waits for: they wait for company, and are written when somebody says so."""
 from __future__ import annotations
 
-import pytest
-
 import os
 import random
 import select
 import time
 from pathlib import Path
+
+import pytest
 
 from kudu_storage import Log
 from kudu_storage._native.base.thread_pool import pool_threads

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
+from support.effort import tries
 from support.wal.typed_entries import commit, replicate
 from support.wal.wal_format import read_entries
 
@@ -246,5 +247,5 @@ class LogMachine(RuleBasedStateMachine):
 
 
 TestLogMachine = LogMachine.TestCase
-TestLogMachine.settings = settings(max_examples=100, stateful_step_count=40, deadline=None,
+TestLogMachine.settings = settings(max_examples=tries(100), stateful_step_count=40, deadline=None,
                                    suppress_health_check=list(HealthCheck))

@@ -8,6 +8,7 @@ from itertools import pairwise
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.effort import tries
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.wal.anchors import AnchorInfo
@@ -245,7 +246,7 @@ class Model:
         return max(k for k in range(len(self.segments) + 1) if not any(self.needed_by(at) for at in range(k)))
 
 
-@settings(max_examples=600, deadline=None)
+@settings(max_examples=tries(600), deadline=None)
 @given(ARGUMENTS)
 def test_a_plan_removes_the_longest_unneeded_prefix_and_names_all_holders(
         arguments: dict) -> None:  # type: ignore[type-arg]
@@ -260,7 +261,7 @@ def test_a_plan_removes_the_longest_unneeded_prefix_and_names_all_holders(
         assert expected
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=tries(300), deadline=None)
 @given(ARGUMENTS)
 def test_the_retained_log_is_contiguous_and_has_every_anchored_operation(
         arguments: dict) -> None:  # type: ignore[type-arg]
@@ -275,7 +276,7 @@ def test_the_retained_log_is_contiguous_and_has_every_anchored_operation(
         assert lowest is None or segment.last_index is None or segment.last_index < lowest
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=tries(300), deadline=None)
 @given(ARGUMENTS, INDEXES)
 def test_one_more_anchor_never_frees_more(arguments: dict, index: int) -> None:  # type: ignore[type-arg]
     before = plan_gc(**arguments).remove
@@ -284,7 +285,7 @@ def test_one_more_anchor_never_frees_more(arguments: dict, index: int) -> None: 
     assert before[:len(after)] == after
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=tries(300), deadline=None)
 @given(ARGUMENTS)
 def test_planning_again_after_a_collection_removes_nothing_more(arguments: dict) -> None:  # type: ignore[type-arg]
     made = plan_gc(**arguments)
