@@ -30,6 +30,7 @@ from support.plugins.guards import RealKernelGuard, SimulatedGuard
 
 _ADDR_NO_RANDOMIZE = 0x0040000
 _EFFORT = 0.25          # The share of each search that the first tier takes (support/effort.py).
+_RESIDENT_BYTES_MAX = 4 << 30       # A simulated thread that spins and allocates would otherwise take all memory.
 _EXIT_POLL_S = 1.0      # A dead fork's pipe stays open if a child of its test has inherited it.
 _RESTARTED = "KUDU_STORAGE_TESTS_PRELOAD"      # holds the former value of LD_PRELOAD
 _real_clock = ctypes.CDLL("libc.so.6").clock_gettime        # The simulated kernel does not replace this one.
@@ -102,6 +103,10 @@ class _Runner:
         return True
 
 
+def _resident_bytes(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+
 def _is_simulated(item: pytest.Item) -> bool:
     return item.get_closest_marker("real_kernel") is None
 
@@ -137,6 +142,8 @@ class _Fork:
         """Log the reports of the next test, if they have come. Returns False if the process will send no more."""
         has_exited = os.waitid(os.P_PID, self._pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
         if not self.reports.poll():
+            if _resident_bytes(self._pid) > _RESIDENT_BYTES_MAX:
+                os.kill(self._pid, timeouts.SIGNAL)
             return not has_exited
         try:
             message = self.reports.recv()
@@ -156,7 +163,7 @@ class _Fork:
         status = self.kill()
         if self._items:
             item = self._items.popleft()
-            cause = ("timed out, or all its threads waited for each other; their stacks are above"
+            cause = ("timed out, took too much memory or deadlocked; the stacks of its threads are above"
                      if status == -timeouts.SIGNAL else f"ended its process with status {status}")
             self._log(item, [pytest.TestReport(item.nodeid, item.location, {}, "failed", f"the test {cause}", "call")])
         return list(self._items)
