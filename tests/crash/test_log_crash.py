@@ -150,6 +150,7 @@ def test_zero_fill_loses_no_entry_in_a_crash_at_any_call(tmp_path: Path, counts:
     crash_everywhere(script, counts, tries(2), **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", ["none", "lz4"])
 @pytest.mark.parametrize("run", list(RUNS))
 def test_interval_loses_nothing_that_was_said_to_be_durable(run: str, codec: str, tmp_path: Path,

@@ -142,6 +142,7 @@ def ready_for(step: str, tablet: MiniTablet, rng: random.Random) -> None:
     writes(tablet, rng)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["flush", "deltas", "minor", "major", "merge"])
 @pytest.mark.parametrize("kind", ["log", "file"])
 def test_a_step_without_space_fails_and_leaks_nothing_and_the_next_one_works(step: str, kind: str, tmp_path: Path,

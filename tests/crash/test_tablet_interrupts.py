@@ -161,6 +161,7 @@ def ends() -> Iterator[None]:
     faulthandler.cancel_dump_traceback_later()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("caller", ["signal handler", "finalizer"])
 @pytest.mark.parametrize("name", CASES)
 def test_reentrant_calls_from_any_line_do_not_hang(name: str, caller: str, directory: Path,

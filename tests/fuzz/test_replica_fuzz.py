@@ -67,6 +67,7 @@ def places(root: Path, tablet: str, chosen: random.Random) -> list[tuple[Path, i
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "tablet"), TABLETS)
 def test_a_flipped_bit_is_named_or_harmless(name: str, tablet: str, tmp_path: Path) -> None:
     server = next(s for s in stopped.golden_servers() if s.name == name)

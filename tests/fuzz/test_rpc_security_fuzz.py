@@ -60,6 +60,7 @@ def random_step(choice: random.Random, state: State) -> bytes:
     return b"".join(encode_response(NEGOTIATE_CALL_ID, message.SerializeToString()))
 
 
+@pytest.mark.slow
 def test_no_order_of_steps_makes_a_client_give_away_more_than_it_may(authorities: tuple[Authority, Authority]) -> None:
     """None of these servers can finish a TLS handshake: no token, and no name where encryption is required."""
     held, done = credentials_of(authorities[0]).held, 0

@@ -79,6 +79,7 @@ def test_corrupt_token_and_certificate_negotiations_admit_no_wrong_user():
     negotiate_often(server.terms, server.calling(ConnectionOptions()).credentials.held, server.identity.user)
 
 
+@pytest.mark.real_time
 def test_corrupt_kerberos_negotiations_admit_no_wrong_user(tmp_path):
     with running_realm(tmp_path) as realm:
         server = opened(rpc_authentication="required", keytab_file=str(realm.servers), principal=SERVICE)

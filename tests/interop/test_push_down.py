@@ -1,12 +1,12 @@
 """With push-down, each engine gets the same result as on the same rows in memory: from a tablet, and from servers."""
 from __future__ import annotations
 
-import os
 import random
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
+from support.effort import tries
 from support.real_kudu.oracle import MiniCluster, require_kudu
 from support.tablet.generated_filters import COLUMNS, TYPES, Filter, as_expression, as_sql, random_filter, rows
 
@@ -19,7 +19,7 @@ from kudu_storage.query.connection import connect
 pyarrow = pytest.importorskip("pyarrow")
 
 Reader = Callable[[Filter, list[str]], Any]
-FILTER_COUNT = 80 * int(os.environ.get("KUDU_STORAGE_EFFORT", "1"))
+FILTER_COUNT = 80 * tries(1)
 EDGES = [Filter(kind, column, values) for column in ("single", "real") for kind, values in (
     ("=", [1.0]), ("=", [0.0]), ("in", [-0.0, 0.5]), ("between", [1.0, 1.0]), (">=", [0.5]), ("<=", [-0.0]))]
 

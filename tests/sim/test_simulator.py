@@ -27,12 +27,14 @@ def test_every_relation_holds_on_all_seeds(capsys: pytest.CaptureFixture[str]) -
     assert tally.stuck <= 1 + tally.seeds // 500, "the known hole is rare; something else must look like it"
 
 
+@pytest.mark.slow
 def test_every_relation_holds_for_tablets() -> None:
     tally = total(Job(steps=2000, world=TabletWorld), 0, tries(80))
     assert not tally.violations, "\n".join(tally.violations)
     assert min(tally.answered, tally.faults["rest"], tally.elections) > tally.seeds
 
 
+@pytest.mark.slow
 def test_totals_do_not_depend_on_the_number_of_workers() -> None:
     job, sums = Job(steps=200), []
     for workers in (1, 2):
@@ -41,6 +43,7 @@ def test_totals_do_not_depend_on_the_number_of_workers() -> None:
     assert sums[0] == sums[1] and sums[0][0] == 45
 
 
+@pytest.mark.slow
 def test_a_soak_ends_when_it_is_stopped() -> None:
     parts = run_seeds(Job(steps=50), 0, None, 1)
     seen = [next(parts).seeds for _ in range(3)]

@@ -82,6 +82,7 @@ def test_a_log_port_that_reports_too_early_is_noticed(monkeypatch: pytest.Monkey
     assert "R1" in fails(monkeypatch, "consensus.member.log_port.ReplicaLog._wait_for", hasty)
 
 
+@pytest.mark.slow
 def test_reading_what_was_replaced_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """As it was once: a batch read from disk, with what another leader replaced in it."""
     def careless(part: Any, last: int) -> Any:

@@ -163,6 +163,7 @@ def test_ctrl_c_cancels_only_the_running_statement(source, monkeypatch, tmp_path
     assert done.returncode == 0 and "cancelled" in done.stdout and "next\n" in done.stdout
 
 
+@pytest.mark.real_time
 @pytest.mark.frames
 def test_a_cluster_and_its_directory_give_the_same_result(source, tmp_path):
     with LocalCluster(1, folder=tmp_path) as cluster, cluster.connect() as client:

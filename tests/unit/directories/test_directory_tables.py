@@ -85,6 +85,7 @@ def killed(tmp_path_factory):
 RENAMED = [(key, "new", 1) if key < 5 else (key, "old", 7) for key in range(10)]
 
 
+@pytest.mark.real_time
 def test_a_masters_catalog_decides_names_columns_and_tablets(killed):
     with Directories(killed) as found:
         assert found.names() == ["plain", "renamed", "spread"]
@@ -96,12 +97,14 @@ def test_a_masters_catalog_decides_names_columns_and_tablets(killed):
         found.names()
 
 
+@pytest.mark.real_time
 def test_an_outdated_replica_is_read_with_the_current_columns_and_a_warning(killed, caplog):
     with Directories(killed / "master-1", killed / "tserver-3") as found:
         assert {row[1:] for row in rows_of(found, "renamed")} == {("old", 7)}
     assert "may lack its latest writes" in caplog.text
 
 
+@pytest.mark.real_time
 def test_without_a_master_the_newest_replica_names_the_table_and_gaps_are_refused(killed):
     with Directories(*(killed / f"tserver-{number}" for number in (3, 1, 2))) as found:
         assert found.names() == ["dropped", "plain", "renamed", "soft", "spread"]
@@ -111,6 +114,7 @@ def test_without_a_master_the_newest_replica_names_the_table_and_gaps_are_refuse
             rows_of(found, "renamed")
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("masters", [["master-1"], []])
 def test_a_missing_tablet_fails_only_the_scans_that_need_it(killed, masters, caplog):
     paths = [killed / name for name in (*masters, "tserver-1", "tserver-2")]
@@ -124,6 +128,7 @@ def test_a_missing_tablet_fails_only_the_scans_that_need_it(killed, masters, cap
         assert sum(tablet.opened is not None for tablet in found.open("spread").look_up().tablets) == 1
 
 
+@pytest.mark.real_time
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_child_reads_the_tables_again(killed):
     with Directories(killed) as found:
@@ -145,6 +150,7 @@ def copy(killed, tmp_path):
     return shutil.copytree(killed, tmp_path / "copy")
 
 
+@pytest.mark.real_time
 def test_a_replica_that_cannot_be_read_gives_way_to_the_next(copy, caplog):
     [superblock] = replicas_of(copy / "tserver-1", "plain")
     shutil.rmtree(copy / "tserver-1/wals" / superblock.name)
@@ -153,6 +159,7 @@ def test_a_replica_that_cannot_be_read_gives_way_to_the_next(copy, caplog):
     assert "may be behind one that cannot be read" in caplog.text
 
 
+@pytest.mark.real_time
 def test_a_tablet_is_not_replayed_again_when_another_one_changes(copy):
     [path] = replicas_of(copy / "tserver-1", "spread")
     for file in copy.rglob("*"):
@@ -166,6 +173,7 @@ def test_a_tablet_is_not_replayed_again_when_another_one_changes(copy):
     assert before.closed
 
 
+@pytest.mark.real_time
 def test_a_tombstone_is_no_replica(copy):
     [path] = replicas_of(copy / "tserver-1", "spread")
     message = read_superblock(path).message
@@ -176,6 +184,7 @@ def test_a_tombstone_is_no_replica(copy):
         rows_of(found, "spread")
 
 
+@pytest.mark.real_time
 def test_tablets_that_overlap_or_that_the_catalog_lacks_are_refused(copy):
     [path] = replicas_of(copy / "tserver-1", "spread")
     message = read_superblock(path).message
@@ -198,6 +207,7 @@ def drop_last_commit(log):
     path.write_bytes(wal_format.build_segment(segment.header, kept, segment.codec))
 
 
+@pytest.mark.real_time
 def test_acknowledged_writes_count_although_no_log_has_their_commit(copy):
     for root in (copy / "tserver-1", copy / "tserver-2"):
         [superblock] = replicas_of(root, "plain")
@@ -264,6 +274,7 @@ def test_tables_of_the_same_name_are_distinguished_by_id(tmp_path, caplog):
     assert "several tables are named 't'" in caplog.text
 
 
+@pytest.mark.real_time
 def test_invalid_directories_are_refused(killed, copy, tmp_path):
     (tmp_path / "empty").mkdir()
     for path in (tmp_path / "empty", tmp_path / "absent"):

@@ -79,6 +79,7 @@ def test_a_session_keeps_its_order_when_space_returns_between_two_batches(tmp_pa
         assert not calls and tablet.get(1) == (1, "second")
 
 
+@pytest.mark.real_kernel
 def test_a_forked_child_waits_for_no_writer(tmp_path: Path) -> None:
     builder = kudu.schema_builder()
     builder.add_column("id", kudu.int64, nullable=False, primary_key=True)

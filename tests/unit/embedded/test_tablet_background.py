@@ -311,7 +311,7 @@ def test_a_tablet_that_is_not_writable_gets_no_maintenance(tmp_path: Path, sched
 # -- processes ---------------------------------------------------------------------------------------------------------
 _PROCESS = """
 import os, sys, threading
-sys.path.insert(0, {unit!r})
+sys.path[:0] = {paths!r}
 from test_tablet_background import EAGER, Tablet, process_scheduler, rows, schema
 if {early}:
     process_scheduler()             # made before there is a tablet
@@ -330,7 +330,8 @@ assert begun.wait(60)
 
 def run_process(tmp_path: Path, script: str, *, early: bool = False) -> subprocess.CompletedProcess[str]:
     """With a tablet that nobody closed, while a flush runs."""
-    text = _PROCESS.format(unit=str(Path(__file__).parent), early=early, folder=str(tmp_path / "t")) + script
+    paths = [str(Path(__file__).parent), str(Path(__file__).parents[2])]
+    text = _PROCESS.format(paths=paths, early=early, folder=str(tmp_path / "t")) + script
     return subprocess.run([sys.executable, "-X", "dev", "-c", text], capture_output=True, text=True, timeout=120,
                           check=False)
 

@@ -239,6 +239,7 @@ def test_blocks_of_a_tablet_whose_superblock_is_lost_are_kept(corruption: Callab
         check_rows(again, model)
 
 
+@pytest.mark.real_kernel
 @pytest.mark.parametrize("closes", [True, False])
 def test_a_forked_child_neither_releases_nor_keeps_the_directories(closes: bool, place: Place) -> None:
     with place.create("t") as tablet:

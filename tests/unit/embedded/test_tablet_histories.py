@@ -90,6 +90,7 @@ while True:
 """
 
 
+@pytest.mark.real_kernel
 @pytest.mark.parametrize("others", ["alone", "flushing"])
 @pytest.mark.parametrize("seed", range(3))
 def test_a_killed_process_loses_no_acknowledged_write(seed: int, others: str, tmp_path: Path) -> None:

@@ -228,6 +228,7 @@ def test_refreshing_a_deleted_tablet_fails_and_keeps_the_view(tablet: Tablet) ->
         assert view.count() == 150
 
 
+@pytest.mark.real_kernel
 def test_a_forked_child_releases_nothing(tablet: Tablet) -> None:
     with Tablet.open(tablet.path, read_only=True) as view:
         view._refreshing.acquire()          # as another thread may have it at the fork

@@ -59,12 +59,14 @@ def orphan_of(kind: str, path: Path, how: str) -> Iterator[None]:
             os.kill(child, signal.SIGKILL)
 
 
+@pytest.mark.real_kernel
 @pytest.mark.parametrize("how", ["fork", "exec", "fork of C"])
 def test_a_log_opens_while_children_of_its_killed_owner_live(how: str, tmp_path: Path) -> None:
     with orphan_of("log", tmp_path / "log", how), Log.open(tmp_path / "log") as log:
         assert list(log.payloads()) == [b"kept"]
 
 
+@pytest.mark.real_kernel
 def test_a_tablet_opens_while_children_of_its_killed_owner_live(tmp_path: Path) -> None:
     from kudu_storage.schema.builder import SchemaBuilder
 
@@ -76,6 +78,7 @@ def test_a_tablet_opens_while_children_of_its_killed_owner_live(tmp_path: Path) 
         Tablet.open(tmp_path / "tablet").close()
 
 
+@pytest.mark.real_kernel
 def test_a_childs_own_files_stay_open_when_it_lets_go_of_its_parents_log(tmp_path: Path) -> None:
     """The child gave the lock's descriptor back at once: its number is another file's by then."""
     log = Log.open(tmp_path / "parents", create=True)

@@ -81,6 +81,7 @@ def test_threads_may_take_and_give_at_once() -> None:
     assert not wrong
 
 
+@pytest.mark.real_kernel
 def test_a_forked_child_can_use_the_pool() -> None:
     numbers(0)
     child = os.fork()

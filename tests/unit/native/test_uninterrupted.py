@@ -127,6 +127,7 @@ def test_a_handler_of_an_event_loop_is_called_once():
     assert asyncio.run(main()) == ["called"]
 
 
+@pytest.mark.real_kernel
 def test_a_forked_child_keeps_its_signals_back_too():
     child = os.fork()
     if child == 0:

@@ -308,6 +308,7 @@ async def test_bad_requests_are_refused_and_none_fails_a_page(tmp_path):
             assert headers.get_content_type() != "text/html" or not Document(text).tags & {"script", "img"}
 
 
+@pytest.mark.real_time
 @in_loop
 async def test_pages_are_served_by_https_alone_with_a_certificate(tmp_path):
     authority = Authority(tmp_path / "ca")

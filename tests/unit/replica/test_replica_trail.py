@@ -35,6 +35,7 @@ def command(*arguments: object) -> subprocess.CompletedProcess[str]:
                           capture_output=True, text=True, check=False)
 
 
+@pytest.mark.real_time
 def test_the_trail_of_a_killed_member_shows_its_last_state(tmp_path: Path) -> None:
     async def main() -> None:
         process = ReplicaProcess(tmp_path, "a", free_addresses("a"))

@@ -253,6 +253,7 @@ def test_a_connection_that_recovers_while_its_replacement_is_being_opened_is_kep
     run(main())
 
 
+@pytest.mark.real_time
 def test_a_call_survives_the_replacement_of_a_connection_that_recovers(dns: Dns) -> None:
     async def main() -> None:
         async with relay_at() as relay, channel_to(relay.port) as channel:

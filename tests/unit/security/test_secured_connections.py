@@ -237,11 +237,13 @@ def kerberos(realm):
     return {"rpc_authentication": "required", "keytab_file": str(realm.servers), "principal": SERVICE}
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("options", [{}, {"offer_tls": False}, {"encryption_policy": EncryptionPolicy.REQUIRED}])
 def test_ticket_names_the_user_whatever_the_client_claims(kerberos, options):
     assert visit(opened(**kerberos), ConnectionOptions("kudu", **options))[0] == ("alice", "kerberos", f"alice@{REALM}")
 
 
+@pytest.mark.real_time
 def test_servers_know_each_other_by_keytab_and_then_by_certificate(kerberos):
     server = introduced(**kerberos)
     for caller, way in ((opened(**kerberos), "kerberos"), (introduced(**kerberos), "certificate")):
@@ -250,18 +252,21 @@ def test_servers_know_each_other_by_keytab_and_then_by_certificate(kerberos):
         visit(opened(), server.calling(ConnectionOptions()))
 
 
+@pytest.mark.real_time
 def test_claimed_name_is_refused_where_authentication_is_required(kerberos, monkeypatch):
     monkeypatch.setattr(Terms, "choose_mechanisms", lambda *_: ["PLAIN"])
     with pytest.raises(AuthenticationRefused, match="expected the mechanism GSSAPI"):
         visit(opened(**kerberos), ConnectionOptions("kudu"))
 
 
+@pytest.mark.real_time
 def test_ticket_for_another_service_is_refused(kerberos, realm):
     realm.keytab("other/127.0.0.1")
     with pytest.raises(AuthenticationRefused, match="Not authorized: Kerberos"):
         visit(opened(**kerberos), ConnectionOptions(sasl_protocol_name="other"))
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("sealed", [lambda way: b"", lambda way: b"nonsense",
                                     lambda way: bytes(4) + way._sign(b"old nonce")])
 def test_ticket_without_the_fresh_nonce_opens_nothing(kerberos, monkeypatch, sealed):
@@ -270,11 +275,13 @@ def test_ticket_without_the_fresh_nonce_opens_nothing(kerberos, monkeypatch, sea
         visit(opened(**kerberos))
 
 
+@pytest.mark.real_time
 def test_principal_that_the_keytab_lacks_stops_the_start(kerberos):
     with pytest.raises(KerberosUnavailable, match="cannot log in as alice"):
         opened(**kerberos | {"principal": "alice"})
 
 
+@pytest.mark.real_time
 def test_principals_of_other_realms_are_users_only_by_a_rule(kerberos, realm, tmp_path, monkeypatch):
     rule = r"auth_to_local = RULE:[1:$1@$0](.*@FRIEND)s/@.*/-friend/"
     (tmp_path / "conf").write_text((realm.kdc.directory / "krb5.conf").read_text().replace("}", f"{rule}\n}}"))

@@ -103,6 +103,7 @@ def test_valid_authentication_tokens_are_rejected_so_that_clients_renew_them() -
     assert raised.value.code == RpcCode.FATAL_INVALID_AUTHENTICATION_TOKEN
 
 
+@pytest.mark.real_time
 def test_a_client_rejects_corrupt_or_missing_channel_bindings(tmp_path: Path) -> None:
     with running_realm(tmp_path) as realm:
         realm.log_in()

@@ -9,7 +9,9 @@ import sys, consensus
 homes = {"TabletServer": "kudu_servers.tserver.server", "Master": "kudu_servers.master.server",
          "LocalCluster": "kudu_servers.local.cluster"}
 assert set(homes) <= set(dir(consensus)) and not set(homes.values()) & set(sys.modules)
-assert {name: getattr(consensus, name).__module__ for name in homes} == homes
+assert all(getattr(consensus, name) is getattr(sys.modules[home], name) for name, home in homes.items())
+assert {name: getattr(consensus, name).__module__ for name in homes} == {
+    name: home.replace("kudu_servers", "consensus") for name, home in homes.items()}
 """
 
 

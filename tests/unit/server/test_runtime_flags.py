@@ -89,6 +89,7 @@ async def test_force_is_advised_only_to_a_caller_who_did_not_use_it(monkeypatch:
         assert ("--force" in str(raised.value)) is not force
 
 
+@pytest.mark.real_time
 def test_the_command_takes_a_negative_value_and_moves_the_log_to_its_file(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "kudu_storage", "tserver", "run", "--tserver_master_addrs=", "--logtostderr",
                "--rpc_bind_addresses=127.0.0.1:0", f"--fs_wal_dir={tmp_path / 'data'}", f"--log_dir={tmp_path}"]

@@ -45,6 +45,7 @@ def loaded(seed: int) -> LoadedTablet:
     return LoadedTablet(seed, POLICY, disk_bytes_a_second=20 * MIB, history_s=600, budget_bytes=BUDGET_BYTES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4)[:tries(1)])
 def test_memory_log_overlap_and_delta_files_stay_bounded(seed: int) -> None:
     tablet = loaded(seed)

@@ -177,6 +177,7 @@ def test_a_closed_tablet_is_not_read(tablet: Tablet) -> None:
             ask(1)
 
 
+@pytest.mark.real_kernel
 def test_a_forked_child_does_not_read_its_parents_tablet(tablet: Tablet) -> None:
     write(tablet, "insert", [row(1)])
     child = os.fork()

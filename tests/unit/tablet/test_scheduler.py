@@ -482,6 +482,7 @@ def test_under_memory_pressure_a_flush_does_not_wait_for_a_merge(threaded: Sched
     merging.go.set()
 
 
+@pytest.mark.real_kernel
 def test_a_child_process_has_neither_threads_nor_tablets_and_can_have_its_own(threaded: Scheduler) -> None:
     held = Held()
     threaded.register(held.tablet)

@@ -120,6 +120,7 @@ def test_threads_that_load_the_index_of_a_delta_file_at_once_find_all_deltas() -
 
 
 # -- memory ------------------------------------------------------------------------------------------------------------
+@pytest.mark.real_time
 @pytest.mark.skipif(not IS_REPORTED or "LD_PRELOAD" in os.environ,
                     reason="needs glibc's own malloc, which tells what is allocated")
 def test_a_finder_caches_a_key_block_in_only_one_form() -> None:

@@ -65,6 +65,7 @@ def require_reads_without_waiting(tablet):
             pytest.skip(f"this file system cannot read without waiting: {error}")
 
 
+@pytest.mark.real_time
 @in_loop
 async def test_the_event_loop_reads_blocks_that_the_kernel_has(tablet):
     require_reads_without_waiting(tablet)

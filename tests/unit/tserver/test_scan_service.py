@@ -137,6 +137,7 @@ def test_a_row_is_found_by_its_key_however_a_client_asks(tablet: Tablet, row: in
     asyncio.run(main())
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("resident_bytes", [0, served_scan.RESIDENT_BYTES_MAX])
 def test_a_scan_of_one_key_gives_what_any_scan_gives_and_the_loop_reads_only_resident_blocks(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch, resident_bytes: int) -> None:

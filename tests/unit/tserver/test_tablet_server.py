@@ -402,6 +402,7 @@ async def test_a_data_directory_can_be_added_and_takes_copies_when_another_is_lo
         assert sorted((await server.statuses())[1].data_dirs) == [bytes(first / "data"), bytes(second / "data")]
 
 
+@pytest.mark.real_time
 def test_the_command_prints_its_address_and_stops_on_ctrl_c(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "kudu_storage", "tserver", "run", *ALONE, "-fs_wal_dir", str(tmp_path / "t"),
                f"--server_dump_info_path={tmp_path / 'info'}", "--server_dump_info_format=pb", "--never_fsync"]

@@ -203,6 +203,7 @@ def test_a_full_disk_fails_pending_appends_and_the_log_recovers(tmp_path: Path) 
     assert verify(tmp_path).problems == ()
 
 
+@pytest.mark.real_kernel
 def test_every_acknowledged_entry_survives_sigkill(tmp_path: Path) -> None:
     script = """
 import asyncio, os, sys

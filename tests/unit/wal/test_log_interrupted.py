@@ -127,6 +127,7 @@ def test_the_directory_is_unlocked_after_ctrl_c_at_any_line_of_open(tmp_path: Pa
         line += 1 if line < 100 else 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outer", ["append_many", "truncate_after", "gc", "close", "anchor"])
 @pytest.mark.parametrize("inner", ["append", "truncate_after", "gc", "close", "anchor", "read"])
 def test_a_handler_or_finalizer_within_a_call_finishes_or_is_refused(outer: str, inner: str, tmp_path: Path) -> None:

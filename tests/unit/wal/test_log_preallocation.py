@@ -301,6 +301,7 @@ def test_open_removes_a_preallocated_segment_left_by_a_crash(tmp_path: Path) -> 
         assert [bytes(e) for e in log.read()] == [b"kept"]
 
 
+@pytest.mark.real_kernel
 def test_a_forked_child_does_not_touch_the_preallocated_segment(tmp_path: Path) -> None:
     with opened(tmp_path) as log:
         log.append(b"before").wait()

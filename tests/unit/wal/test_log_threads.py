@@ -129,6 +129,7 @@ def test_readers_race_the_writer_and_the_collector(cache: int, durability: str, 
     assert verify(tmp_path).problems == ()
 
 
+@pytest.mark.real_time
 def test_readers_race_truncations(tmp_path: Path) -> None:
     with Log.open(tmp_path, create=True, cache_size=2000, segment_size="16KiB") as log:
         done = threading.Event()
@@ -158,6 +159,7 @@ def test_readers_race_truncations(tmp_path: Path) -> None:
     assert verify(tmp_path).problems == ()
 
 
+@pytest.mark.real_time
 def test_closing_races_appends_waits_and_reads(tmp_path: Path) -> None:
     for turn in range(15):
         directory = tmp_path / str(turn)

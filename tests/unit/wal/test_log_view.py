@@ -103,6 +103,7 @@ def test_a_read_only_log_writes_and_locks_nothing(log: Log, tmp_path: Path) -> N
     assert files_of(log.path) == before
 
 
+@pytest.mark.real_kernel
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can become another user")
 def test_a_read_only_log_needs_no_write_permission(log: Log) -> None:
     with tempfile.TemporaryDirectory() as place:        # other users come to it, but not to tmp_path
