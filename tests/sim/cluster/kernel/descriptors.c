@@ -108,6 +108,10 @@ EXPORT int eventfd_write(int fd, eventfd_t value) {
 }
 
 EXPORT int close(int fd) {
+    /* A socket may outlive the epoll set that watches it, and the next set may get the same number. */
+    for (int watched = 0; IS_SIMULATED && watched < watched_end; watched++)
+        if (descriptors[watched].epoll == fd)
+            descriptors[watched].is_watched = false;
     if (kind_of(fd) != OTHER) {
         socket_close(fd);
         descriptors[fd] = (Descriptor){.kind = OTHER};
