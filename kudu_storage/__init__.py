@@ -1,20 +1,14 @@
 """Apache Kudu's replicated tablet storage as a Python package.
 
-Nothing heavy is imported here: no pyarrow, pandas, asyncio or ssl. Public names are loaded when first used.
+Nothing heavy is imported here: no pyarrow, pandas, asyncio or ssl. Public names are loaded when first used, and
+`__init__.pyi` declares them for type checkers.
 PYTEST_DONT_REWRITE keeps pytest from warning when a package that comes with a plugin was imported before it.
 """
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
-
 from kudu_storage import former_names
+from kudu_storage.common.version import __version__
 
-if TYPE_CHECKING:
-    from kudu_storage._native.wal.cache import LogCache
-    from kudu_storage.embedded_tablet.tablet import Tablet
-    from kudu_storage.wal.log import Log
-
-__version__ = "0.4.0"
 __all__ = ["Log", "LogCache", "Tablet", "__version__"]
 
 _MODULES = ("client", "errors")
@@ -24,7 +18,7 @@ _LAZY = {"Log": "kudu_storage.wal.log", "LogCache": "kudu_storage._native.wal.ca
 former_names.keep_importable(__name__)
 
 
-def __getattr__(name: str) -> Any:
+def __getattr__(name: str) -> object:
     if name in _LAZY:
         import importlib
 

@@ -33,9 +33,9 @@ from kudu_servers.base.traces import Traces
 from kudu_servers.base.web import WebPort
 from kudu_servers.security.keyring import Keyring
 from kudu_servers.tablet_replica.shared import Shared, TabletOptions
-from kudu_storage import __version__
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.version import __version__
 from kudu_storage.errors import ConnectionLost, InvalidArgument
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk

@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from kudu_servers.base.flags import Flags
-from kudu_storage import __version__
+from kudu_storage.common.version import __version__
 from kudu_storage.former_names import logger_name
 from kudu_storage.rpc.call_log import CallLog, CallRecord
 

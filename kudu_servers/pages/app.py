@@ -21,7 +21,7 @@ from kudu_servers.base.server import VERSION
 from kudu_servers.pages import scrape
 from kudu_servers.pages.renderer import as_html, as_json, prepared
 from kudu_servers.pages.site import Page, Sections, Site, deferred_collection
-from kudu_storage import __version__
+from kudu_storage.common.version import __version__
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound
 
 WAITING_MAX: Final = 16         # requests for one page

@@ -36,10 +36,10 @@ def collect() -> dict[str, Any]:
     """Return the facts by name, in the order in which they are printed."""
     from google.protobuf.internal import api_implementation
 
-    from kudu_storage import __version__
     from kudu_storage._native.base import crc32c
     from kudu_storage._native.base.build_info import build_info
     from kudu_storage._native.encoding import lz4
+    from kudu_storage.common.version import __version__
 
     return {
         "version": __version__,

@@ -10,8 +10,8 @@ import sys
 
 import click
 
-from kudu_storage import __version__
 from kudu_storage.cli.flags import FlagGroup, to_gnu_spelling
+from kudu_storage.common.version import __version__
 from kudu_storage.process import own_process
 
 # name -> (module, attribute, one-line help shown without importing the module)

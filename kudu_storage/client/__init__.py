@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage import __version__
 from kudu_storage.client.errors import (
     KuduBadStatus,
     KuduException,
@@ -38,6 +37,7 @@ from kudu_storage.client.schema import (
     unixtime_micros,
     varchar,
 )
+from kudu_storage.common.version import __version__
 from kudu_storage.schema.alterer import ColumnChange, SchemaAlterer
 from kudu_storage.schema.builder import (
     COMPRESSION_DEFAULT,
