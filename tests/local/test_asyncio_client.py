@@ -15,6 +15,7 @@ from kudu_storage.client import aio, alterer
 from kudu_storage.errors import RowExists
 from kudu_storage.query.scannable import Scannable
 
+pytestmark = pytest.mark.simulated_servers
 SCHEMA = schema_of({"id": "int64 key", "text": "string"})
 ROWS = [(i, str(i)) for i in range(10)]
 # What only the synchronous client has, by the reason.

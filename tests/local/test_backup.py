@@ -36,6 +36,7 @@ from kudu_storage.errors import (
     NotFound,
 )
 
+pytestmark = pytest.mark.simulated_servers
 GOLDEN = Path(__file__).resolve().parents[1] / "golden/backup/backups.tar.gz"
 NUMBERS = itertools.count()
 on_ours = pytest.mark.parametrize("cluster", ["ours"], indirect=True)

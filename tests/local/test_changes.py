@@ -22,6 +22,7 @@ from kudu_storage.client.cluster.tablet_scan import TabletScan
 from kudu_storage.errors import CheckpointExpired, InvalidArgument, InvalidCheckpoint, KuduNotFound
 from kudu_storage.protos import pb
 
+pytestmark = pytest.mark.simulated_servers
 pyarrow = pytest.importorskip("pyarrow")
 
 _numbers = itertools.count()
@@ -266,6 +267,7 @@ def test_the_checkpoint_of_a_table_that_was_created_again_is_refused(client, tab
         table.changes(poll_interval=0)
 
 
+@pytest.mark.real_time
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_child_must_open_its_own_stream(table):
     with table.changes() as stream:

@@ -25,6 +25,8 @@ from kudu_storage.backup.following import Follower
 from kudu_storage.client.cluster.catalog import Catalog
 from kudu_storage.errors import ClusterError, KuduNotSupported
 
+pytestmark = pytest.mark.simulated_servers
+
 
 @pytest.fixture(scope="module")
 def clusters():
@@ -272,6 +274,7 @@ def test_a_run_outlasts_outages_of_both_clusters(clusters, clients):
         source.delete_table("outages")      # so that the run need not wait for an event
 
 
+@pytest.mark.real_time
 def test_the_command_shows_its_lag_and_ends_when_another_run_takes_over(clusters, clients):
     table = create_table(clients[0], "shown", {"id": "int64 key"})
     write(table, "insert", {"id": 1})

@@ -18,6 +18,8 @@ from kudu_storage.client.cluster.tablet_scan import TabletScan
 from kudu_storage.client.cluster.tablets import TabletServer
 from kudu_storage.errors import ConnectionLost, KuduTimedOut
 
+pytestmark = pytest.mark.simulated_servers
+
 
 class Lagging(NamedTuple):
     cluster: LocalCluster

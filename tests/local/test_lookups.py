@@ -25,6 +25,7 @@ from kudu_storage.client.cluster.tablet_scan import TabletScan
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.rpc.proxy import Proxy
 
+pytestmark = pytest.mark.simulated_servers
 PAIRS = {"id": "int64 key", "text": "string"}
 DAY = datetime.date(2026, 1, 1)
 

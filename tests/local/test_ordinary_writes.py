@@ -17,6 +17,7 @@ from kudu_servers.local import LocalCluster
 from kudu_storage.client import aio
 from kudu_storage.errors import InvalidArgument
 
+pytestmark = pytest.mark.simulated_servers
 CELL_BYTES_MAX = 200_000
 SALES = [(1, "jam"), (1, "tea"), (2, "tea")]
 

@@ -19,6 +19,7 @@ from kudu_storage import Tablet
 from kudu_storage.errors import KuduStorageError, RowErrors
 from kudu_storage.table.protocols import BatchProtocol, RowErrorProtocol, ScannerProtocol, SessionProtocol
 
+pytestmark = pytest.mark.simulated_servers
 SCHEMA = schema_of({"host": "string key", "at": "int32 key", "load": "decimal(5, 1)"})
 ROWS = [(host, at, Decimal(at) if at else None) for host in "ab" for at in range(5)]
 NUMBERS = count()

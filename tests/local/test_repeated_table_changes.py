@@ -13,6 +13,7 @@ from kudu_servers.local.tables import create_table
 from kudu_storage.errors import ConnectionLost
 from kudu_storage.rpc.proxy import Proxy
 
+pytestmark = pytest.mark.simulated_servers
 COLUMNS = {"id": "int64 key", "a": "decimal(9, 2)", "b": "varchar(5)"}
 Lose = Callable[..., None]
 

@@ -26,6 +26,7 @@ from kudu_storage.errors import BadFormat, MissingExtra
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.proxy import Proxy
 
+pytestmark = pytest.mark.simulated_servers
 pyarrow = pytest.importorskip("pyarrow")
 
 ROWS = [(i, f"row {i}" if i % 5 else None) for i in range(4000)]

@@ -25,6 +25,7 @@ from kudu_storage.client.scan_source import TableSource
 from kudu_storage.errors import InvalidArgument, MissingExtra, ReadOnly, Unsupported
 from kudu_storage.query import connection
 
+pytestmark = pytest.mark.simulated_servers
 pyarrow = pytest.importorskip("pyarrow")
 field = pytest.importorskip("pyarrow.compute").field
 ROW_COUNT = 1000
@@ -148,6 +149,7 @@ def test_a_row_count_that_is_far_too_low_changes_no_result(client: kudu.Client, 
     assert client.sql("select distinct id from items order by id desc limit 2").fetchall() == [(999,), (998,)]
 
 
+@pytest.mark.real_time
 @pytest.mark.frames
 def test_the_guide_runs_and_prints_what_it_says(client: kudu.Client, duckdb: Any, tmp_path: Path) -> None:
     runner = Path(__file__).resolve().parents[1] / "unit/docs/test_docs_samples.py"
@@ -331,6 +333,7 @@ def test_sql_without_duckdb_names_the_extra(client: kudu.Client, monkeypatch: py
 
 
 # -- threads and processes ---------------------------------------------------------------------------------------------
+@pytest.mark.real_time
 @pytest.mark.frames
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_queries_run_in_threads_and_in_a_forked_child(client: kudu.Client, duckdb: Any) -> None:

@@ -13,6 +13,7 @@ from support.waiting import wait_until
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
 
+pytestmark = pytest.mark.simulated_servers
 COLUMNS = {"id": "int64 key", "n": "int32", "s": "string"}
 HISTORY = "kudu.table.history_max_age_sec"
 # A command, and what `describe` or `get_extra_configs` prints after it and did not print before.

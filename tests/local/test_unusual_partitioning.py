@@ -8,6 +8,8 @@ import pytest
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 
+pytestmark = pytest.mark.simulated_servers
+
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:

@@ -4,6 +4,8 @@ Only the supervisor and the addresses differ: each server is a simulated process
 """
 from __future__ import annotations
 
+import copy
+import itertools
 import re
 import signal
 import subprocess
@@ -44,16 +46,28 @@ class Machines:
         self._timeline, self._launcher = directory / "timeline", Launcher(directory / "processes")
         self.processes: dict[str, Process] = {}
         self._cuts: list[tuple[Host, Host]] = []
+        self._domain, self._cluster_numbers = "", itertools.count(1)
         Machines.current = self
         master_process.subprocess = SimpleNamespace(**{**vars(subprocess), "Popen": _NewMaster})
 
+    def for_new_cluster(self) -> Machines:
+        """The servers of all clusters have the same names, so the hosts of each but the first are in a domain."""
+        if (number := next(self._cluster_numbers)) == 1:
+            return self
+        other = copy.copy(self)
+        other.processes, other._cuts, other._domain = {}, [], f".cluster-{number}"
+        return other
+
+    def add_host(self, name: str) -> Host:
+        return self.world.add_host(name + self._domain)
+
     def host(self, name: str) -> Host:
-        return next(host for host in self.world.hosts if host.name == name)
+        return next(host for host in self.world.hosts if host.name == name + self._domain)
 
     def log(self, name: str) -> str:
         """What the processes of a host have written to their standard error."""
         parts = _STAMP.split(self._timeline.read_text(errors="replace"))
-        return "".join(text for host, text in zip(parts[1::2], parts[2::2], strict=True) if host == name)
+        return "".join(text for host, text in zip(parts[1::2], parts[2::2], strict=True) if host == name + self._domain)
 
     def launch(self, name: str, arguments: Sequence[str]) -> Process:
         """Run `kudu-storage ARGUMENTS` as the server of a host."""
@@ -123,24 +137,26 @@ class _NewMaster:
 class SimulatedServer(LocalServer):
     """Its host has the server's name. Through `host`, a test reaches its clock and its disk."""
 
+    machines: Machines
+
     @property
     def address(self) -> str:
-        return f"{self.name}:{self.port}"
+        return f"{self.host.name}:{self.port}"
 
     @property
     def host(self) -> Host:
-        return Machines.current.host(self.name)
+        return self.machines.host(self.name)
 
     @property
     def process(self) -> Process:
-        return Machines.current.processes[self.name]
+        return self.machines.processes[self.name]
 
     @property
     def is_running(self) -> bool:
         return self.pid is not None and self.process.is_alive
 
     def log(self, start: int = 0, bytes_max: int = 1 << 20) -> str:
-        return Machines.current.log(self.name)[start:][-bytes_max:]
+        return self.machines.log(self.name)[start:][-bytes_max:]
 
     def page(self, link: str = "") -> str:
         """The text of a web page, such as "tables" or "?format=json"."""
@@ -160,18 +176,22 @@ class _Probe(probes.Probe):
 
 
 class SimulatedCluster(LocalCluster):
-    """A fixture may create it outside the simulation, but only a scripted test can start it, and only one."""
+    """A fixture may create it outside the simulation, but it can be started only within one."""
 
     def __init__(self, tservers: int = 3, *, flags: GivenFlags = (), **options: Any) -> None:
-        super().__init__(tservers, flags=[*arguments_of(_FLAGS), *arguments_of(flags)], partitions=True, **options)
+        super().__init__(tservers, flags=[*arguments_of(_FLAGS), *arguments_of(flags)],
+                         **{**options, "partitions": True})
 
     def new_server(self, name: str) -> SimulatedServer:
         """A server such as "master-2" on a new host. It is not started, and not in `servers`."""
-        disk, port = Machines.current.world.add_host(name).add_disk("disk"), _PORTS[name.partition("-")[0]]
-        return SimulatedServer(name, disk.path / "kudu", port, port, None)
+        disk, port = self._machines.add_host(name).add_disk("disk"), _PORTS[name.partition("-")[0]]
+        server = SimulatedServer(name, disk.path / "kudu", port, port, None)
+        server.machines = self._machines
+        return server
 
     def _prepare(self) -> None:
-        self._supervisor, self.folder = Machines.current, Machines.current.world.directory
+        self._supervisor = self._machines = Machines.current.for_new_cluster()
+        self.folder = self._machines.world.directory
         self.servers = [self.new_server(name) for name in self._names]
 
     def _until(self, question: Callable[[probes.Probe], Awaitable[_T]]) -> _T:

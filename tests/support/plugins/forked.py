@@ -9,11 +9,13 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import gc
+import importlib
 import multiprocessing.connection
 import os
 import random
 import signal
 import sys
+import tempfile
 import time
 import traceback
 from collections import defaultdict, deque
@@ -213,6 +215,23 @@ def _real_seconds() -> float:
     return reading[0] + reading[1] / 1e9
 
 
+def _simulate_servers(config: pytest.Config) -> None:
+    """Turn the kernel on with hosts for servers, and make every LocalCluster of this process a simulated one."""
+    from sim.cluster import stand_ins
+    from sim.cluster.local_cluster import LocalCluster, Machines, SimulatedCluster
+
+    for name in ("master", "tserver"):      # Otherwise each server would import its code at each start.
+        importlib.import_module(f"kudu_servers.{name}.server")
+    stand_ins.install()
+    LocalCluster.__new__ = lambda *_, **__: object.__new__(SimulatedCluster)
+    directory, own_stderr = Path(tempfile.mkdtemp(dir=config._tmp_path_factory.getbasetemp())), os.dup(2)
+    with open(directory / "timeline", "ab") as timeline:
+        os.dup2(timeline.fileno(), 2)       # The servers inherit it.
+    kernel.begin(config.option.kernel_seed, 0, 0)
+    Machines(directory)
+    os.dup2(own_stderr, 2)
+
+
 def _run(items: list[pytest.Item], sender: multiprocessing.connection.Connection) -> NoReturn:
     status = 1
     try:
@@ -220,7 +239,6 @@ def _run(items: list[pytest.Item], sender: multiprocessing.connection.Connection
         config = items[0].config
         plugins, recorder = config.pluginmanager, _Recorder(config)
         plugins.register(recorder)
-        plugins.register(SimulatedGuard() if _is_simulated(items[0]) else RealKernelGuard())
         config.get_terminal_writer()._file = open(os.devnull, "w")  # noqa: SIM115
         capture = plugins.getplugin("capturemanager")       # All forks would share the parent's files.
         capture.stop_global_capturing()
@@ -228,9 +246,12 @@ def _run(items: list[pytest.Item], sender: multiprocessing.connection.Connection
         capture.suspend_global_capture()
         gc.collect()        # This resets the counts that decide when the next collection comes.
         random.seed(config.option.kernel_seed)
-        if _is_simulated(items[0]):
+        if items[0].get_closest_marker("simulated_servers"):
+            _simulate_servers(config)
+        elif _is_simulated(items[0]):
             kernel.begin(config.option.kernel_seed, 0, 0)
             World(Path(os.devnull))
+        plugins.register(SimulatedGuard() if _is_simulated(items[0]) else RealKernelGuard())
         for item, next_item in zip(items, [*items[1:], None], strict=True):
             config.hook.pytest_runtest_protocol(item=item, nextitem=next_item)
             sender.send(recorder.take())

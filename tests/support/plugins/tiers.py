@@ -18,6 +18,7 @@ MARKERS = {
     "real_time": "full tier only: depends on real timers, servers or sockets",
     "slow": "full tier only: a search, or a test that needs more than a few seconds of CPU time",
     "simulated": "first tier only: depends on timers that a stall of a real machine would fire",
+    "simulated_servers": "also in the first tier, where each LocalCluster of its file runs on simulated hosts",
     "shared_fork": "first tier: the files of its directory run in one fork, because they share an expensive fixture",
 }
 # The markers that all tests in a directory have. Scripted tests start their own simulations, from one worker.
@@ -39,6 +40,8 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
+    if item.get_closest_marker("simulated_servers") and not item.get_closest_marker("interop"):
+        return
     for directory, names in DIRECTORY_MARKERS.items():
         if item.nodeid.startswith(f"tests/{directory}/"):
             for name in names.split():
