@@ -1,7 +1,7 @@
 """Alterations of a table, with kudu-python's API: they are recorded first, and then applied by alter()."""
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Self
 
 from kudu_storage.client.cluster.masters import (
@@ -12,12 +12,12 @@ from kudu_storage.client.cluster.masters import (
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.partitioning import RangePartition
 from kudu_storage.client.schema import ColumnSpec, KuduType
-from kudu_storage.errors import KuduInvalidArgument, KuduNotSupported
+from kudu_storage.errors import KuduInvalidArgument, KuduNotFound, KuduNotSupported
 from kudu_storage.protos import pb
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.rules import COMPRESSIONS, ENCODINGS
-from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME
+from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema
 
 if TYPE_CHECKING:
     from kudu_storage.client.table import Table
@@ -34,10 +34,14 @@ class ChangedColumn(ColumnSpec):
         self._changed: set[str] = set()
 
     def default(self, value: Any) -> ColumnSpec:
-        """Set the default for future inserts; existing rows do not change."""
+        """Set the default for future inserts; existing rows do not change. None removes the default."""
         self._changed.add("default")
         super().default(value)
         return self
+
+    def clear_default(self) -> ColumnSpec:
+        """Remove the default. Future inserts get NULL, or must set the column if it is not nullable."""
+        return self.default(None)
 
     def encoding(self, encoding: str | int) -> ColumnSpec:
         self._changed.add("encoding")
@@ -65,10 +69,11 @@ class ChangedColumn(ColumnSpec):
     def mutable(self, is_mutable: bool = True) -> ColumnSpec:
         return self.immutable(not is_mutable)
 
-    def put(self, table: OpenTable, step: pb.AlterTableRequestPB.Step) -> None:
-        """Fill an empty kudu.master.AlterTableRequestPB.Step."""
+    def put(self, columns: Mapping[str, ColumnSchema], step: pb.AlterTableRequestPB.Step) -> None:
+        """Fill an empty kudu.master.AlterTableRequestPB.Step. `columns` are those after the earlier steps."""
         name, said, changed = self._first_name, self._said, self._changed
-        if self._type is not None or self._nullable is not None or self._primary_key:
+        if self._type is not None or self._nullable is not None or self._primary_key \
+                or said.keys() & {"precision", "scale", "length"}:
             raise KuduNotSupported(f"unsupported alter operation: {name}", status="Not implemented", code=3)
         if not changed and "rename" not in said and "remove_default" not in said:
             raise _invalid(f"no alter operation specified: {name}")
@@ -86,12 +91,13 @@ class ChangedColumn(ColumnSpec):
         delta.name = name
         if "rename" in said:
             delta.new_name = said["rename"]
-        if "remove_default" in said:
+        if "remove_default" in said or ("default" in changed and self._default is None):
             delta.remove_default = True
-        if "default" in changed:
-            position = table.info.schema.find(name)
-            if position is not None:        # else the master says that there is none
-                delta.default_value = cell_of(table.info.schema.columns[position], self._default)
+        if self._default is not None:
+            if name not in columns:         # The master may have it, but the value's encoding depends on its type.
+                raise KuduNotFound(f"The specified column does not exist: {name}", status="Not found", code=1,
+                                   advice="open the table again if another program has added the column")
+            delta.default_value = cell_of(columns[name], self._default)
         if "encoding" in changed:
             delta.encoding = ENCODINGS[self._encoding]
         if "compression" in changed:
@@ -182,17 +188,21 @@ class TableChanges:
                 setattr(request, field, value)
         features = set()
         schema = self._open.info.client_schema
+        columns = {column.name: column for column in self._open.info.schema}
         for kind, what in self._steps:
             step = request.alter_schema_steps.add()
             step.type = kind
             if kind == _ADD_COLUMN:
-                _put_new_column(what, step)
+                columns[what._name] = _put_new_column(what, step)
             elif kind == _DROP_COLUMN:
                 if what == AUTO_INCREMENTING_NAME:
                     raise _invalid(f"can't drop column: {what}")
                 step.drop_column.name = what
+                columns.pop(what, None)
             elif kind == _ALTER_COLUMN:
-                what.put(self._open, step)
+                what.put(columns, step)
+                if what._first_name in columns:
+                    columns[what._name] = columns.pop(what._first_name)
             else:
                 found = what.key_range(schema)
                 bounds = step.add_range_partition if kind == _ADD_RANGE else step.drop_range_partition
@@ -222,14 +232,16 @@ class TableAlterer(TableChanges):
         return self._table.client.alter_table(self._table, self.put)
 
 
-def _put_new_column(spec: ColumnSpec, step: pb.AlterTableRequestPB.Step) -> None:
+def _put_new_column(spec: ColumnSpec, step: pb.AlterTableRequestPB.Step) -> ColumnSchema:
     if spec._name == AUTO_INCREMENTING_NAME:
         raise _invalid(f"can't add a column with reserved name: {spec._name}")
     refusal = spec._refusal()
     if refusal is not None:
         raise refusal
-    spec.build().to_pb(step.add_column.schema)
+    column = spec.build()
+    column.to_pb(step.add_column.schema)
     step.add_column.schema.ClearField("write_default_value")
+    return column
 
 
 def _text(value: Any) -> str:

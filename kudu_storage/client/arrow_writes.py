@@ -23,16 +23,14 @@ from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.write_order import WriteOrder
 from kudu_storage.client.cluster.writer import Written
 from kudu_storage.client.refused_rows import refused_rows
-from kudu_storage.common.limits import MIB
+from kudu_storage.common.limits import WRITE_BYTES_MAX, WRITE_ROWS_MAX
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduStorageError, RowError
 from kudu_storage.schema.frames import source_of
 from kudu_storage.table.operations import KINDS
 from kudu_storage.table.outcomes import WriteReport
 
 _Result = TypeVar("_Result")
-# The size of a batch before it is split by tablet, as in Kudu's C++ client. A server passes over a large tablet's bloom
-# filters once for each request, so larger requests cost it less for each row.
-BATCH_BYTES: Final = 7 * MIB
+BATCH_BYTES: Final = WRITE_BYTES_MAX
 IN_FLIGHT_MAX: Final = 3
 
 
@@ -140,7 +138,7 @@ async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str,
         while more and stream.lost is None:
             batch = RowBatch(schema)
             try:
-                more = await asyncio.to_thread(rows.fill, batch, BATCH_BYTES)
+                more = await asyncio.to_thread(rows.fill, batch, BATCH_BYTES, WRITE_ROWS_MAX)
             except Exception as error:          # what came before a value that does not fit is written, too
                 more, failure = False, error
             if batch.count:
@@ -168,7 +166,7 @@ def write_frame(client: Connected, table: TableInfo, data: Any, kind: str, *, ti
         while more and stream.lost is None:
             batch = RowBatch(schema)
             try:
-                more = rows.fill(batch, BATCH_BYTES)
+                more = rows.fill(batch, BATCH_BYTES, WRITE_ROWS_MAX)
             except Exception as error:
                 more, failure = False, error
             if more and sending is None:        # a thread sends while this one encodes the next batch

@@ -3,7 +3,7 @@
  B1  Operations on one table are sent in the order in which they were added.
  B2  All operations of a batch use the same schema. In a table that was altered and opened again, the same position may
      be another column, so its operations start a new batch.
- B3  A new batch starts when one reaches BATCH_BYTES, because servers reject requests above 50 MiB.
+ B3  A new batch starts when one reaches BATCH_BYTES or WRITE_ROWS_MAX, because servers reject larger requests.
 """
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.client.cluster import statuses
-from kudu_storage.common.limits import MIB
+from kudu_storage.common.limits import WRITE_BYTES_MAX, WRITE_ROWS_MAX
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.tables import TableInfo
     from kudu_storage.client.operations import WriteOperation
 
-BATCH_BYTES: Final = 16 * MIB
+BATCH_BYTES: Final = WRITE_BYTES_MAX
 
 
 class Batch:
@@ -57,7 +57,7 @@ class Gathering:
         table = op.table.info
         batches = self._tables.get(table.id)
         batch = batches[-1] if batches else None
-        if batch is None or batch.rows.size_bytes >= BATCH_BYTES or (
+        if batch is None or batch.rows.size_bytes >= BATCH_BYTES or batch.rows.count >= WRITE_ROWS_MAX or (
                 batch.table is not table and batch.table.client_schema != table.client_schema):
             batch = Batch(table)
         mark, before_bytes = batch.rows.mark(), batch.rows.size_bytes

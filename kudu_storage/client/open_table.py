@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from kudu_storage.client.cluster.lookups import TableKeys, look_up
-from kudu_storage.common.arguments import bounded, items, seconds
+from kudu_storage.common.arguments import bounded, seconds, values_in
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument
@@ -109,7 +109,7 @@ class OpenTable:
     def _lookup(self, cluster: Cluster, keys: Iterable[Any], at: int | datetime.datetime | None,
                 timeout: float) -> Coroutine[Any, Any, list[Row | None]]:
         """Check the arguments of get_many() on the caller's thread, and return the work for the event loop."""
-        wanted = self._keys.wanted(items(keys, "keys", "get_many([key])"))
+        wanted = self._keys.wanted(values_in(keys, "keys", "get_many([key])", self.info.schema.primary_keys()))
         snapshot = None if at is None else bounded(hybrid_time_of(at), "a snapshot time", 0, TIMESTAMP_MAX)
         if (timeout_s := seconds(timeout)) is None:
             raise InvalidArgument("a lookup needs a timeout", advice="a number of seconds")

@@ -16,7 +16,7 @@ from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.writer import Written
-from kudu_storage.common.limits import MIB
+from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.row_codec import RowOp
@@ -56,7 +56,8 @@ class RowWriter:
         if UNSET in row.values[:self._table.given_key_count]:
             raise InvalidArgument(f"the row does not set every primary key column: {row!r}",
                                   advice=", ".join(self._table.schema.primary_keys()))
-        if not self._waiting or self._waiting[-1].batch.size_bytes >= BATCH_BYTES_MAX:
+        last = self._waiting[-1].batch if self._waiting else None
+        if last is None or last.size_bytes >= BATCH_BYTES_MAX or last.count >= WRITE_ROWS_MAX:
             self._waiting.append(_Gathered(RowBatch(self._table.client_schema)))
         gathered = self._waiting[-1]
         gathered.batch.add(op, row.values)

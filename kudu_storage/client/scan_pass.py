@@ -1,7 +1,8 @@
 """One pass over the rows of a scan, for the synchronous client.
 
  P1  Each row is returned once, whether callers take rows or batches, and however many threads share the pass.
- P2  A pass that was closed before its end raises an error, so it cannot be mistaken for a complete one.
+ P2  A pass that was closed before its end raises an error, so it cannot be mistaken for a complete one. Only for a
+     thread that has stopped the pass itself does it end quietly.
 """
 from __future__ import annotations
 
@@ -33,6 +34,7 @@ class ScanPass:
         self._fetched: deque[ColumnBlock] = deque()
         self._rows: Iterator[tuple[Any, ...]] = iter(())        # the rest of the batch that rows() is handing out
         self._is_closed = False
+        self.stopped_by: int | None = None      # the thread that has taken all the rows it wants (P2)
 
     def open(self, *, is_read_whole: bool = False) -> None:
         """Open the first scanner on a server. With `is_read_whole`, a scan of one response also ends in that step."""
@@ -93,6 +95,8 @@ class ScanPass:
                 if may_pause or self.scan.has_ended:
                     self._keep_alive_thread.update(self.scan, self)
         if self._is_closed:
+            if self.stopped_by == threading.get_ident():
+                return False
             raise scanner_closed()
         return bool(self._fetched)
 

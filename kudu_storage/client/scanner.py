@@ -10,6 +10,7 @@
  U4  Readers that divide one scan among them are not a second use: next_batch(), a loop that continues where another
      reader stopped, and loops in other threads. After the last row, loops and read_all_tuples() then get no rows, as
      in kudu-python.
+ U5  A loop that calls close() once it has enough rows is not a second use either. It ends as if those were the last.
 """
 from __future__ import annotations
 
@@ -105,8 +106,9 @@ class ScanSettings(Generic[_Table]):
         return self.set_projected_column_names([names[index] for index in indexes])
 
     def set_read_mode(self, read_mode: str | int) -> Self:
-        """Set the read mode: "latest", "snapshot" or "read_your_writes"."""
-        return self._set(read_mode=_choice(read_mode, READ_MODES, "Invalid read mode"))
+        """Set the read mode: "latest", "snapshot" or "read_your_writes". Only "snapshot" keeps a snapshot's time."""
+        mode = _choice(read_mode, READ_MODES, "Invalid read mode")
+        return self._set(read_mode=mode, snapshot=self._spec.snapshot if mode == AT_SNAPSHOT else None)
 
     def set_selection(self, replica_selection: str | int) -> Self:
         """Set which replica of each tablet is read: "leader", "closest" or "first"."""
@@ -234,6 +236,7 @@ class Scanner(BaseScanner["Table"]):
         self._was_read_in_parts = False
         self._is_divided = False                    # among several readers (U4)
         self._creator = threading.get_ident()
+        self._last_reader: int | None = None        # the thread that last began to read the cursor (U5)
         self._claimed: TableScan | None = None      # of the last cursor, once a reader has taken it over (U2)
         self._passes: WeakMembers[ScanPass] = WeakMembers()
         self._turn = threading.RLock()              # serializes the threads that share the scanner
@@ -253,7 +256,15 @@ class Scanner(BaseScanner["Table"]):
         return self
 
     def close(self) -> None:
-        """Release the scan on the servers. Readers that have not reached its end get an error."""
+        """Release the scan on the servers.
+
+        The caller's own loop over the rows or batches then ends. Any other read gets an error.
+        """
+        if not self._is_closed and self._cursor is not None and self._last_reader == threading.get_ident():
+            self._cursor.stopped_by = self._last_reader
+        self._release()
+
+    def _release(self) -> None:
         self._is_closed = True
         for scan_pass in self._passes:
             scan_pass.close()
@@ -275,7 +286,7 @@ class Scanner(BaseScanner["Table"]):
 
     def _restart(self, is_read_whole: bool = False) -> ScanPass:
         self._cursor = cursor = self._open_pass(self._spec, is_read_whole)
-        self._scan, self._claimed = cursor.scan, None
+        self._scan, self._claimed, self._last_reader = cursor.scan, None, None
         self._was_read_in_parts = self._is_divided = self._is_closed = False
         return cursor
 
@@ -283,6 +294,11 @@ class Scanner(BaseScanner["Table"]):
     def _is_at_end(self) -> bool:
         scan = self._claimed if self._cursor is None else self._cursor.scan
         return scan is not None and scan.has_ended
+
+    @property
+    def _has_no_next_batch(self) -> bool:
+        """Whether the scan is at its end, or this thread has stopped it (U5)."""
+        return self._is_at_end or (self._cursor is not None and self._cursor.stopped_by == threading.get_ident())
 
     @property
     def _is_drained(self) -> bool:
@@ -321,18 +337,18 @@ class Scanner(BaseScanner["Table"]):
             scan_pass = self._unread()
             self._is_divided |= divides         # _unread() may have started a new scan
             if scan_pass.has_more():
-                self._was_read_in_parts = True
+                self._was_read_in_parts, self._last_reader = True, threading.get_ident()
             return scan_pass
 
     def has_more_rows(self) -> bool:
         """Return whether next_batch() has more rows."""
         with self._turn:
-            return not self._is_at_end and self._unread().has_more()
+            return not self._has_no_next_batch and self._unread().has_more()
 
     def next_batch(self) -> RowBatch:
         """Return the next batch of rows. Raises StopIteration at the end of the scan."""
         with self._turn:
-            block = None if self._is_at_end else self._share().take()
+            block = None if self._has_no_next_batch else self._share().take()
             self._is_divided |= block is not None
         if block is None:
             raise StopIteration
@@ -382,7 +398,7 @@ class Scanner(BaseScanner["Table"]):
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.close()
+        self._release()
 
     # -- columns -------------------------------------------------------------------------------------------------------
     def to_arrow(self) -> ScanResult:

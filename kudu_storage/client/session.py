@@ -4,8 +4,8 @@
     sync         apply() sends and waits
     background   apply() buffers; a batch is sent when it fills half a buffer, or a second after its first operation
 
- G1  Each operation that apply() accepted has one outcome: it was applied, or its error is in get_pending_errors(). The
-     operations of a flush that Ctrl-C interrupted have an error.
+ G1  Each operation that apply() accepted has one outcome: it was applied, its error is in get_pending_errors(), or
+     discard() dropped it. The operations of a flush that Ctrl-C interrupted have an error.
  G2  At most `max_num` buffers exist: apply() waits for the response to one before it starts another.
  G3  Operations applied in the background mode are also written when the client is closed or the process exits. The
      number of operations that were buffered and never flushed is logged when the process exits or the session is
@@ -227,6 +227,15 @@ class Session:
         had_errors = self._client.run(self._write_now())
         if self._take_had_errors() or had_errors:
             raise statuses.cluster_error(statuses.IO_ERROR, _FLUSH_FAILED)
+
+    def discard(self) -> int:
+        """Drop the buffered operations, and return their number. Operations in flight are not affected."""
+        self._own()
+        with uninterrupted, self._lock:
+            self._stop_timer()
+            count = len(self._gathering)
+            self._gathering = Gathering()
+        return count
 
     def close(self) -> None:
         """Flush for the last time, as the end of a `with` block does. A session holds nothing else."""

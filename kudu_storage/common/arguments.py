@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from kudu_storage.common.sizes import whole_number
@@ -40,6 +40,16 @@ def items(values: Any, what: str, advice: str | None = None) -> list[Any]:
     if isinstance(values, str | bytes | bytearray) or not isinstance(values, Iterable):
         raise WrongType(f"{what} needs a list, not {values!r:.80}", advice=advice)
     return list(values)
+
+
+def values_in(values: Any, what: str, advice: str, columns: Sequence[str]) -> list[Any]:
+    """Like items(), for values of these columns. A data frame or a dict by column would yield names, and is refused."""
+    is_frame = hasattr(type(values), "columns") and hasattr(type(values), "__arrow_c_stream__")
+    if is_frame or (isinstance(values, Mapping) and values.keys() == set(columns)):
+        one = f"its column, as in frame[{columns[0]!r}]" if len(columns) == 1 else \
+            "its rows, as in frame.itertuples(index=False) with pandas or frame.rows() with polars"
+        raise WrongType(f"{what} needs a list, not a {type(values).__name__} of columns", advice=f"pass {one}")
+    return items(values, what, advice)
 
 
 def text(value: Any, what: str, advice: str | None = None) -> str:

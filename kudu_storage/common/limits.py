@@ -46,6 +46,11 @@ CFILE_INDEX_DEPTH_MAX: Final = 33
 BLOCK_CACHE_BYTES: Final = 512 * MIB
 # One krpc frame, its length word included: Kudu's --rpc_max_message_size.
 RPC_FRAME_BYTES_MAX: Final = 50 * MIB
+# A client's write request before it is split by tablet. The size is that of Kudu's C++ client; a server passes over a
+# large tablet's bloom filters once for each request, so smaller ones cost it more. Our servers accept such a request
+# even with their lowest --rpc_max_message_size, where a response has room for the errors of only this many rows.
+WRITE_BYTES_MAX: Final = 7 * MIB
+WRITE_ROWS_MAX: Final = 480_000
 # A frame before the peer has said who it is. Real ones are below 4 KiB (TLS certificates are the largest part).
 RPC_NEGOTIATION_FRAME_BYTES_MAX: Final = 64 * KIB
 # Header of a frame. One with 10,000 sidecar offsets, the most there may be, takes at most 60 KB.

@@ -14,7 +14,7 @@ from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.point_reader import PointReader
-from kudu_storage.common.arguments import items
+from kudu_storage.common.arguments import values_in
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
@@ -98,7 +98,7 @@ class TabletReading(Scannable):
         Keys are looked up in key order, so neighbouring keys cost less.
         """
         rows, snapshot, view = self._read_point(at)
-        wanted = items(keys, "keys", "get_many([key])")
+        wanted = values_in(keys, "keys", "get_many([key])", view.layout.schema.primary_keys())
         try:
             return self._reader_of(view).get_many(view.keyed, snapshot, wanted)
         except KuduStorageError as error:

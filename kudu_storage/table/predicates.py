@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, NoReturn, TypeAlias
 
-from kudu_storage.common.arguments import items
+from kudu_storage.common.arguments import values_in
 from kudu_storage.errors import BadFormat, InvalidArgument, WrongType
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.schema.keys import decode_key, encode_key_cell
@@ -184,7 +184,7 @@ class Column:
 
     def in_list(self, values: Iterable[Any]) -> Predicate:
         """Match any of the values. None is not allowed among them; use is_null() instead."""
-        found = items(values, f"column {self.name!r}, in_list()", "in_list([value])")
+        found = values_in(values, f"column {self.name!r}, in_list()", "in_list([value])", [self.name])
         return Predicate(self.name, "in", tuple(self._compare("eq", value).cells[0] for value in found), self.spec)
 
     def is_null(self) -> Predicate:

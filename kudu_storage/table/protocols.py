@@ -30,8 +30,8 @@ class BatchProtocol(Protocol):
 class ScannerProtocol(Protocol):
     """A scan. Configure it first: after open(), the start of a `with` block or the first read, it cannot be changed.
 
-    Each setter returns the scanner. A method that reads all rows returns those that next_batch() has left. Any read
-    after close() raises a KuduStorageError.
+    Each setter returns the scanner. A method that reads all rows returns those that next_batch() has left. A read
+    that begins after close() raises a KuduStorageError.
     """
 
     def add_predicate(self, predicate: Predicates, /) -> Self:

@@ -12,8 +12,8 @@ class ArrowRows:
     """
 
     def __init__(self, data: object, batch: RowBatch, op: int) -> None: ...
-    def fill(self, batch: RowBatch, bytes_max: int) -> bool:
-        """Put rows into the batch until it holds about bytes_max. False: there are no more.
+    def fill(self, batch: RowBatch, bytes_max: int, rows_max: int = ...) -> bool:
+        """Put rows into the batch until it holds about `bytes_max` or `rows_max`. Return False at the stream's end.
 
         Raises InvalidArgument naming column and row, for a value that does not fit; rows before it are in the batch.
         """

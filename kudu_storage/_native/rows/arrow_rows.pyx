@@ -193,16 +193,20 @@ cdef class ArrowRows:
         return InvalidArgument(f"the Arrow stream failed: {words}", intact=f"{self.rows} rows before")
 
     # -- rows ------------------------------------------------------------------------------------------------------
-    def fill(self, RowBatch batch not None, size_t bytes_max):
+    def fill(self, RowBatch batch not None, size_t bytes_max, int64_t rows_max=2**62):
         cdef Fault fault
+        cdef int64_t end
         batch.check_changeable()
-        while batch.rows.size + batch.indirect.size < bytes_max:
+        while batch.rows.size + batch.indirect.size < bytes_max and <int64_t> batch.count < rows_max:
             if self.array.release == NULL or self.at.next >= self.at.end:
                 if not self._next_array():
                     return False
                 continue
+            end = self.at.end
+            self.at.end = self.at.next + min(end - self.at.next, rows_max - <int64_t> batch.count)
             with nogil:
                 fault = put_rows(&self.at, batch, bytes_max)
+            self.at.end = end
             if fault == FAULT_MEMORY:
                 raise MemoryError()
             if fault != FAULT_NONE:

@@ -7,7 +7,7 @@
 N1  The buffered and unfinished operations are bounded. At the limit, apply() raises SessionFull (manual) or waits.
 N2  Every operation that apply() accepts completes exactly once: it is applied, or its error is in get_pending_errors().
     An error of the log itself is raised, and operations that are certainly not in the log are kept for the next
-    flush().
+    flush(). Only discard() drops operations silently.
 N3  Closing the tablet flushes its sessions, and so does interpreter exit. Operations that are not written then, or were
     in a session that was dropped or left by an exception, are counted in an exception or a log message.
 N4  The lock is never held during a wait. Meanwhile another thread, or a signal handler of this one, may send and
@@ -239,6 +239,17 @@ class Session:
                 self._complete(sent)
         with uninterrupted:
             self._raise_row_errors()
+
+    def discard(self) -> int:
+        """Drop the buffered operations, and return their number. Those that were sent to the log are not affected."""
+        with uninterrupted, self._lock:
+            self._stop_timer()
+            self._seal()
+            self._take_back_lost()
+            count = self._unsent_count
+            self._held_bytes -= sum(batch.size_bytes for batch, _ in self._sealed)
+            self._sealed.clear()
+        return count
 
     def has_pending_operations(self) -> bool:
         """Return whether some operations have not completed yet."""
