@@ -1,4 +1,4 @@
-"""OpId: the identifier of one operation in a replicated log."""
+"""OpId, the identifier of one operation in a replicated log, and AppliedPoint."""
 from __future__ import annotations
 
 from typing import NamedTuple
@@ -26,3 +26,13 @@ class OpId(NamedTuple):
 
 
 MINIMUM_OPID = OpId(0, 0)
+
+
+class AppliedPoint(NamedTuple):
+    """How far a tablet had got: the index of its last applied operation, and the highest timestamp up to there.
+
+    A reader keeps it to learn later whether the tablet has lost any of these operations (tablet/stores/lineage.py).
+    """
+
+    op_index: int = 0
+    timestamp: int = 0

@@ -22,8 +22,7 @@ from kudu_storage.tablet_lifecycle.recovery import (
 def leader_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, port: TabletLog, *,
               history_seconds: int | None = None, limits: RowLimits | None = None) -> SoleLeader:
     """Build the rows with rows_of(), and return their leader."""
-    rows = rows_of(superblock, recovered, metadata, port.log.first_index, history_seconds=history_seconds,
-                   limits=limits)
+    rows = rows_of(superblock, recovered, metadata, port.log, history_seconds=history_seconds, limits=limits)
     return SoleLeader(rows, port, last_timestamp=recovered.last_timestamp, why_read_only=_part_of_a_table(superblock))
 
 

@@ -12,6 +12,7 @@ from kudu_storage.errors import CorruptionError, DiskError, KuduStorageError, No
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, Age, History, mark_by_age, mark_by_files
+from kudu_storage.tablet.stores.superblock_extras import stored_history_mark
 from kudu_storage.wal.report import Problem
 
 if TYPE_CHECKING:
@@ -83,4 +84,4 @@ def history_of(superblock: Superblock, rowsets: Sequence[DiskRowSet], newest: in
     if age.seconds is not None:
         # The clock may have gone back; it had come to what was flushed.
         mark = min(mark, mark_by_age(age.seconds, max(until_micros, to_micros(flushed))))
-    return History(mark, age)
+    return History(mark, age).at_least(min(stored_history_mark(superblock.message), newest + 1))

@@ -26,8 +26,10 @@ from kudu_storage.tablet.stores.auto_increment import flushed_counter
 from kudu_storage.tablet.stores.flushed import with_store
 from kudu_storage.tablet.stores.history import Age, History, mark_by_age
 from kudu_storage.tablet.stores.limits import RowLimits
+from kudu_storage.tablet.stores.lineage import Lineage, OperationLog
 from kudu_storage.tablet.stores.metadata import SchemaChange, SuperblockChange, TabletMetadata
 from kudu_storage.tablet.stores.rows import TabletRows
+from kudu_storage.tablet.stores.superblock_extras import stored_history_mark, stored_term_starts
 from kudu_storage.tablet.stores.view import MemStore, View
 from kudu_storage.tablet.writes.log_messages import alter_commit, no_op_commit, outdated_alter_commit
 
@@ -35,14 +37,15 @@ NO_OP, WRITE_OP, ALTER_SCHEMA_OP, CHANGE_CONFIG_OP = 1, 3, 4, 5
 _log = logging.getLogger(logger_name(__name__))
 
 
-def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, first_index: int, *,
+def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, log: OperationLog, *,
             history_seconds: int | None, limits: RowLimits | None, is_numbered: bool = False,
             clock: Callable[[], int] = system_us) -> TabletRows:
     """Build the tablet's rows from the replayed state. Operations without a COMMIT are not applied yet.
 
-    The MemRowSet is not shared yet, so no other thread may read it. `first_index` is the log's first index, and
-    `history_seconds` is the value given when the tablet was opened.
+    The MemRowSet is not shared yet, so no other thread may read it. `history_seconds` is the value given when the
+    tablet was opened.
     """
+    first_index = log.first_index
     dms_ids = list(recovered.delta_store_ids)
     if recovered.rowset_id >= 0 and all(rowset != recovered.rowset_id for rowset, _ in dms_ids):
         dms_ids.append((recovered.rowset_id, 0))
@@ -58,13 +61,16 @@ def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMe
     flushed_before = is_flushed(superblock)
     history = _history_of(superblock, recovered, applied, age_of_history(superblock, history_seconds), metadata.path,
                           clock())
-    return TabletRows(
+    rows = TabletRows(
         superblock.tablet_id, view, applied=applied,
         applied_index=max(recovered.applied.index if recovered.applied else 0, first_index - 1, 0),
         needs_log_from=None if flushed_before else max(first_index, 1), limits=limits, history=history,
         history_seconds=history.age.to_drop_by, is_numbered=is_numbered, clock=clock,
+        lineage=Lineage(stored_term_starts(superblock.message), log),
         auto_counter=max(recovered.auto_counter,
                          flushed_counter(superblock.message, superblock.schema, recovered.rowsets)))
+    metadata.history_source = rows.history_to_store
+    return rows
 
 
 def _history_of(superblock: Superblock, recovered: RecoveredRows, applied: int, age: Age, path: str,
@@ -72,14 +78,16 @@ def _history_of(superblock: Superblock, recovered: RecoveredRows, applied: int, 
     """Return the history mark: now minus the history age, as on a server, or what the files imply without an age.
 
     The clock may have gone back since history was dropped. So "now" is at least the time of the newest operation, and
-    the superblock's modification time.
+    the superblock's modification time. The age may have been raised too, which only the recorded mark shows.
     """
     now = max(now_us, os.stat(path).st_mtime_ns // 1000, to_micros(applied))
     if age.seconds is None:
         found = history_of(superblock, recovered.rowsets, max(applied, recovered.last_timestamp), age=age,
                            until_micros=now, highest_rowset_id=recovered.rowset_id)
-        return replace(found, mark=min(found.mark, applied + 1))
-    return History(min(mark_by_age(age.seconds, now), applied + 1) if is_flushed(superblock) else 0, age)
+    else:
+        found = History(mark_by_age(age.seconds, now) if is_flushed(superblock) else 0, age).at_least(
+            stored_history_mark(superblock.message))
+    return replace(found, mark=min(found.mark, applied + 1))
 
 
 # -- operations without COMMIT -----------------------------------------------------------------------------------------

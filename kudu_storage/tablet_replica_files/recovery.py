@@ -103,7 +103,7 @@ def recover_replica(files: TabletFiles, superblock: Superblock, metadata: Tablet
     is_new = not log.last.index and not is_flushed(superblock)
     recovered = no_rows(superblock) if is_new else recover_rows(files, blocks, cache, observe,
                                                                 pending_bytes_max=PENDING_BYTES_MAX)
-    rows = rows_of(superblock, recovered, metadata, log.first_index, history_seconds=history_seconds, limits=limits,
+    rows = rows_of(superblock, recovered, metadata, log, history_seconds=history_seconds, limits=limits,
                    is_numbered=True, clock=clock)
     lost_until = newest_flushed(recovered.rowsets) if recovered.has_lost_commits else 0
     commits: list[bytes] = []

@@ -9,31 +9,26 @@ column itself, including the deleted rows that are still stored.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
 from kudu_storage._native.applying.proposals import highest_number
 from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet
+from kudu_storage.tablet.stores.superblock_extras import extras_of
 
 
 def stored_counter(superblock: pb.TabletSuperBlockPB) -> int:
     """The counter in a TabletSuperBlockPB, or 0 if it has none."""
-    return int(_extras_of(superblock).auto_incrementing_counter)
+    return int(extras_of(superblock).auto_incrementing_counter)
 
 
 def store_counter(superblock: pb.TabletSuperBlockPB, counter: int) -> None:
     """Raise the counter in a TabletSuperBlockPB to `counter`. It never goes down."""
-    extras = _extras_of(superblock)
+    extras = extras_of(superblock)
     if counter > extras.auto_incrementing_counter:
         extras.auto_incrementing_counter = counter
         superblock.ParseFromString(extras.SerializeToString())
-
-
-def _extras_of(superblock: Any) -> Any:
-    """Parse a superblock as a SuperblockExtrasPB. Each message type keeps the other's fields as unknown fields."""
-    return pb.SuperblockExtrasPB.FromString(superblock.SerializePartialToString())
 
 
 def flushed_counter(superblock: pb.TabletSuperBlockPB, schema: Schema, rowsets: Iterable[DiskRowSet]) -> int:

@@ -11,11 +11,13 @@ H2  If it is unknown, only the files give evidence. A server removes the UNDO fi
     exists. Missing rowsets were merged or fully deleted, and may have had rows that left no trace; then only the newest
     state is certain. The same is true if a rowset has no UNDO left.
 H3  If the age is unknown, nothing is dropped, because a reader may have been promised that history.
+H4  H1 assumes that the age was never lower. So this package records its mark in each superblock, and no later age or
+    clock leads to a lower one. Kudu records nothing, and serves wrong snapshots once the age is raised.
 """
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Literal, Protocol
 
 from kudu_storage.common.hybrid_time import from_micros, to_datetime
@@ -64,10 +66,17 @@ class History:
 
     mark: int = 0
     age: Age = Age()
+    is_recorded: bool = False       # the mark is the superblock's
+
+    def at_least(self, recorded_mark: int) -> History:
+        """Return the history with a superblock's mark, if that is higher (H4)."""
+        return replace(self, mark=recorded_mark, is_recorded=True) if recorded_mark > self.mark else self
 
     @property
     def why(self) -> str:
         """The evidence for the mark."""
+        if self.is_recorded:
+            return "the superblock records that older history had expired"
         if self.age.seconds is None:
             return "inferred from the files, which do not record how long the server kept history"
         if self.age.seconds < 0:
@@ -79,7 +88,7 @@ class History:
     @property
     def advice(self) -> str:
         """Advice for a reader whose older snapshot was rejected."""
-        if self.age.seconds is None:
+        if self.age.seconds is None and not self.is_recorded:
             return ("a later snapshot, or specify how long the server kept history: --tablet_history_max_age_sec, "
                     "history_seconds= in Python")
         return "a later snapshot"

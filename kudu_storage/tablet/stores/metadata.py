@@ -8,6 +8,7 @@ T3  Blocks that a superblock no longer references are listed in its `orphaned_bl
     removed from the list afterwards.
 T4  If it is unknown which superblock a power loss would leave, nothing more is deleted or replaced. `failed` gives the
     reason until the tablet is reopened.
+T5  Each commit also stores the history mark and the term starts, so no superblock drops history without saying so.
 
 Thread-safe, and stays consistent whatever a signal handler raises. Only commit() and delete_orphans() block on disk,
 one at a time; ids and `message` never wait for them. May not touch: the log, except through the given `sync_log`.
@@ -15,7 +16,7 @@ one at a time; ids and `message` never wait for them. May not touch: the log, ex
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Self
 
@@ -30,6 +31,8 @@ from kudu_storage.fs.superblock import NOTHING_DURABLE, TYPE, set_schema
 from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.auto_increment import store_counter
+from kudu_storage.tablet.stores.lineage import TermStart
+from kudu_storage.tablet.stores.superblock_extras import store_history
 
 
 # -- changes, as values ------------------------------------------------------------------------------------------------
@@ -193,6 +196,8 @@ class TabletMetadata:
     def __init__(self, path: str | os.PathLike[str], message: pb.TabletSuperBlockPB, blocks: BlockManager, *,
                  disk: Disk | None = None) -> None:
         self.path = os.fspath(path)
+        # Returns the history mark and the term starts to store (T5). Bootstrap sets it, once the rows exist.
+        self.history_source: Callable[[], tuple[int, Sequence[TermStart]]] | None = None
         self._blocks = blocks
         self._disk = Disk() if disk is None else disk
         self._replacing = StepLock("a change of the tablet's metadata")     # one at a time; taken before _lock
@@ -304,9 +309,12 @@ class TabletMetadata:
         Raises the error of any step. The superblock is then unchanged and the new blocks are deleted, or, if that
         cannot be known, `failed` is set (T4).
         """
+        history = None if self.history_source is None else self.history_source()    # it may read the log, so unlocked
         with uninterrupted, self._replacing:
             self._check()
             changed = apply_change(self._message, change)
+            if history is not None:
+                store_history(changed, *history)
             data = container_bytes(TYPE, [serialize(changed)])
             inode = self._inode()
             created = () if transaction is None else transaction.commit()

@@ -6,16 +6,17 @@ T3  `applied_timestamp` is that of the last applied operation. A snapshot just a
 T6  The view is one reference to an immutable value, replaced atomically under `applying`. Readers take it once, after
     their snapshot, so everything in the snapshot is in the view or was carried over from a store that has left it.
 T7  `history_mark` never decreases, and advances before anything below it is dropped. Readers compare it with their
-    snapshot after taking the view, so none reads dropped history.
+    snapshot after taking the view, so none reads dropped history. It outlasts a restart (history.H4).
 T8  Every operation that the log must retain is at or above an anchor. Stores anchor the operations that they hold. All
     others are covered by the anchor "operations in flight", which advances only while every store has its own.
 
-`applying` is the lock around all changes. May not touch: files, the log.
+`applying` is the lock around all changes. May not touch: files, or the log except through `lineage`.
 """
 from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from kudu_storage._native.applying.applier import Applier
@@ -27,12 +28,14 @@ from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.hybrid_clock import system_us
+from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed, TabletFailed, Unsupported
 from kudu_storage.protos import pb
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.history import History, mark_by_age
 from kudu_storage.tablet.stores.limits import RowLimits
+from kudu_storage.tablet.stores.lineage import Lineage, TermStart
 from kudu_storage.tablet.stores.metadata import SchemaChange
 from kudu_storage.tablet.stores.view import MemStore, View
 
@@ -85,6 +88,7 @@ class TabletRows:
             there on, including operations that changed nothing.
         history_seconds: The minimum time for which a replaced version is kept; negative means forever.
         history: How far back the rows can be read now.
+        lineage: The tablet's term starts. Rows that are only read have none.
         limits: The size limits of new rows.
         is_fixed: Whether no operation will ever be applied.
         is_numbered: Whether a leader assigns the values of an auto-incrementing column, so its rows can be applied.
@@ -95,8 +99,10 @@ class TabletRows:
     def __init__(self, tablet_id: str, view: View, *, applied: int = 0, applied_index: int = 0,
                  needs_log_from: int | None = None, history_seconds: int = -1, history: History | None = None,
                  limits: RowLimits | None = None, is_fixed: bool = False, is_numbered: bool = False,
-                 auto_counter: int = 0, clock: Callable[[], int] | None = None) -> None:
+                 auto_counter: int = 0, clock: Callable[[], int] | None = None,
+                 lineage: Lineage | None = None) -> None:
         self.tablet_id = tablet_id
+        self.lineage = lineage
         self.limits = RowLimits() if limits is None else limits
         self.applying = StepLock("applying a write to the tablet")
         self.failure: TabletFailed | None = None        # written under `applying`
@@ -111,6 +117,8 @@ class TabletRows:
         self._history_seconds = history_seconds
         self._history = History() if history is None else history
         self._history_mark = self._history.mark
+        # A mark that was only inferred from the files is not stored: a later open may be told the age.
+        self._mark_to_store = 0 if self._history.age.seconds is None else self._history_mark
         self._latest = Snapshot(applied + 1)            # may lag behind; latest() renews it
         self.closed = self._is_released = False
         self._is_numbered = is_numbered
@@ -323,7 +331,21 @@ class TabletRows:
         with uninterrupted, self.applying:
             mark = self.coming_history_mark
             self._history_mark = max(self._history_mark, mark)
+            self._mark_to_store = max(self._mark_to_store, mark)
             return mark
+
+    def history_to_store(self) -> tuple[int, tuple[TermStart, ...]]:
+        """Return the history mark and the term starts for the next superblock. May block to read the log."""
+        if self.lineage is None:
+            return self._mark_to_store, ()
+        with suppress(KuduStorageError):        # no flush may fail for this, and the next one tries again
+            self.lineage.read_up_to(self.applied_index)
+        return self._mark_to_store, self.lineage.starts
+
+    @property
+    def applied_point(self) -> AppliedPoint:
+        """How far the tablet has got. The index is read first, so the timestamp covers it (lineage.L1)."""
+        return AppliedPoint(self.applied_index, self.applied_timestamp)
 
     @property
     def ancient_history_mark(self) -> int:
