@@ -786,6 +786,14 @@ class CheckpointExpired(KuduStorageError, LookupError):
     fault: ClassVar[Fault] = "caller"
 
 
+class HistoryDiverged(CheckpointExpired):
+    """A table has lost writes that a checkpoint, a backup or a copy relies on, as after a physical restore or an unsafe
+    repair. Its changes since then do not describe the loss, so the consumer must begin again with a snapshot.
+    """
+
+    kind = "history_diverged"
+
+
 # -- clusters ----------------------------------------------------------------------------------------------------------
 class ClusterError(RowErrors):
     """A cluster returned an error, or none of its servers responded. The client exports it as KuduBadStatus.

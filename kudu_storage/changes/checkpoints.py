@@ -19,6 +19,7 @@ from google.protobuf.message import DecodeError
 
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, to_datetime
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import InvalidCheckpoint, Unsupported, WrongType
 from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema
@@ -42,6 +43,7 @@ class Position:
         until: The hybrid time at which the next round ends, or 0 if that is not decided.
         new_tablets: The tablets that the next round reads in addition.
         new_column_id_max: The highest column ID in the next round's schema.
+        applied: For each tablet whose server tells it, a point that covers all that the consumer may have got.
     """
 
     table_id: str
@@ -53,6 +55,7 @@ class Position:
     until: int = 0
     new_tablets: Mapping[str, Bounds] = field(default_factory=dict)
     new_column_id_max: int = -1
+    applied: Mapping[str, AppliedPoint] = field(default_factory=dict)
 
 
 class Checkpoint(str):
@@ -94,7 +97,7 @@ def checkpoint_of(position: Position) -> Checkpoint:
               "schema": schema.SerializeToString().hex(), "column_id_max": position.column_id_max,
               "timestamp": position.timestamp, "tablets": _tablets_json(position.tablets),
               "until": position.until, "new_tablets": _tablets_json(position.new_tablets),
-              "new_column_id_max": position.new_column_id_max}
+              "new_column_id_max": position.new_column_id_max, "applied": dict(position.applied)}
     packed = base64.urlsafe_b64encode(zlib.compress(json.dumps(fields).encode(), 1)).decode()
     return str.__new__(Checkpoint, f"{_FORMAT}.{position.timestamp}.{packed}")
 
@@ -111,7 +114,8 @@ def position_of(text: str) -> Position:
             str(fields["table_id"]), str(fields["table_name"]),
             Schema.from_pb(pb.SchemaPB.FromString(bytes.fromhex(fields["schema"]))), int(fields["column_id_max"]),
             int(fields["timestamp"]), _tablets_of(fields["tablets"]), int(fields["until"]),
-            _tablets_of(fields["new_tablets"]), int(fields["new_column_id_max"]))
+            _tablets_of(fields["new_tablets"]), int(fields["new_column_id_max"]),
+            applied_points_of(fields.get("applied", {})))
         if (format_ == _FORMAT and inflater.eof and not inflater.unused_data and timestamp == str(position.timestamp)
                 and 0 <= position.timestamp <= (position.until or position.timestamp) <= TIMESTAMP_MAX):
             return position
@@ -120,6 +124,15 @@ def position_of(text: str) -> Position:
     raise InvalidCheckpoint(f"{text[:40]!r}{'...' * (len(text) > 40)} is not a checkpoint of a change stream, or is "
                             "truncated or corrupt", advice="the complete text of a Checkpoint, or since=None to begin "
                             "with a snapshot")
+
+
+def applied_points_of(entries: Any) -> dict[str, AppliedPoint]:
+    """Convert applied points by tablet ID back from JSON. Raises ValueError or TypeError."""
+    points = {str(tablet_id): AppliedPoint(int(index), int(timestamp))
+              for tablet_id, (index, timestamp) in dict(entries).items()}
+    if not all(0 <= index < 2**63 and 0 <= timestamp <= TIMESTAMP_MAX for index, timestamp in points.values()):
+        raise ValueError("an applied point is out of range")
+    return points
 
 
 def _tablets_json(tablets: Mapping[str, Bounds]) -> list[tuple[str, str, str]]:

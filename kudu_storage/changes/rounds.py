@@ -11,22 +11,28 @@ again.
  N3  Kudu gives DDL no timestamp, so tablets and columns are compared by ID, and IDs are never reused. A tablet that the
      consumer lacks is read in full. A tablet that is gone drops its range, whose other tablets are then read in full.
  N4  Applying a round again, or after a part of it, has the same result as applying it once.
+ N5  A diff scan does not show that a tablet has lost operations. So before a round reads a tablet, the caller compares
+     it with its applied point and passes a new one, which is in each checkpoint from before the round's first event.
 """
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from typing import Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.filter import BlockFilter
 from kudu_storage.changes.checkpoints import Bounds, Position, checkpoint_of, position_of
 from kudu_storage.changes.events import Deleted, Event, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.common.hybrid_time import to_datetime
-from kudu_storage.errors import CheckpointExpired, InvalidCheckpoint
+from kudu_storage.common.opid import AppliedPoint
+from kudu_storage.errors import CheckpointExpired, HistoryDiverged, InvalidCheckpoint
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.schema.schema import Schema, with_deleted_column
 from kudu_storage.table.result import ScanResult
+
+WHY_DIVERGED: Final = "as after a physical restore or an unsafe repair"
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,12 +101,22 @@ class Rounds:
     def _is_announced(self, layout: Layout) -> bool:
         return layout.table_name == self._table_name and layout.schema == self._schema
 
-    def begin(self, until: int, layout: Layout) -> Round:
-        """Begin a round, or begin it again, and queue its DDL events. A pinned round ignores `until`."""
+    def end_of(self, until: int) -> int:
+        """Return the time at which a round ends that is begun with `until`. A pinned round keeps its end."""
+        return self.position.until if self.is_pinned else max(until, self.position.timestamp)
+
+    def tablets_to_read(self, layout: Layout) -> list[str]:
+        """Return the IDs of the tablets that the next round reads."""
         position = self.position
+        return [one for one in layout.tablets
+                if not self.is_pinned or one in position.tablets or one in position.new_tablets]
+
+    def begin(self, until: int, layout: Layout, applied: Mapping[str, AppliedPoint] | None = None) -> Round:
+        """Begin a round, or begin it again, and queue its DDL events. `applied` has its tablets' new points (N5)."""
+        self.position = position = replace(self.position, applied=applied or {})
         if not self.is_pinned:
             new = {one: bounds for one, bounds in layout.tablets.items() if one not in position.tablets}
-            self.position = position = replace(position, until=max(until, position.timestamp), new_tablets=new,
+            self.position = position = replace(position, until=self.end_of(until), new_tablets=new,
                                                new_column_id_max=newest_column_id(layout.schema))
         known = {**position.tablets, **position.new_tablets}
         is_all_dropped = self._has_revived_column(layout.schema)
@@ -138,7 +154,7 @@ class Rounds:
         """Queue the checkpoint that ends a round."""
         layout = round_.layout
         self.position = Position(self.position.table_id, layout.table_name, layout.schema, self.column_id_max,
-                                 round_.until, layout.tablets)
+                                 round_.until, layout.tablets, applied=self.position.applied)
         self.events.append(checkpoint_of(self.position))
         self.has_ended = not self.follows and not self._is_resumed
         self.is_pinned = self._is_resumed = False
@@ -151,6 +167,12 @@ class Rounds:
                      "table's history, so some changes since then are no longer known")
         return CheckpointExpired(f"{what} ({why})", advice="since=None to begin again with a snapshot, and a longer "
                                                            "history")
+
+    def diverged(self, tablet_id: str) -> HistoryDiverged:
+        """Return the error for a tablet that contradicts its applied point."""
+        return HistoryDiverged(f"tablet {tablet_id} has lost writes that the change stream has already reported, "
+                               f"{WHY_DIVERGED}", intact="the consumer may hold the only copy of those writes",
+                               advice="since=None to begin again with a snapshot")
 
     def _queue(self, event: Event) -> None:
         if not self.is_pinned and self.position.schema is not None:

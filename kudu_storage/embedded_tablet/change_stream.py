@@ -6,6 +6,7 @@ tablet's last applied timestamp, which costs writers nothing.
 from __future__ import annotations
 
 import time
+import weakref
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -14,6 +15,7 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.changes.iterator import IDLE_CHECKPOINT_S, ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Layout, Round, Rounds, diff_schema
+from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
@@ -25,12 +27,17 @@ _POLL_S: Final = 0.01
 
 
 class TabletChangeStream(ChangeStream):
-    """`source` returns the tablet's current rows and clock, which refresh() replaces in a read-only tablet."""
+    """`source` returns the tablet's current rows and clock, which refresh() replaces in a read-only tablet.
 
-    def __init__(self, source: Callable[[], tuple[TabletRows, ReadClock]], table_name: str, since: str | None,
-                 follow: bool, timeout: float) -> None:
+    `has_lost` returns whether the tablet lacks operations that a point covers.
+    """
+
+    def __init__(self, source: Callable[[], tuple[TabletRows, ReadClock]], has_lost: Callable[[AppliedPoint], bool],
+                 table_name: str, since: str | None, follow: bool, timeout: float) -> None:
         super().__init__(Rounds(source()[0].tablet_id, table_name, since, follow=follow), aside)
         self._source, self._table_name, self._timeout_s = source, table_name, positive_seconds(timeout, "timeout")
+        self._has_lost = has_lost
+        self._checked: weakref.ref[TabletRows] | None = None    # open rows lose nothing, so one check is enough
         self._reading: tuple[TabletRows, Round, Iterator[ColumnBlock]] | None = None
         self._due_at = 0.0      # when a round begins even without changes, by time.monotonic()
 
@@ -71,6 +78,11 @@ class TabletChangeStream(ChangeStream):
     def _begin(self) -> tuple[TabletRows, Round, Iterator[ColumnBlock]]:
         (rows, clock), rounds = self._source(), self._rounds
         position = rounds.position
+        seen = position.applied.get(rows.tablet_id, AppliedPoint())
+        if self._checked is None or self._checked() is not rows:
+            if seen.op_index and self._has_lost(seen):
+                raise rounds.diverged(rows.tablet_id)
+            self._checked = weakref.ref(rows)
         until = position.until if rounds.is_pinned else max(clock.now(), position.timestamp)
         # No operation is below a checkpoint but missing here, unless these files are older than the checkpoint.
         snapshot = Snapshot(until) if until == position.timestamp else clock.snapshot_at(until, self._timeout_s)
@@ -81,7 +93,7 @@ class TabletChangeStream(ChangeStream):
             raise rounds.expired(error.detail) from None
         layout = Layout(self._table_name, PartitionSchema(view.schema, (), ()), {rows.tablet_id: (b"", b"")})
         with uninterrupted:
-            round_ = rounds.begin(until, layout)
+            round_ = rounds.begin(until, layout, {rows.tablet_id: max(seen, rows.applied_point)})
         is_diff = bool(round_.by_diff)
         return rows, round_, iter(TabletScan(
             view.rowsets, view.memrowsets, view.schema, snapshot, ordered=is_diff, since=since if is_diff else None,

@@ -16,6 +16,7 @@ from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.point_reader import PointReader
 from kudu_storage.common.arguments import items
 from kudu_storage.common.hybrid_time import hybrid_time_of
+from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
 from kudu_storage.query.scannable import Scannable
@@ -139,12 +140,20 @@ class TabletReading(Scannable):
 
         Raises:
             InvalidCheckpoint: `since` is corrupt or belongs to another tablet.
-            CheckpointExpired: While iterating, if `since` is older than the tablet's history.
+            CheckpointExpired: While iterating, if `since` is older than the tablet's history. It is HistoryDiverged if
+                the tablet has lost writes from before `since`.
         """
         from kudu_storage.embedded_tablet.change_stream import TabletChangeStream
 
         self._rows.require_usable()
-        return TabletChangeStream(lambda: self._source, self.table_name, since, follow, timeout)
+        return TabletChangeStream(lambda: self._source, self._has_lost, self.table_name, since, follow, timeout)
+
+    def _has_lost(self, point: AppliedPoint) -> bool:
+        """Return whether the tablet lacks operations that it had applied at this point."""
+        rows = self._rows
+        assert rows.lineage is not None
+        rows.lineage.read_up_to(rows.applied_index)
+        return rows.applied_index < point.op_index or rows.lineage.contradicts(point)
 
     def now(self) -> int:
         """Return a hybrid time after all operations so far and before all later ones, for `set_snapshot()`."""

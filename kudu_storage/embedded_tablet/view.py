@@ -17,6 +17,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -28,9 +29,10 @@ from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.backoff import backoff_s
-from kudu_storage.common.opid import OpId
+from kudu_storage.common.opid import AppliedPoint, OpId
 from kudu_storage.embedded_tablet.read_api import TabletReading
 from kudu_storage.errors import (
+    Collected,
     InvalidArgument,
     KuduStorageError,
     NotFound,
@@ -50,7 +52,9 @@ from kudu_storage.replay.rowsets_on_disk import UNREADABLE
 from kudu_storage.tablet.scans.scanner import Scanner
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.tablet.stores.history import moment_text
+from kudu_storage.tablet.stores.lineage import Lineage
 from kudu_storage.tablet.stores.rows import TabletRows
+from kudu_storage.tablet.stores.superblock_extras import stored_term_starts
 from kudu_storage.tablet.stores.view import FlushedRowSet, MemStore, View
 from kudu_storage.tablet_lifecycle.open_checks import check_group, check_ready
 from kudu_storage.wal.log import Log
@@ -125,7 +129,7 @@ class FixedRows(TabletRows):
     is_idle = True
 
     def __init__(self, superblock: Superblock, path: Path, read: RowsToRead, blocks: BlockManager, cache: BlockCache,
-                 found: _Identity | None) -> None:
+                 found: _Identity | None, *, is_sole_voter: bool) -> None:
         tablet = read.tablet
         view = View(tablet.layout, superblock.schema_version,
                     (MemStore(tablet.rows_in_memory, superblock.last_durable_mrs_id + 1),)
@@ -135,6 +139,8 @@ class FixedRows(TabletRows):
                          history=replace(history, mark=min(history.mark, read.newest + 1)))
         self.table_name = superblock.table_name
         self.cache = cache
+        self.is_sole_voter = is_sole_voter
+        self.term_starts = stored_term_starts(superblock.message)
         self._superblock_path = path
         self._found = found
         self._blocks = blocks
@@ -226,7 +232,7 @@ def _read(roots: ServerRoots, files: TabletFiles, path: Path, found: _Identity |
         if not is_sole_voter and committed not in (None, read.applied):     # the log has grown since
             read = replay(include_pending=False)
         assert superblock is not None           # else that is a problem, and was raised
-        return FixedRows(superblock, path, read, blocks, cache, found)
+        return FixedRows(superblock, path, read, blocks, cache, found, is_sole_voter=is_sole_voter)
     except BaseException:
         if shared is None:
             blocks.close()
@@ -274,6 +280,16 @@ class TabletView(TabletReading):
         """Return `_rows`, narrowed to the type that it has in this class."""
         assert isinstance(self._rows, FixedRows)
         return self._rows
+
+    def _has_lost(self, point: AppliedPoint) -> bool:
+        """The point may be newer than this view, so the log is read as it is now. A replica with peers may lag."""
+        rows, files = self._now, self._roots.tablet(self.tablet_id)
+        with Log.open(files.log_dir or files.wal_dir, read_only=True) as log:
+            lineage = Lineage(rows.term_starts, log)
+            with suppress(Collected):       # the writer's log GC was faster
+                lineage.read_up_to(log.last.index if rows.is_sole_voter else rows.applied_index)
+            return lineage.contradicts(point) or (
+                rows.is_sole_voter and max(log.last.index, rows.applied_index) < point.op_index)
 
     def scanner(self, timeout: float | None = None) -> Scanner:
         """Return a new scanner, which reads the view as it is when the scan is opened."""

@@ -9,6 +9,8 @@
      its next call repeats the round.
  F4  A step that is cancelled loses nothing.
  F5  Memory holds one batch for each tablet that is being read.
+ F6  Before a round's first event, each of its tablets is checked for lost operations (rounds.N5). On our servers that
+     also shows that the tablet can be read, so a consumer drops no range whose rows cannot be sent again.
 Runs on the event loop.
 """
 from __future__ import annotations
@@ -21,7 +23,7 @@ from typing import TYPE_CHECKING, Final
 from kudu_storage.changes.iterator import IDLE_CHECKPOINT_S
 from kudu_storage.changes.rounds import Layout, Round, Rounds, diff_schema, newest_column_id
 from kudu_storage.client.cluster import statuses
-from kudu_storage.client.cluster.change_watch import ChangeWatch
+from kudu_storage.client.cluster.change_watch import ChangeWatch, Checked
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
@@ -47,11 +49,10 @@ def is_ancient(error: Exception) -> bool:
 
 @dataclass(slots=True)
 class _Reading:
-    """A round in progress. `unchecked` has the tablets that are scanned last, unless their servers rule out changes."""
+    """A round in progress."""
 
     round: Round
     scans: list[TableScan]
-    unchecked: list[Tablet]
 
 
 class ChangeFeed:
@@ -145,11 +146,29 @@ class ChangeFeed:
         until = 0 if self.rounds.is_pinned else await self._pick_end()
         layout = await self._look_up()      # F1
         await self._require_safe_diff_scans(layout)
-        round_ = self.rounds.begin(until, layout)
-        woken = self._watch.take_woken()
-        scans = [self._scan(round_, self._named(one for one in round_.by_diff if one in woken), is_diff=True),
-                 self._scan(round_, self._named(round_.in_full), is_diff=False)]
-        self._reading = _Reading(round_, scans, self._named(one for one in round_.by_diff if one not in woken))
+        if (checked := await self._check(until, layout)) is None:
+            return
+        round_ = self.rounds.begin(until, layout, checked.applied)
+        self._watch.forget_woken()
+        changed = self._named(one for one in round_.by_diff if one not in checked.unchanged)
+        self._reading = _Reading(round_, [self._scan(round_, changed, is_diff=True),
+                                          self._scan(round_, self._named(round_.in_full), is_diff=False)])
+
+    async def _check(self, until: int, layout: Layout) -> Checked | None:
+        """Check the tablets of the next round (F6). Returns None if one of them was dropped meanwhile."""
+        rounds, position = self.rounds, self.rounds.position
+        try:
+            checked = await self._watch.check(self._named(rounds.tablets_to_read(layout)), position.applied,
+                                              position.timestamp, rounds.end_of(until), self._timeout_s)
+        except (KuduInvalidArgument, KuduNotFound) as error:
+            if is_ancient(error):
+                raise rounds.expired(str(error)) from None
+            if layout.tablets.keys() <= (await self._look_up()).tablets.keys():
+                raise
+            return None
+        if checked.diverged:
+            raise rounds.diverged(min(checked.diverged))
+        return checked
 
     async def _pick_end(self) -> int:
         """Return a time after the write that woke the stream, or else after all acknowledged writes."""
@@ -194,9 +213,6 @@ class ChangeFeed:
                 del reading.scans[0]
             else:
                 self.rounds.add_rows(block)
-        elif reading.unchecked:
-            changed = await self._watch.maybe_changed(reading.unchecked, round_.since, round_.until)
-            reading.scans, reading.unchecked = [self._scan(round_, changed, is_diff=True)], []
         elif self.rounds.is_pinned and await self._was_altered():      # F2
             self._reading = None
         else:

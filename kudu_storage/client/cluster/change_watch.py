@@ -1,28 +1,36 @@
-"""Asks our tablet servers which tablets have changed, so that a change stream neither polls nor scans the others.
+"""Asks our tablet servers which tablets have changed, so that a change stream neither polls nor scans the others,
+and which have lost operations.
 
 The RPC is described in protos/kudu_storage/changes.proto. Each server is first sent a Ping that requires the feature,
 and one that declines never sees the RPC.
 
  H1  A wakeup is only a hint. A tablet is left out of a round only if a replica has said that it is unchanged.
- H2  A failed RPC raises no error. A tablet whose server fails is scanned, and the scan retries or reports the error.
+ H2  A failed RPC raises no error. A row of the tablet is scanned, which retries or reports the error, and the server
+     that served it is asked again. Only a server that lacks the feature leaves a tablet unchecked.
  H3  Each server has at most one waiting RPC of a stream. It stays in flight during rounds.
 Runs on the event loop.
 """
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Sequence
+import itertools
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.retry_policy import Next, after_call
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
+from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, TabletScan
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
+from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import ClusterError, RequestRefused, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import CallOptions
+from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
@@ -34,6 +42,24 @@ _RESPONSE_S: Final = 1.0
 # A server's response to the Ping is kept this long, since it may be upgraded. A failure is kept for less.
 _KNOWN_S: Final = 60.0
 _FAILED_S: Final = 1.0
+_TABLETS_PER_RPC: Final = 10_000    # the servers' limit
+
+
+@dataclass(slots=True)
+class Checked:
+    """What servers have said about tablets, by ID. The servers of Apache Kudu say nothing.
+
+    Attributes:
+        applied: The points to pass to the next check.
+        diverged: The tablets that lack operations which the given points cover.
+        unchanged: The tablets that certainly have no operation in the given interval.
+        new_terms: The tablets that have begun a term since the given points.
+    """
+
+    applied: dict[str, AppliedPoint]
+    diverged: set[str] = field(default_factory=set)
+    unchanged: set[str] = field(default_factory=set)
+    new_terms: set[str] = field(default_factory=set)
 
 
 class _Support(NamedTuple):
@@ -60,10 +86,9 @@ class ChangeWatch:
         """Whether a server has reported a change. The cluster has then observed a later time."""
         return bool(self._woken)
 
-    def take_woken(self) -> set[str]:
-        """Return the IDs of the tablets with reported changes, and forget them."""
-        woken, self._woken = self._woken, set()
-        return woken
+    def forget_woken(self) -> None:
+        """Forget the reported changes, which a round is about to read."""
+        self._woken.clear()
 
     async def covers(self, tablets: Sequence[Tablet]) -> bool:
         """Return whether wait() would notice a change in any of the tablets."""
@@ -103,14 +128,53 @@ class ChangeWatch:
                                        if last >= since)
         return bool(self._woken)
 
-    async def maybe_changed(self, tablets: Sequence[Tablet], since: int, until: int) -> list[Tablet]:
-        """Return the tablets, without those that certainly have no operation from `since` up to `until`."""
-        by_server = await self._by_server(tablets)
-        responses = await asyncio.gather(*(self._call(server, led, since, until) for server, led in by_server.items()))
-        unchanged = {tablet.id for led, response in zip(by_server.values(), responses, strict=True)
-                     if response is not None
-                     for tablet, last in zip(led, response.last_changes, strict=False) if last < since}
-        return [tablet for tablet in tablets if tablet.id not in unchanged]
+    async def check(self, tablets: Sequence[Tablet], seen: Mapping[str, AppliedPoint], since: int, until: int,
+                    timeout_s: float) -> Checked:
+        """Wait until the tablets can be read at `until`, and compare them with the points that were `seen` before.
+
+        Raises ClusterError, as a scan at `until` does.
+        """
+        checked = Checked({tablet.id: seen[tablet.id] for tablet in tablets if tablet.id in seen})
+        left, deadline = {tablet.id: tablet for tablet in tablets}, Deadline(timeout_s)
+
+        async def ask(server: TabletServer, some: list[Tablet]) -> None:
+            points = [seen.get(tablet.id, AppliedPoint()) for tablet in some]
+            is_supported = (await self._supported([server]))[server]
+            response = await self._call(server, some, since, until, points) if is_supported else None
+            if is_supported is False or response is not None:
+                for tablet_id in _take(checked, some, points, since, response):
+                    del left[tablet_id]
+
+        by_server: dict[TabletServer, list[Tablet]] = {}
+        for tablet in tablets:
+            if (leader := tablet.usable_leader()) is not None:
+                by_server.setdefault(leader, []).append(tablet)
+        for attempt in itertools.count():
+            await asyncio.gather(*(ask(server, some[first:first + _TABLETS_PER_RPC])
+                                   for server, some in by_server.items()
+                                   for first in range(0, len(some), _TABLETS_PER_RPC)))
+            if not left or checked.diverged:
+                break
+            if attempt:
+                await deadline.pause(f"no server confirms that tablet {next(iter(left))} has all its operations",
+                                     f"checking the tablets of {self._table.name}")
+            by_server = {}
+            for tablet in left.values():
+                by_server.setdefault(await self._server_at(tablet, until, timeout_s), []).append(tablet)
+        return checked
+
+    async def _server_at(self, tablet: Tablet, until: int, timeout_s: float) -> TabletServer:
+        """Return a server that has just served a snapshot of the tablet (H2). Raises ClusterError."""
+        spec = ScanSpec(Schema(()), read_mode=AT_SNAPSHOT, snapshot=until, limit=1, timeout_s=timeout_s)
+        scan = TabletScan(self._cluster, self._table, tablet, spec, Metrics(), set())
+        try:
+            await scan.open()
+        finally:
+            await scan.close()
+        assert scan.server is not None
+        if (known := self._support.get(scan.server)) is not None and known.is_supported is None:
+            del self._support[scan.server]      # it has recovered
+        return scan.server
 
     def close(self) -> None:
         for waiting in self._waiting.values():
@@ -128,9 +192,14 @@ class ChangeWatch:
     async def _supported(self, servers: Collection[TabletServer]) -> dict[TabletServer, bool | None]:
         now = asyncio.get_running_loop().time()
         self._support = {server: known for server, known in self._support.items() if now < known.valid_until}
-        if unknown := [server for server in servers if server not in self._support]:
-            await asyncio.gather(*map(self._negotiate, unknown))
-        return {server: self._support[server].is_supported for server in servers}
+        found = {server: self._support[server].is_supported for server in servers if server in self._support}
+
+        async def negotiate(server: TabletServer) -> None:
+            await self._negotiate(server)
+            found[server] = self._support[server].is_supported      # at once: a concurrent call may let it expire
+
+        await asyncio.gather(*(negotiate(server) for server in servers if server not in found))
+        return found
 
     async def _negotiate(self, server: TabletServer) -> None:
         options = CallOptions(_RESPONSE_S, required_flags=(pb.WatchTabletsRequestPB.FEATURE,))
@@ -145,12 +214,14 @@ class ChangeWatch:
         valid_s = _FAILED_S if is_supported is None else _KNOWN_S
         self._support[server] = _Support(is_supported, asyncio.get_running_loop().time() + valid_s)
 
-    async def _call(self, server: TabletServer, tablets: list[Tablet], since: int,
-                    until: int | None) -> pb.WatchTabletsResponsePB | None:
+    async def _call(self, server: TabletServer, tablets: list[Tablet], since: int, until: int | None,
+                    seen: Sequence[AppliedPoint] = ()) -> pb.WatchTabletsResponsePB | None:
         """Send the RPC, and return its response, or None if it has failed (H2)."""
         cluster, wait_s = self._cluster, _WAIT_S if until is None else _RESPONSE_S
         request = pb.WatchTabletsRequestPB(tablet_ids=[tablet.id.encode() for tablet in tablets], since=since,
                                            until=until, wait_ms=int(wait_s * 1000))
+        for point in seen:
+            request.seen.add(index=point.op_index, timestamp=point.timestamp)
         if token := cluster.authz_token(self._table.id):
             request.authz_token.ParseFromString(token)
         try:
@@ -164,3 +235,25 @@ class ChangeWatch:
             return None
         cluster.observe(response.timestamp)
         return response
+
+
+def _take(checked: Checked, tablets: Sequence[Tablet], seen: Sequence[AppliedPoint], since: int,
+          response: pb.WatchTabletsResponsePB | None) -> list[str]:
+    """Add a server's response, or None from one that lacks the feature. Returns the tablets that are settled."""
+    if response is not None:
+        checked.unchanged.update(tablet.id for tablet, last in zip(tablets, response.last_changes, strict=False)
+                                 if last < since)
+    if response is None or not response.lineages:
+        return [tablet.id for tablet in tablets]
+    settled = []
+    for tablet, point, lineage in zip(tablets, seen, response.lineages, strict=False):
+        if lineage.has_diverged:
+            checked.diverged.add(tablet.id)
+        elif lineage.HasField("applied"):
+            checked.applied[tablet.id] = AppliedPoint(lineage.applied.index, lineage.applied.timestamp)
+            if lineage.term_start_time > point.timestamp:
+                checked.new_terms.add(tablet.id)
+        else:
+            continue
+        settled.append(tablet.id)
+    return settled

@@ -10,7 +10,7 @@ from support.models.mirror import Mirror
 import kudu_storage.client as kudu
 from kudu_storage.changes import Checkpoint
 from kudu_storage.common.hybrid_time import to_micros
-from kudu_storage.errors import CheckpointExpired, KuduNotSupported
+from kudu_storage.errors import CheckpointExpired, HistoryDiverged, KuduNotSupported
 from sim.cluster.admin import flag_of
 from sim.cluster.model.rows import Read
 from sim.cluster.model.tables import RANGE_WIDTH, Snapshot, Table
@@ -41,6 +41,8 @@ def follow_changes(run: Run, rng: random.Random) -> None:
             try:
                 with consumer.call("a change stream", table).judged():
                     _consume(user, table, own, mirror)
+            except HistoryDiverged as error:        # no fault loses a committed operation
+                raise Violation(f"a change stream reports lost writes\n{table}: {error}") from None
             except CheckpointExpired as error:
                 age_s = now() - oldest_s + 2 * run.world.clock_error_s_max
                 if not 0 <= flag_of(run, "tserver", "tablet_history_max_age_sec") < age_s + 1:
