@@ -5,6 +5,8 @@
  B2  Servers match a scan's columns by name. A backup is discarded if a name may have meant another column meanwhile.
      The schemas before and after show that for one alteration, but a second one may have undone the first.
  B3  Memory holds a few row groups, however large the table is.
+ B4  A diff scan does not show lost operations. So the tablets are compared with the previous backup's applied points
+     before they are read, and with the new ones afterwards.
 """
 from __future__ import annotations
 
@@ -12,7 +14,7 @@ import asyncio
 import datetime
 import logging
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -21,15 +23,17 @@ from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.backup import layout
-from kudu_storage.backup.chains import Backups, backups_in, newest_chain, open_backup
+from kudu_storage.backup.chains import Backups, StoredBackup, backups_in, newest_chain, open_backup
+from kudu_storage.backup.copy_state import STATE_TABLE
 from kudu_storage.backup.definition import Definition, definition_of, schema_version_of
 from kudu_storage.backup.manifest import FileSum
 from kudu_storage.backup.metadata import Metadata
 from kudu_storage.backup.parts import ROW_GROUP_BYTES, PartWriter
+from kudu_storage.backup.replaced import replaced_tablets
 from kudu_storage.backup.rows import Progress, RowCount
 from kudu_storage.backup.staging import staging_in
 from kudu_storage.changes.iterator import positive_seconds
-from kudu_storage.changes.rounds import diff_schema, newest_column_id
+from kudu_storage.changes.rounds import WHY_DIVERGED, diff_schema, newest_column_id
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_feed import is_ancient
 from kudu_storage.client.cluster.change_watch import ChangeWatch
@@ -37,7 +41,15 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, TabletScan
 from kudu_storage.common.hybrid_time import from_micros, to_micros
-from kudu_storage.errors import CheckpointExpired, ClusterError, CorruptionError, KuduInvalidArgument, KuduNotFound
+from kudu_storage.common.opid import AppliedPoint
+from kudu_storage.errors import (
+    CheckpointExpired,
+    ClusterError,
+    CorruptionError,
+    HistoryDiverged,
+    KuduInvalidArgument,
+    KuduNotFound,
+)
 from kudu_storage.process.extras import import_pyarrow
 
 if TYPE_CHECKING:
@@ -83,6 +95,8 @@ def backup_table(table: Table, directory: str | os.PathLike[str], *, full: bool 
 
     Raises:
         CheckpointExpired: The previous backup is older than the table's history. Pass `full=True`.
+        HistoryDiverged: The table has lost writes that the previous backup has. Pass `full=True`.
+        InvalidArgument: `directory` is a URL.
         CorruptionError: An earlier backup that this one would depend on is missing or corrupt.
         DirectoryLocked: Another backup of the table is being written to the directory.
         DiskError: The backup could not be written. Nothing of it is left.
@@ -91,31 +105,32 @@ def backup_table(table: Table, directory: str | os.PathLike[str], *, full: bool 
         MissingExtra: pyarrow is not installed.
     """
     import_pyarrow()
-    client, root, timeout_s = table.client, Path(directory), positive_seconds(timeout, "timeout")
+    client, root, timeout_s = table.client, layout.root_of(directory), positive_seconds(timeout, "timeout")
     with staging_in(root, table.id) as staging:
         earlier = backups_in(root, table.id).get(table.id, {})
-        previous = None if full or not earlier else _previous(earlier)
+        # The checkpoints of copies are a few rows, whose history is too short for a chain.
+        chain = [] if full or not earlier or table.name == STATE_TABLE else _chain(earlier)
         highest_column_id = _highest_column_id(earlier)
         snapshot = client.run(_Snapshot.take(client.cluster, table.info, timeout_s))
         _require_later(snapshot.to_ms, earlier)
-        if previous is not None and not client.run(snapshot.allows_diff_scans(highest_column_id)):
+        if chain and not client.run(snapshot.allows_diff_scans(highest_column_id)):
             _log.warning("writing a full backup: the newest column of table %r was dropped, after which a diff scan "
                          "can crash the tablet servers of Apache Kudu; add any nullable column to get incremental "
                          "backups again", snapshot.table.name)
-            previous = None
+            chain = []
         count = RowCount(progress)
         with ThreadPoolExecutor(_TABLETS_AT_ONCE, "kudu backup") as threads:
-            parts = client.run(_Parts(snapshot, previous, staging.path, threads, count).write())
-        from_ms = 0 if previous is None else previous.to_ms
+            parts, applied = client.run(_Parts(snapshot, chain, staging.path, threads, count).write())
+        from_ms = chain[-1].metadata.to_ms if chain else 0
         path = staging.publish(Metadata(from_ms, snapshot.to_ms, snapshot.definition), parts,
-                               max(highest_column_id, newest_column_id(snapshot.table.schema)))
+                               max(highest_column_id, newest_column_id(snapshot.table.schema)), applied)
     return Backup(path, layout.time_of(snapshot.to_ms), layout.time_of(from_ms) if from_ms else None, count.rows)
 
 
-def _previous(earlier: Backups) -> Metadata:
-    """Return the newest backup's metadata, after checking that its chain has all its files."""
+def _chain(earlier: Backups) -> list[StoredBackup]:
+    """Return the newest backup's chain, after checking that it has all its files."""
     try:
-        return newest_chain(earlier)[-1].metadata
+        return newest_chain(earlier)
     except CorruptionError as error:
         error.advice = _TRY_FULL
         raise
@@ -207,23 +222,30 @@ class _Parts:
     """Writes one part for each tablet that has rows or changes."""
 
     snapshot: _Snapshot
-    previous: Metadata | None
+    chain: Sequence[StoredBackup]       # that the backup continues; empty for a full one
     directory: Path
     threads: Executor
     count: RowCount
     written: dict[str, FileSum] = field(default_factory=dict)
 
-    async def write(self) -> dict[str, FileSum]:
-        """Return the parts by name."""
+    @property
+    def previous(self) -> Metadata | None:
+        return self.chain[-1].metadata if self.chain else None
+
+    async def write(self) -> tuple[dict[str, FileSum], dict[str, AppliedPoint]]:
+        """Return the parts by name, and the tablets' applied points."""
         waiting = iter(self.snapshot.tablets)
 
         async def take_tablets() -> None:
             for tablet in waiting:
                 await self._write_tablet(tablet)
 
-        tasks = [asyncio.create_task(take_tablets()) for _ in range(_TABLETS_AT_ONCE)]
+        tasks: list[asyncio.Task[None]] = []
         try:
+            applied = await self._continued_points()
+            tasks = [asyncio.create_task(take_tablets()) for _ in range(_TABLETS_AT_ONCE)]
             await asyncio.gather(*tasks)
+            await self._points_after(applied, "this backup", "the backup again")
         except (KuduInvalidArgument, KuduNotFound) as error:
             if is_ancient(error):
                 raise self._expired(error) from None
@@ -234,7 +256,35 @@ class _Parts:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
         await self.snapshot.require_unaltered()
-        return self.written
+        return self.written, applied
+
+    async def _continued_points(self) -> dict[str, AppliedPoint]:
+        """Return the tablets' points, after checking that their changes can continue the chain (B4)."""
+        snapshot, previous = self.snapshot, self.previous
+        if previous is None:
+            return await self._points_after({}, "", "")
+        which, manifest = f"the backup of {layout.time_text(previous.to_ms)}", self.chain[-1].manifest
+        advice = f"{_TRY_FULL}. Keep the earlier ones, which may have the only copy of those writes"
+        added = snapshot.definition.tablets.keys() - previous.definition.tablets.keys()
+        if revived := {one for backup in self.chain for one in added & backup.metadata.definition.tablets.keys()}:
+            raise HistoryDiverged(f"tablet {min(revived)} of table {snapshot.table.name!r} was dropped before {which} "
+                                  f"and exists again, {WHY_DIVERGED}", advice=advice)
+        applied = await self._points_after({} if manifest is None else manifest.applied, which, advice)
+        for tablet_id in await replaced_tablets(snapshot.cluster, previous.definition.ranges(), snapshot.definition,
+                                                snapshot.timeout_s):
+            _log.warning("tablet %s of table %r was replaced by an empty one, so this backup lacks its rows; restore "
+                         "with --at %s to get them", tablet_id, snapshot.table.name, layout.time_text(previous.to_ms))
+        return applied
+
+    async def _points_after(self, seen: Mapping[str, AppliedPoint], which: str, advice: str) -> dict[str, AppliedPoint]:
+        """Return points that cover the snapshot. Raises HistoryDiverged unless those of the backup `which` hold."""
+        snapshot = self.snapshot
+        checked = await ChangeWatch(snapshot.cluster, snapshot.table).check(
+            snapshot.tablets, seen, 0, _timestamp(snapshot.to_ms), snapshot.timeout_s)
+        if checked.diverged:
+            raise HistoryDiverged(f"tablet {min(checked.diverged)} of table {snapshot.table.name!r} has lost writes "
+                                  f"that {which} has, {WHY_DIVERGED}", advice=advice)
+        return checked.applied
 
     def _expired(self, error: ClusterError) -> CheckpointExpired:
         longer = "a longer history (--tablet_history_max_age_sec, or the table's kudu.table.history_max_age_sec)"

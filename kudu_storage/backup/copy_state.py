@@ -3,21 +3,26 @@
 The row's key is the target's ID and a generation. A run takes over by inserting the next generation, and only then
 reads the state to resume from. A run that has stored its state looks for a later generation before it goes on. So
 either the old run stops, or the new one sees its state.
+
+A run that creates its target first announces that in a row of generation 0, whose key is the target's name. If it is
+killed before it has stored a state, the next run recognizes the table by that row.
 """
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.backup.copy_columns import CopiedColumn
 from kudu_storage.backup.definition import open_table
-from kudu_storage.changes.checkpoints import Checkpoint
+from kudu_storage.changes.checkpoints import Checkpoint, applied_points_of
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.partitioning import Partitions
+from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import (
     BadFormat,
     ClusterError,
@@ -32,6 +37,7 @@ from kudu_storage.table.result import ScanResult
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
+    from kudu_storage.client.cluster.tables import TableInfo
     from kudu_storage.client.table import Table
 
 STATE_TABLE: Final = "kudu_storage_copies"
@@ -53,6 +59,7 @@ class CopyState:
         columns: The target's columns.
         altered_columns: Its columns after an alteration that may or may not have been applied.
         checkpoint: The source's last checkpoint, or None until the first snapshot is copied.
+        target_tablets: The target's tablets by ID, with points that cover what was copied up to the checkpoint.
     """
 
     source_id: str
@@ -60,6 +67,24 @@ class CopyState:
     columns: Sequence[CopiedColumn]
     altered_columns: Sequence[CopiedColumn] = ()
     checkpoint: Checkpoint | None = None
+    target_tablets: Mapping[str, AppliedPoint] = field(default_factory=dict)
+
+
+def announce_target(client: Client, name: str, source: TableInfo, num_replicas: int, timeout_s: float) -> None:
+    """Record that a table with the columns of `source` is about to be created. Raises ClusterError."""
+    text = json.dumps({"source_id": source.id, "column_ids": [column.id for column in source.schema],
+                       "columns": _described(source.schema)})
+    if not _write(_state_table(client, num_replicas, timeout_s), "upsert",
+                  [_row(_announcement_id(name), 0, name, None, text)], timeout_s):
+        raise statuses.cluster_error(statuses.ABORTED, f"table {STATE_TABLE} has rejected a row")
+
+
+def _announcement_id(name: str) -> str:
+    return f"new table {name}"
+
+
+def _described(schema: Schema) -> list[list[object]]:
+    return [[one.name, one.type.name, one.nullable, one.is_key, one.precision, one.scale, one.length] for one in schema]
 
 
 class StateRow:
@@ -81,16 +106,29 @@ class StateRow:
             columns, altered = ([CopiedColumn(**column) for column in fields[name]]
                                 for name in ("columns", "altered_columns"))
             return CopyState(fields["source_id"], fields["source_name"], columns, altered,
-                             fields["checkpoint"] and Checkpoint(fields["checkpoint"]))
+                             fields["checkpoint"] and Checkpoint(fields["checkpoint"]),
+                             applied_points_of(fields.get("target_tablets", {})))
         except (ValueError, LookupError, TypeError) as error:
             raise BadFormat(f"the state of table {self._target.name!r} in {STATE_TABLE} is corrupt: {error}",
                             advice=f"drop {self._target.name!r}, to copy it from the start") from None
+
+    def announced_columns(self, source_id: str) -> list[CopiedColumn] | None:
+        """Return the target's columns, if a run has announced a table like it for this source."""
+        target = self._target
+        for row in self._rows(_SCHEMA.names, _announcement_id(target.name)):
+            with suppress(ValueError, LookupError, TypeError):      # the table is then checked like any other
+                fields = json.loads("".join(row[-_CELLS:]))
+                if fields["source_id"] == source_id and fields["columns"] == _described(target.schema):
+                    return [CopiedColumn(column.name, one, column.id)
+                            for column, one in zip(target.schema, fields["column_ids"], strict=True)]
+        return None
 
     def take_over(self) -> None:
         """Make this run the one that writes to the target. Call stored() afterwards."""
         self._forget_dropped_namesakes()
         self._older = self._rows(_SCHEMA.primary_keys())
         self.generation = self._older[-1][1] + 1 if self._older else 1
+        self._older.append((_announcement_id(self._target.name), 0))
         if not self._write("insert", [self._row(None, "")]):
             raise statuses.cluster_error(statuses.ABORTED, "another `table copy --follow` is starting on table "
                                                            f"{self._target.name!r}")
@@ -99,9 +137,10 @@ class StateRow:
         """Store the state. Raises if another run has taken over."""
         text = json.dumps({"source_id": state.source_id, "source_name": state.source_name,
                            "columns": list(map(asdict, state.columns)),
-                           "altered_columns": list(map(asdict, state.altered_columns)), "checkpoint": state.checkpoint})
+                           "altered_columns": list(map(asdict, state.altered_columns)), "checkpoint": state.checkpoint,
+                           "target_tablets": dict(state.target_tablets)})
         if len(text) > _CELLS * _CELL_BYTES:
-            raise LimitExceeded(f"the source has too many tablets: its checkpoint takes {len(text)} bytes")
+            raise LimitExceeded(f"the tables have too many tablets: the copy's state takes {len(text)} bytes")
         is_stored = self._write("update", [self._row(state.checkpoint, text)])
         self.require_own()
         if not is_stored:
@@ -119,7 +158,8 @@ class StateRow:
     def _forget_dropped_namesakes(self) -> None:
         """Delete the rows of dropped targets that had this one's name, whose times would look like a growing lag."""
         target = self._target
-        scan = self._table.scan(self._table["table_name"] == target.name, _SCHEMA.primary_keys())
+        scan = self._table.scan([self._table["table_name"] == target.name, self._table["generation"] > 0],
+                                _SCHEMA.primary_keys())
         for key in scan.set_timeout_ms(int(self._timeout_s * 1000)).read_all_tuples():
             try:
                 open_table(target.client, target.name, self._timeout_s, key[0])
@@ -128,20 +168,28 @@ class StateRow:
             except KuduNotAuthorized:       # it may be another user's table that was renamed
                 continue
 
-    def _rows(self, columns: Sequence[str]) -> list[tuple[Any, ...]]:
+    def _rows(self, columns: Sequence[str], table_id: str | None = None) -> list[tuple[Any, ...]]:
         """Read the target's rows in key order. A snapshot has all acknowledged writes, even just after an election."""
-        scan = self._table.scan(self._table["table_id"] == self._target.id, columns).set_fault_tolerant()
+        scan = self._table.scan(self._table["table_id"] == (table_id or self._target.id), columns).set_fault_tolerant()
         return scan.set_timeout_ms(int(self._timeout_s * 1000)).read_all_tuples()
 
     def _row(self, checkpoint: Checkpoint | None, text: str) -> tuple[Any, ...]:
-        return (self._target.id, self.generation, self._target.name, None if checkpoint is None else checkpoint.time,
-                *(text[number * _CELL_BYTES:(number + 1) * _CELL_BYTES] for number in range(_CELLS)))
+        return _row(self._target.id, self.generation, self._target.name, checkpoint, text)
 
     def _write(self, kind: str, rows: Sequence[tuple[Any, ...]]) -> bool:
-        """Write rows that have the table's first columns. Returns whether all were accepted."""
-        columns = Schema(_SCHEMA.columns[:len(rows[0])])
-        data = ScanResult(columns, [ColumnBlock.from_tuples(columns, rows)])
-        return not self._table.apply_arrow(data, kind, timeout=self._timeout_s).refused
+        return _write(self._table, kind, rows, self._timeout_s)
+
+
+def _row(table_id: str, generation: int, name: str, checkpoint: Checkpoint | None, text: str) -> tuple[Any, ...]:
+    return (table_id, generation, name, None if checkpoint is None else checkpoint.time,
+            *(text[number * _CELL_BYTES:(number + 1) * _CELL_BYTES] for number in range(_CELLS)))
+
+
+def _write(table: Table, kind: str, rows: Sequence[tuple[Any, ...]], timeout_s: float) -> bool:
+    """Write rows that have the table's first columns. Returns whether all were accepted."""
+    columns = Schema(_SCHEMA.columns[:len(rows[0])])
+    data = ScanResult(columns, [ColumnBlock.from_tuples(columns, rows)])
+    return not table.apply_arrow(data, kind, timeout=timeout_s).refused
 
 
 def _state_table(client: Client, target_replicas: int, timeout_s: float) -> Table:

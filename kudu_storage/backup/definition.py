@@ -17,6 +17,7 @@ from kudu_storage.schema.partition import Partition
 from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
+    from kudu_storage.changes.checkpoints import Bounds
     from kudu_storage.client.client import Client
     from kudu_storage.client.cluster.cluster import Cluster
     from kudu_storage.client.table import Table
@@ -31,6 +32,10 @@ class Definition:
 
     table: TableInfo
     tablets: Mapping[str, Partition]
+
+    def ranges(self) -> dict[str, Bounds]:
+        """Return the range of each tablet."""
+        return {tablet_id: (one.range_start, one.range_end) for tablet_id, one in self.tablets.items()}
 
     def partitions(self, buckets: Sequence[int] = ()) -> Partitions:
         """Return the partitioning, with the ranges in order. `buckets` replaces the table's bucket counts."""

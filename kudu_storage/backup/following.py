@@ -6,12 +6,16 @@
  F3  A table is taken as a target only if it is empty, or an earlier run has copied the same source into it.
  F4  Once it has begun, a run outlasts any failure that may pass, by resuming from the stored checkpoint.
  F5  A run takes over only when it begins, so one that was superseded during an outage does not come back.
+ F6  A run ends if the source has lost rows other than by a delete or a dropped range, before it changes the target,
+     which may have their only copy.
+ F7  The target's applied points are checked and renewed after its writes, and stored with each checkpoint. The writes
+     are repeated if a term has begun meanwhile, because the new points would hide that the new leader lacks them.
 """
 from __future__ import annotations
 
 import datetime
 import threading
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -19,7 +23,8 @@ from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.admin.table_copy import CopySettings, hash_levels, key_range, require_same_columns
 from kudu_storage.backup.copy_columns import attribute_steps, column_steps, paired, recognized
-from kudu_storage.backup.copy_state import CopyState, StateRow
+from kudu_storage.backup.copy_state import CopyState, StateRow, announce_target
+from kudu_storage.backup.copy_target import COPY_AGAIN, TargetCheck, TargetDiverged
 from kudu_storage.backup.definition import (
     Step,
     add_range_step,
@@ -29,10 +34,13 @@ from kudu_storage.backup.definition import (
     definition_of,
     open_table,
 )
+from kudu_storage.backup.replaced import replaced_tablets
 from kudu_storage.backup.rows import RowCount, write_all
 from kudu_storage.changes import Checkpoint, Deleted, RangeAdded, RangeDropped, SchemaChanged, Upserted
+from kudu_storage.changes.checkpoints import position_of
 from kudu_storage.client.cluster import statuses
-from kudu_storage.errors import CheckpointExpired, ClusterError, KuduNotFound
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import CheckpointExpired, ClusterError, HistoryDiverged, KuduNotFound
 from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema
 
@@ -49,6 +57,8 @@ _EVERYTHING: Final = (b"", b"")     # as the bounds of a range
 _RETRY_S: Final = 1.0
 # The pause after each round of changes, which bounds the rate of checkpoints that the target's cluster must store.
 _ROUND_PAUSE_S: Final = 0.1
+# Written rows are kept until the next check of the target (F7), which is due at this size.
+_UNCHECKED_BYTES_MAX: Final = 16 * MIB
 
 
 class Follower:
@@ -67,6 +77,7 @@ class Follower:
         self._stopping = threading.Event()
         self._target_id: str | None = None      # once the run has begun
         self._generation = 0                    # likewise
+        self._has_resumed = False               # whether the current attempt has found the target intact
         self.copied_until: datetime.datetime | None = None
         self.count = RowCount()
         self.trouble: ClusterError | None = None
@@ -76,12 +87,20 @@ class Follower:
         self._stopping.set()
 
     def run(self) -> None:
-        """Copy changes until stop(). Raises ClusterError, or CheckpointExpired if the target is too far behind."""
+        """Copy changes until stop(). Raises ClusterError, CheckpointExpired or HistoryDiverged."""
         while not self._stopping.is_set():
             try:
                 self.follow_once()
+            except TargetDiverged:
+                # After a physical restore of its cluster, the target may still fit the state that is stored there.
+                if not self._has_resumed:
+                    raise
+            except HistoryDiverged as error:
+                error.intact = f"table {self._target_name!r} still has the lost rows, and may be their only copy"
+                error.advice = f"copy what the source needs back with `table copy`; then {COPY_AGAIN}"
+                raise
             except CheckpointExpired as error:
-                error.advice = f"drop table {self._target_name!r} and copy it again, with a longer history"
+                error.advice = f"a longer history; then {COPY_AGAIN}"
                 raise
             except ClusterError as error:
                 # An alteration that was sent twice may have been refused because it had succeeded.
@@ -92,11 +111,12 @@ class Follower:
 
     def follow_once(self) -> None:
         """Resume from the stored checkpoint, and copy changes until stop() or the first error."""
+        self._has_resumed = False
         table = self._open_target()
         row = StateRow(table, self.timeout_s, self._generation)
         state = row.stored()
         source = self._open_source(state)
-        state = state or self._first_state(source, table)
+        state = state or self._first_state(source, table, row)
         if not self._generation:
             row.take_over()     # only after the checks, so that a mistyped command does not end a good run
         else:
@@ -104,7 +124,7 @@ class Follower:
         state = replace(row.stored() or state, source_name=self._table_name)
         table = open_table(self._target, table.name, self.timeout_s, table.id)
         target = _Target(table, source, row, state, self.timeout_s, self.count)
-        self._target_id, self._generation = table.id, row.generation
+        self._target_id, self._generation, self._has_resumed = table.id, row.generation, True
         since = target.state.checkpoint
         self.copied_until = None if since is None else since.time
         with source.changes(since, timeout=self.timeout_s) as events:
@@ -131,6 +151,7 @@ class Follower:
         wanted = replace(found.table, name=name, schema=all_mutable(found.table.schema),
                          num_replicas=self._settings.num_replicas or found.table.num_replicas)
         partitions = found.partitions(self._settings.buckets)
+        announce_target(target, name, found.table, wanted.num_replicas, self.timeout_s)
         return target.table_from(target.run(create_like(target.cluster, wanted, partitions, self.timeout_s)))
 
     def _open_source(self, state: CopyState | None) -> Table:
@@ -151,12 +172,14 @@ class Follower:
                 f"which is now named {found.name!r}", advice="that name, another --dst_table, or drop the copy")
         return found
 
-    def _first_state(self, source: Table, target: Table) -> CopyState:
+    def _first_state(self, source: Table, target: Table, row: StateRow) -> CopyState:
         """Check a table that has not been a target before (F3)."""
         if source.id == target.id:
             raise statuses.cluster_error(statuses.ALREADY_PRESENT, "Destination table is the same as the source table.",
                                          advice="--dst_table")
-        require_same_columns(all_mutable(source.schema), all_mutable(target.schema))
+        if (columns := row.announced_columns(source.id)) is None:
+            require_same_columns(all_mutable(source.schema), all_mutable(target.schema))
+            columns = paired(source.schema, target.schema)
         if source.info.partition_schema.range_columns != target.info.partition_schema.range_columns:
             raise statuses.cluster_error(statuses.NOT_SUPPORTED, f"table {target.name!r} has other range partition "
                                                                  "columns than the source, so it cannot get its ranges")
@@ -164,7 +187,7 @@ class Follower:
             raise statuses.cluster_error(
                 statuses.ALREADY_PRESENT, f"table {target.name!r} has rows, and --follow did not copy them",
                 advice="an empty table, or a --dst_table that does not exist yet")
-        return CopyState(source.id, self._table_name, paired(source.schema, target.schema))
+        return CopyState(source.id, self._table_name, columns)
 
 
 def _has_rows(table: Table) -> bool:
@@ -172,7 +195,7 @@ def _has_rows(table: Table) -> bool:
 
 
 class _Target:
-    """Applies events to the target table. Its methods raise ClusterError."""
+    """Applies events to the target table. Its methods raise ClusterError and HistoryDiverged."""
 
     def __init__(self, table: Table, source: Table, row: StateRow, state: CopyState, timeout_s: float,
                  count: RowCount) -> None:
@@ -180,15 +203,25 @@ class _Target:
         self._source = source
         self.state = state
         self._is_own = False        # whether the last step has shown that no other run has taken over
+        self._check = TargetCheck(table.client.cluster, table.info, timeout_s)
+        # A first snapshot starts over, so what the target has lost of it does not matter.
+        self._tablets = {} if state.checkpoint is None else dict(state.target_tablets)
+        self._unchecked: list[tuple[Schema, Sequence[ColumnBlock], str]] = []       # writes since those points
+        self._unchecked_bytes = 0
+        self._require_intact()
         self._store(self._with_current_columns(state))
 
     def apply(self, event: Event) -> None:
         if isinstance(event, Checkpoint):
+            if self.state.checkpoint is None or event.timestamp != self.state.checkpoint.timestamp:
+                self._require_intact()
             self._store(replace(self.state, checkpoint=event))
             return
         if not self._is_own:
             self._row.require_own()
         self._is_own = False
+        if self._unchecked and not isinstance(event, Upserted | Deleted):       # they could not be repeated after DDL
+            self._check_writes()
         match event:
             case Upserted(rows):
                 self._write(rows.schema, rows.blocks, "upsert")
@@ -199,17 +232,53 @@ class _Target:
                     self._prepare_for_snapshot()
                 self._alter_columns(schema)
             case RangeDropped():
+                self._require_no_replaced_source()
                 self._drop_ranges(event.encoded)
             case RangeAdded():
                 self._add_range(event)
 
     def _store(self, state: CopyState) -> None:
+        state = replace(state, target_tablets=self._tablets)
         self._row.store(state)
         self.state, self._is_own = state, True
 
-    def _write(self, schema: Schema, blocks: Iterable[ColumnBlock], kind: str) -> None:
+    def _write(self, schema: Schema, blocks: Sequence[ColumnBlock], kind: str) -> None:
+        self._send(schema, blocks, kind, self._count)
+        self._unchecked.append((schema, blocks, kind))
+        self._unchecked_bytes += sum(block.cell_bytes for block in blocks)
+        if self._unchecked_bytes >= _UNCHECKED_BYTES_MAX:
+            self._check_writes()
+
+    def _send(self, schema: Schema, blocks: Sequence[ColumnBlock], kind: str, count: RowCount) -> None:
         stream = ArrowStream(schema, blocks, strings_as_binary=True)        # text need not be UTF-8
-        write_all(self._client, self._table.info, stream, kind, self._timeout_s, self._count)
+        write_all(self._client, self._table.info, stream, kind, self._timeout_s, count)
+
+    # -- losses --------------------------------------------------------------------------------------------------------
+    def _check_writes(self) -> None:
+        """Check the target's applied points, and renew them so that they cover all writes so far (F7)."""
+        while True:
+            self._tablets, has_new_term = self._client.run(self._check.tablets(self._tablets))
+            if not (has_new_term and self._unchecked):
+                break
+            for write in self._unchecked:
+                self._row.require_own()
+                self._send(*write, RowCount())
+        self._unchecked, self._unchecked_bytes = [], 0
+
+    def _require_intact(self) -> None:
+        self._check_writes()
+        self._client.run(self._check.require_not_deleted())
+
+    def _require_no_replaced_source(self) -> None:
+        """Raise HistoryDiverged if the round drops a range only because one of its tablets was replaced (F6)."""
+        if self.state.checkpoint is None:
+            return
+        position, client = position_of(self.state.checkpoint), self._source.client
+        now = client.run(definition_of(client.cluster, self._source.info, self._timeout_s))
+        if replaced := client.run(replaced_tablets(client.cluster, {**position.tablets, **position.new_tablets}, now,
+                                                   self._timeout_s)):
+            raise HistoryDiverged(f"tablet {replaced[0]} of the source, table {now.table.name!r}, was replaced by an "
+                                  "empty one")
 
     def _alter(self, steps: list[Step]) -> None:
         if steps:
@@ -248,19 +317,25 @@ class _Target:
 
     def _ranges_within(self, table: Table, bounds: Bounds) -> list[Bounds]:
         """Return a table's ranges that overlap these bounds."""
-        tablets = table.client.run(definition_of(table.client.cluster, table.info, self._timeout_s)).tablets
-        return sorted({(one.range_start, one.range_end) for one in tablets.values()
-                       if (not bounds[1] or one.range_start < bounds[1])
-                       and (not one.range_end or bounds[0] < one.range_end)})
+        return sorted(set(self._tablets_within(table, bounds).values()))
+
+    def _tablets_within(self, table: Table, bounds: Bounds) -> dict[str, Bounds]:
+        ranges = table.client.run(definition_of(table.client.cluster, table.info, self._timeout_s)).ranges()
+        return {tablet_id: (start, end) for tablet_id, (start, end) in ranges.items()
+                if (not bounds[1] or start < bounds[1]) and (not end or bounds[0] < end)}
 
     def _drop_ranges(self, bounds: Bounds) -> None:
         table = self._table
         if not table.info.partition_schema.range_columns:       # it has no range to drop
             keys = table.scan(columns=table.schema.primary_keys()).set_fault_tolerant()
-            self._write(keys.schema, keys.blocks(), "delete_ignore")
+            for block in keys.blocks():
+                self._write(keys.schema, [block], "delete_ignore")
             return
-        steps = []
-        for start, end in self._ranges_within(table, bounds):
+        steps, dropped = [], self._tablets_within(table, bounds)
+        if dropped:     # stored first, or the next run would take them for lost
+            self._tablets = {one: point for one, point in self._tablets.items() if one not in dropped}
+            self._store(self.state)
+        for start, end in sorted(set(dropped.values())):
             steps.append(Step(type=pb.AlterTableRequestPB.DROP_RANGE_PARTITION))
             key_range(table.info, start, end).put(table.info.client_schema, steps[-1].drop_range_partition.range_bounds)
         self._alter(steps)
@@ -275,3 +350,4 @@ class _Target:
         self._alter([add_range_step(table, replace(
             key_range(table, *added.encoded),
             hashed=None if is_usual else hash_levels(table, hashing)))])
+        self._check_writes()        # which gets the new tablets' points

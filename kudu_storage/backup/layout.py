@@ -9,9 +9,13 @@ Spark takes every file whose name begins with neither a dot nor an underscore fo
 from __future__ import annotations
 
 import datetime
+import os
 import re
+from pathlib import Path
 from typing import Final
 from urllib.parse import quote_plus, unquote_plus
+
+from kudu_storage.errors import InvalidArgument
 
 METADATA: Final = ".kudu-metadata.json"
 MANIFEST: Final = ".kudu-storage.json"
@@ -19,6 +23,20 @@ OUR_PART_SUFFIX: Final = ".kudu-storage.parquet"
 TABLE_DIRECTORY: Final = re.compile(r"(?P<id>[0-9a-f]{32})-(?P<name>.+)")
 BACKUP_DIRECTORY: Final = re.compile(r"[1-9][0-9]{0,13}")
 _NAME_BYTES_MAX: Final = 255 - 33       # what a file name has left beside the table's ID
+# A URL, of which pathlib keeps one slash, or a host's directory as scp and rsync write it.
+_ADDRESS: Final = re.compile(r"[\w+.@-]+:/")
+
+
+def root_of(directory: str | os.PathLike[str]) -> Path:
+    """Return the root of the backups. Raises InvalidArgument for what would silently mean another local directory."""
+    text = os.fspath(directory)
+    if not text:
+        raise InvalidArgument("the name of the backups' directory is empty", advice="'.' for the current directory")
+    if _ADDRESS.match(text):
+        raise InvalidArgument(
+            f"{text!r} is a URL or a remote address, but backups need a mounted file system: HDFS, S3 and other "
+            "remote stores are not supported", advice="the absolute path of a local or mounted directory")
+    return Path(text)
 
 
 def encoded_name(table_name: str) -> str:

@@ -1,18 +1,21 @@
 """The manifest of a backup: the checksums of its files, and what Kudu's metadata has no field for.
 
 It is a JSON object, which holds the manifest proper and the CRC-32C of its canonical form. Kudu's job neither writes
-nor reads it.
+nor reads it. The applied points have a key and a checksum of their own, because release 0.3.0 rejects a manifest with
+more fields.
 """
 from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import BinaryIO, Final
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.backup.metadata import cell_of_text, text_of_cell
+from kudu_storage.changes.checkpoints import applied_points_of
 from kudu_storage.client.cluster.tables import TableInfo
+from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import BadChecksum, BadFormat, NewerVersion
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
@@ -42,6 +45,7 @@ class Manifest:
         files: All other files of the backup, by name.
         read_defaults: The value that each column has in rows older than the column. Altering a default leaves it.
         highest_column_id: The highest ID that a backup of the table has seen, perhaps of a column dropped since.
+        applied: For each tablet whose server tells it, a point that covers the backup.
     """
 
     files: Mapping[str, FileSum]
@@ -49,12 +53,14 @@ class Manifest:
     immutable_columns: list[str]
     read_defaults: Mapping[str, str]
     highest_column_id: int
+    applied: Mapping[str, AppliedPoint] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, table: TableInfo, files: Mapping[str, FileSum], highest_column_id: int) -> Manifest:
+    def of(cls, table: TableInfo, files: Mapping[str, FileSum], highest_column_id: int,
+           applied: Mapping[str, AppliedPoint]) -> Manifest:
         return cls(files, table.extra_configs, [column.name for column in table.schema if column.immutable],
                    {column.name: text_of_cell(column, column.read_default) for column in table.schema
-                    if column.read_default is not None}, highest_column_id)
+                    if column.read_default is not None}, highest_column_id, applied)
 
     def completed(self, table: TableInfo) -> TableInfo:
         """Return the table of the backup's metadata, with the attributes that only the manifest has."""
@@ -67,7 +73,9 @@ class Manifest:
 
     def encode(self) -> bytes:
         fields = asdict(self)
-        return json.dumps({"version": _VERSION, "crc32c": _checksum(fields), "manifest": fields}, indent=2).encode()
+        applied = fields.pop("applied")
+        return json.dumps({"version": _VERSION, "crc32c": _checksum(fields), "manifest": fields,
+                           "applied_crc32c": _checksum(applied), "applied": applied}, indent=2).encode()
 
     @classmethod
     def decode(cls, contents: bytes) -> Manifest:
@@ -79,9 +87,11 @@ class Manifest:
             raise BadFormat(f"this is not the manifest of a backup: {type(error).__name__}: {error}") from None
         if version != _VERSION:
             raise NewerVersion(f"the manifest has version {version!r}, and only version {_VERSION} can be read")
-        if checksum != _checksum(fields):
+        applied = found.get("applied", {})
+        if checksum != _checksum(fields) or found.get("applied_crc32c", _checksum({})) != _checksum(applied):
             raise BadChecksum("the manifest does not match its checksum")
-        return cls(**{**fields, "files": {name: FileSum(**sums) for name, sums in fields["files"].items()}})
+        return cls(**{**fields, "files": {name: FileSum(**sums) for name, sums in fields["files"].items()},
+                      "applied": applied_points_of(applied)})
 
 
 def _checksum(fields: object) -> int:

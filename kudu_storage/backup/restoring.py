@@ -6,17 +6,16 @@
 from __future__ import annotations
 
 import datetime
-import functools
 import os
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.backup import layout
-from kudu_storage.backup.chains import StoredBackup, backups_of, newest_chain, open_backup
+from kudu_storage.backup.chains import StoredBackup, backups_of, intact_before, newest_chain
 from kudu_storage.backup.definition import add_ranges, all_mutable, alter, create_like
 from kudu_storage.backup.replaying import Replay
 from kudu_storage.backup.rows import Progress, RowCount, write_all
@@ -57,34 +56,36 @@ def restore_table(client: Client, directory: str | os.PathLike[str], table_name:
         progress: A function that is called now and then with the number of rows written so far.
 
     Raises:
-        NotFound: The directory has no such backup.
+        InvalidArgument: `directory` is a URL, or it has several tables and none was named.
+        NotFound: The directory has no such backup, or the table has later backups under another name.
         CorruptionError: The backup, or one that it depends on, is missing or corrupt. No table is left.
         KuduBadStatus: The table already exists, or the cluster did not accept it or its rows.
         MissingExtra: pyarrow is not installed.
     """
     at_ms = None if at is None else to_micros(hybrid_time_of(at)) // 1000
-    return restore_chain(client, chain_to_restore(Path(directory), table_name, at_ms), new_table_name=new_table_name,
-                         n_replicas=n_replicas, restore_owner=restore_owner,
-                         timeout_s=positive_seconds(timeout, "timeout"), count=RowCount(progress))
+    chain = chain_to_restore(layout.root_of(directory), table_name, at_ms)
+    return restore_chain(client, chain, new_table_name=new_table_name, n_replicas=n_replicas,
+                         restore_owner=restore_owner, timeout_s=positive_seconds(timeout, "timeout"),
+                         count=RowCount(progress))
 
 
 def chain_to_restore(root: Path, table_name: str | None, at_ms: int | None) -> list[StoredBackup]:
     """Find the backups to apply. If they are incomplete, the error names the newest time whose backups are not."""
     import_pyarrow()
     backups = backups_of(root, table_name, at_ms)
-    open_once = functools.cache(open_backup)
+    with _naming_an_earlier_time(backups[max(backups)]):
+        return newest_chain(backups)
+
+
+@contextmanager
+def _naming_an_earlier_time(backup: Path) -> Iterator[None]:
+    """Add to the block's CorruptionError the time of an earlier backup, which does not depend on this one."""
     try:
-        return newest_chain(backups, open_once)
+        yield
     except CorruptionError as error:
-        while len(backups) > 1 and error.advice is None:
-            del backups[max(backups)]
-            with suppress(CorruptionError):
-                error.advice = _earlier(newest_chain(backups, open_once)[-1].metadata.to_ms)
+        if error.advice is None and (to_ms := intact_before(backup)) is not None:
+            error.advice = f"--at {layout.time_text(to_ms)}, which restores an earlier state"
         raise
-
-
-def _earlier(to_ms: int) -> str:
-    return f"--at {layout.time_text(to_ms)}, which restores an earlier state"
 
 
 def restore_chain(client: Client, chain: Sequence[StoredBackup], *, new_table_name: str | None, n_replicas: int | None,
@@ -96,9 +97,10 @@ def restore_chain(client: Client, chain: Sequence[StoredBackup], *, new_table_na
     if not name or (n_replicas is not None and n_replicas < 1):
         raise InvalidArgument("the new table needs a name and at least one replica")
     if client.table_exists(name):
-        raise statuses.cluster_error(statuses.ALREADY_PRESENT, f"table {name!r} already exists",
-                                     advice="--new_table_name, or drop or rename that table first")
-    _verify(chain)
+        raise _name_taken(client, name, timeout_s)
+    for backup in chain:
+        with _naming_an_earlier_time(backup.path):
+            backup.verify()
     wanted = replace(stored, name=_temporary_name(name), schema=all_mutable(stored.schema),
                      num_replicas=n_replicas or stored.num_replicas)
     client.run(_drop(client.cluster, wanted.name, None, timeout_s))
@@ -107,8 +109,9 @@ def restore_chain(client: Client, chain: Sequence[StoredBackup], *, new_table_na
         table = client.run(create_like(client.cluster, wanted, partitions, timeout_s))
         client.run(add_ranges(client.cluster, table, partitions.ranges[1:], timeout_s))
         for backup in chain:
-            write_all(client, table, replay.deletes(backup), "delete_ignore", timeout_s, count)
-            write_all(client, table, replay.upserts(backup), "upsert", timeout_s, count)
+            with _naming_an_earlier_time(backup.path):
+                write_all(client, table, replay.deletes(backup), "delete_ignore", timeout_s, count)
+                write_all(client, table, replay.upserts(backup), "upsert", timeout_s, count)
     except BaseException as error:
         if table is None and isinstance(error, ClusterError) and error.code == statuses.ALREADY_PRESENT:
             error.advice = f"wait for the other restore of {name!r}, or --new_table_name"
@@ -131,13 +134,20 @@ def restore_chain(client: Client, chain: Sequence[StoredBackup], *, new_table_na
         raise
 
 
-def _verify(chain: Sequence[StoredBackup]) -> None:
-    for backup in chain:
-        try:
-            backup.verify()
-        except CorruptionError as error:
-            error.advice = _earlier(backup.metadata.from_ms) if backup.is_incremental else None
-            raise
+def _name_taken(client: Client, name: str, timeout_s: float) -> ClusterError:
+    """Return the error for a name that is in use. A soft-deleted table keeps its name, but is not listed."""
+    async def soft_deleted() -> list[str]:
+        catalog, deadline = client.cluster.catalog, Deadline(timeout_s)
+        listed = {one.id for one in await catalog.tables(deadline, containing=name)}
+        return [one.id for one in await catalog.tables(deadline, containing=name, soft_deleted=True)
+                if one.name == name and one.id not in listed]
+
+    for table_id in client.run(soft_deleted()):
+        return statuses.cluster_error(
+            statuses.ALREADY_PRESENT, f"table {name!r} already exists: it is soft-deleted, and may have newer rows "
+            "than the backup", advice=f"`table recall` with its ID, {table_id}, or --new_table_name")
+    return statuses.cluster_error(statuses.ALREADY_PRESENT, f"table {name!r} already exists",
+                                  advice="--new_table_name, or drop or rename that table first")
 
 
 def _temporary_name(name: str) -> str:

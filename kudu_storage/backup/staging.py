@@ -20,6 +20,7 @@ from kudu_storage.backup import layout
 from kudu_storage.backup.chains import file_sum
 from kudu_storage.backup.manifest import FileSum, Manifest
 from kudu_storage.backup.metadata import Metadata, encode_metadata
+from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import DirectoryLocked, DiskError, KuduStorageError
 
 _UNFINISHED: Final = ".unfinished"
@@ -36,12 +37,13 @@ class Staging:
     def clear(self) -> None:
         shutil.rmtree(self._parent, ignore_errors=True)
 
-    def publish(self, metadata: Metadata, parts: Mapping[str, FileSum], highest_column_id: int) -> Path:
+    def publish(self, metadata: Metadata, parts: Mapping[str, FileSum], highest_column_id: int,
+                applied: Mapping[str, AppliedPoint]) -> Path:
         """Add the metadata and the manifest to the parts, and move the backup to its place, which is returned."""
         table = metadata.definition.table
         (self.path / layout.METADATA).write_bytes(encode_metadata(metadata))
         files = {layout.METADATA: file_sum(self.path / layout.METADATA), **parts}
-        (self.path / layout.MANIFEST).write_bytes(Manifest.of(table, files, highest_column_id).encode())
+        (self.path / layout.MANIFEST).write_bytes(Manifest.of(table, files, highest_column_id, applied).encode())
         for path in (*self.path.iterdir(), self.path):
             _sync(path)
         directory = self._root / f"{table.id}-{layout.encoded_name(table.name)}"

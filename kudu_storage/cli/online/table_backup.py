@@ -1,9 +1,11 @@
 """`kudu-storage table backup` and `table restore`."""
 from __future__ import annotations
 
-from contextlib import closing
+import re
+from contextlib import closing, suppress
+from datetime import datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
@@ -11,22 +13,42 @@ from kudu_storage.cli.hybrid_time import HybridTime
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.common.hybrid_time import to_micros
+from kudu_storage.errors import InvalidArgument, NotFound
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.addresses import Address
 
-_MILLISECOND_DIGITS_MAX: Final = 14     # a hybrid time with no more digits is in the first hours of 1970
-_with_directory = click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, path_type=Path))
+_MILLISECOND_DIGITS_MAX: Final = 13     # until the year 2286
+_HYBRID_DIGITS_MIN: Final = 19          # since 1977
+_DATE: Final = re.compile(r"\d{4}-?(\d\d-?\d\d|W\d\d-?\d)([Tt _]\d.*)?")
+_with_directory = click.argument("directory", metavar="DIR", type=click.Path(file_okay=False))
 _with_quiet = click.option("--quiet", is_flag=True, help="Do not show progress.")
 
 
-class _Milliseconds(HybridTime):
-    """A time, in milliseconds since 1970. It may be given as such, as a backup's directory is named."""
+class _Time(NamedTuple):
+    """A time in milliseconds since 1970. One without a time zone is `ms` in UTC, and `local_ms` as a local time."""
 
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        if str(value).isdecimal() and len(str(value)) <= _MILLISECOND_DIGITS_MAX:
-            return int(str(value))
-        return to_micros(super().convert(value, param, ctx)) // 1000
+    ms: int
+    local_ms: int
+
+
+class _BackupTime(click.ParamType):  # type: ignore[type-arg]
+    """A date and time, a hybrid time, or milliseconds since 1970, as a backup's directory is named."""
+
+    name = "timestamp"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> _Time:
+        text = str(value)
+        if text.isdecimal() and len(text) <= _MILLISECOND_DIGITS_MAX:
+            return _Time(int(text), int(text))
+        # Python would take any character for the separator, and so the offset in 2026-11-23+02:00 for a time of day.
+        if not (len(text) >= _HYBRID_DIGITS_MIN if text.isdecimal() else _DATE.fullmatch(text)):
+            self.fail(f"{text!r} is neither a time such as 2026-11-23T14:59:24Z nor the name of a backup's directory",
+                      param, ctx)
+        ms = to_micros(HybridTime().convert(text, param, ctx)) // 1000
+        if text.isdecimal() or (moment := datetime.fromisoformat(text)).tzinfo is not None:
+            return _Time(ms, ms)
+        return _Time(ms, ms - (moment.astimezone().utcoffset() or timedelta()) // timedelta(milliseconds=1))
 
 
 @click.command("backup", cls=OnlineCommand)
@@ -36,11 +58,12 @@ class _Milliseconds(HybridTime):
 @click.option("--full", is_flag=True, help="Write all rows, even if DIR has an earlier backup of the table.")
 @_with_quiet
 @with_connection
-def backup(masters: tuple[Address, ...], table_name: str, directory: Path, full: bool, quiet: bool,
+def backup(masters: tuple[Address, ...], table_name: str, directory: str, full: bool, quiet: bool,
            connection: Connection) -> None:
     """Back up a TABLE into DIR: all rows the first time, and then the changes since the last backup.
 
-    The layout is that of Kudu's backup job. DIR can hold the backups of many tables.
+    The layout is that of Kudu's backup job. DIR can hold the backups of many tables. It must be on a mounted file
+    system, not a URL.
     """
     from kudu_storage.backup import backup_table
     from kudu_storage.backup.layout import time_text
@@ -59,7 +82,7 @@ def backup(masters: tuple[Address, ...], table_name: str, directory: Path, full:
 @click.option("--table", "table_name", metavar="NAME",
               help="Name that the table had in the backup. Needed only if DIR has backups of several tables.")
 @click.option("--new_table_name", metavar="NAME", help="Name of the restored table. Default: its name in the backup.")
-@click.option("--at", "at_ms", type=_Milliseconds(), metavar="TIME",
+@click.option("--at", type=_BackupTime(), metavar="TIME",
               help="Restore the last backup at or before this time, such as 2026-11-23T14:59:24Z, or the name of a "
                    "backup's directory. Default: the newest backup.")
 @click.option("--replication_factor", type=click.IntRange(1), metavar="NUMBER",
@@ -68,22 +91,36 @@ def backup(masters: tuple[Address, ...], table_name: str, directory: Path, full:
               help="Give the table the owner that it had. Otherwise the current user owns it.")
 @_with_quiet
 @with_connection
-def restore(directory: Path, masters: tuple[Address, ...], table_name: str | None, new_table_name: str | None,
-            at_ms: int | None, replication_factor: int | None, restore_owner: bool, quiet: bool,
+def restore(directory: str, masters: tuple[Address, ...], table_name: str | None, new_table_name: str | None,
+            at: _Time | None, replication_factor: int | None, restore_owner: bool, quiet: bool,
             connection: Connection) -> None:
     """Create a table from its backups in DIR, which `table backup` or Kudu's backup job wrote.
 
     The table appears under its name only when it is complete.
     """
-    from kudu_storage.backup.layout import time_text
+    from kudu_storage.backup.layout import root_of, time_text
     from kudu_storage.backup.restoring import chain_to_restore, restore_chain
     from kudu_storage.backup.rows import RowCount
     from kudu_storage.cli.progress import RowProgress
 
-    chain = chain_to_restore(directory, table_name, at_ms)
+    root = root_of(directory)
+    chain = chain_to_restore(root, table_name, None if at is None else at.ms)
     last = chain[-1].metadata
+    if at is not None:
+        _require_unambiguous(root, table_name, at, last.to_ms)
     with connection.client(masters) as client, closing(RowProgress(last.definition.table.name, quiet=quiet)) as line:
         table = restore_chain(client, chain, new_table_name=new_table_name, n_replicas=replication_factor,
                               restore_owner=restore_owner, timeout_s=connection.timeout_s, count=RowCount(line))
     increments = f" and {len(chain) - 1} incremental {'one' if len(chain) == 2 else 'ones'}" if chain[1:] else ""
     click.echo(f"Restored {table.name} as of {time_text(last.to_ms)}, from a full backup{increments}")
+
+
+def _require_unambiguous(root: Path, table_name: str | None, at: _Time, to_ms: int) -> None:
+    """Refuse a time without a time zone if it means another backup as a local time than in UTC."""
+    from kudu_storage.backup.chains import backups_of
+
+    with suppress(NotFound):
+        if at.local_ms == at.ms or max(backups_of(root, table_name, at.local_ms)) == to_ms:
+            return
+    raise InvalidArgument("the time of --at has no time zone, and means another backup in UTC than in local time",
+                          advice="a time that ends with Z for UTC, or with an offset such as +02:00")
