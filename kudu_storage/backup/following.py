@@ -275,10 +275,10 @@ class _Target:
             return
         position, client = position_of(self.state.checkpoint), self._source.client
         now = client.run(definition_of(client.cluster, self._source.info, self._timeout_s))
-        if replaced := client.run(replaced_tablets(client.cluster, {**position.tablets, **position.new_tablets}, now,
-                                                   self._timeout_s)):
-            raise HistoryDiverged(f"tablet {replaced[0]} of the source, table {now.table.name!r}, was replaced by an "
-                                  "empty one")
+        for tablets in (position.tablets, position.new_tablets):        # apart: a range may be in both
+            if replaced := client.run(replaced_tablets(client.cluster, tablets, now, self._timeout_s)):
+                raise HistoryDiverged(f"tablet {replaced[0]} of the source, table {now.table.name!r}, was replaced by "
+                                      "an empty one")
 
     def _alter(self, steps: list[Step]) -> None:
         if steps:

@@ -1,0 +1,166 @@
+"""A restore picks the backup that was asked for, or is refused. These tests need no cluster."""
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import tarfile
+import time
+from pathlib import Path
+
+import pytest
+from support.commands import run_ours
+from support.ports import reserve_address
+
+from kudu_storage.backup import layout
+from kudu_storage.backup.chains import backups_in, backups_of, open_backup
+from kudu_storage.backup.manifest import Manifest
+from kudu_storage.backup.restoring import chain_to_restore
+from kudu_storage.cli.online.table_backup import _BackupTime
+from kudu_storage.common.opid import AppliedPoint
+from kudu_storage.errors import BadChecksum, CorruptionError, InvalidArgument, NotFound
+
+pytest.importorskip("pyarrow")
+REPOSITORY = Path(__file__).resolve().parents[3]
+
+
+def restore(directory, *options):
+    """Run a restore that must be refused before it connects. Its master's address is a reserved one."""
+    return run_ours("table", "restore", str(directory), reserve_address(), *options)
+
+
+@pytest.fixture
+def chain(tmp_path):
+    """The directories of a full backup and two incremental ones that Kudu's job wrote, under `tmp_path`."""
+    with tarfile.open(REPOSITORY / "tests/golden/backup/backups.tar.gz") as archive:
+        archive.extractall(tmp_path, [one for one in archive if "-counted" in one.name], filter="data")
+    return sorted(tmp_path.glob("*-counted/*"))
+
+
+def add_backup(root, table, name, to_ms):
+    path = root / f"{table * 32}-{name}" / str(to_ms)
+    path.mkdir(parents=True)
+    (path / layout.METADATA).touch()
+    return path
+
+
+def test_a_name_means_the_table_that_was_last_backed_up_under_it(tmp_path):
+    add_backup(tmp_path, "a", "orders", 1000)
+    real = add_backup(tmp_path, "b", "orders", 2000)
+    archived = add_backup(tmp_path, "b", "archive", 3000)
+    with pytest.raises(NotFound, match=r"--table 'archive' for the newest of these, or --at 1970-01-01T00:00:02.000Z"):
+        backups_of(tmp_path, "orders", None)
+    assert backups_of(tmp_path, "orders", 2000) == {2000: real}
+    assert backups_of(tmp_path, "archive", None) == {2000: real, 3000: archived}
+    renamed_back = add_backup(tmp_path, "b", "orders", 4000)
+    assert backups_of(tmp_path, "orders", None)[4000] == renamed_back
+
+
+@pytest.mark.parametrize("left", [None, "SHA256SUMS", ".part-00000-ab.kudu-storage.parquet.Xy12Zq", "dangling"])
+def test_a_newest_directory_that_a_transfer_has_not_filled_is_an_error(tmp_path, chain, left):
+    shutil.rmtree(chain[2])
+    if left == "dangling":
+        chain[2].symlink_to(tmp_path / "unmounted")
+    else:
+        chain[2].mkdir()
+        if left:
+            (chain[2] / left).touch()
+    earlier = "cannot read" if left == "dangling" else f"--at {layout.time_text(int(chain[1].name))}"
+    with pytest.raises((CorruptionError, OSError), match=f"{chain[2].name}: .*{earlier}"):
+        chain_to_restore(tmp_path, None, None)
+    assert [one.path for one in chain_to_restore(tmp_path, None, int(chain[1].name))] == chain[:2]
+    assert [sorted(one.values()) for one in backups_in(tmp_path).values()] == [chain[:2]]       # for the next backup
+
+
+def test_the_empty_backup_of_a_successor_does_not_lead_to_its_predecessor(tmp_path, chain):
+    (empty := tmp_path / f"{'f' * 32}-counted" / str(int(chain[2].name) + 1)).mkdir(parents=True)
+    with pytest.raises(CorruptionError, match=f"{empty.name}: the backup lacks"):
+        chain_to_restore(tmp_path, "counted", None)
+
+
+def test_an_unfinished_backup_of_kudus_job_is_passed_over_with_a_warning(tmp_path, chain, caplog):
+    (chain[2] / layout.METADATA).unlink()
+    assert chain_to_restore(tmp_path, None, None)[-1].path == chain[1]
+    assert f"passing over the newer backup {chain[2]}" in caplog.text
+
+
+def test_files_that_are_not_parts_are_ignored_unless_they_may_have_replaced_them(chain):
+    parts = open_backup(chain[0]).parts
+    for name in ("SHA256SUMS", "README.txt", f"{parts[0].name}.sha256"):
+        (chain[0] / name).touch()
+    (chain[0] / "@eaDir").mkdir()
+    assert open_backup(chain[0]).parts == parts
+    for path in (*chain[0].glob(".part-*"), *chain[0].glob("part-*")):
+        path.unlink()
+    with pytest.raises(CorruptionError, match="no Parquet file"):
+        open_backup(chain[0])
+
+
+@pytest.mark.parametrize("text", ["20261123145924", "20261123145924123", "1795399200412000", "2026-11-23+02:00",
+                                  "2026-11-23-14:59", "yesterday"])
+def test_a_time_that_could_be_misread_is_refused(tmp_path, chain, text):
+    done = restore(tmp_path, f"--at={text}")
+    assert done.returncode and "is neither a time such as" in done.stderr
+
+
+@pytest.mark.parametrize("text", ["1795399200412", "2026-11-23T02:00:00.412Z", "2026-11-23 04:00:00.412+02:00",
+                                  "20261123T020000.412Z", str(1795399200412000 << 12)])
+def test_the_forms_of_a_time(text):
+    assert _BackupTime().convert(text, None, None) == (1795399200412, 1795399200412)
+
+
+def test_a_time_without_a_zone_is_refused_if_the_local_time_means_another_backup(tmp_path, chain):
+    local = layout.time_text(int(chain[0].name) + 7_200_000).removesuffix("Z")
+    try:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("TZ", "EET-2")
+            time.tzset()
+            done = restore(tmp_path, f"--at={local}")
+    finally:
+        time.tzset()
+    assert done.returncode == 1 and "has no time zone" in done.stderr
+
+
+@pytest.mark.parametrize("address", ["hdfs:///backups", "s3a://x.invalid", "file:///backups", "me@x.invalid:/backups"])
+def test_an_address_is_not_a_local_directory(address):
+    for given in (address, Path(address)):
+        with pytest.raises(InvalidArgument, match="mounted file system"):
+            layout.root_of(given)
+    assert "mounted file system" in restore(address).stderr
+    assert layout.root_of(f"/mnt/{address}").is_absolute()
+
+
+def test_an_unset_variable_is_not_the_current_directory():
+    assert "is empty" in restore("").stderr
+
+
+def test_the_applied_points_of_a_manifest_have_a_checksum():
+    manifest = Manifest({}, {}, [], {}, 0, {"tablet": AppliedPoint(77, 88)})
+    assert Manifest.decode(manifest.encode()) == manifest
+    for old, new in ((b" 77,", b" 76,"), (b'"applied"', b'"applies"'), (b'"applied_crc32c"', b'"applied_crc32d"')):
+        with pytest.raises(BadChecksum):
+            Manifest.decode(manifest.encode().replace(old, new))
+
+
+@pytest.mark.parametrize(("heading", "tables", "failing", "calls"), [
+    ("Backing up all tables", "a b\n-c", "none", ["list", "backup", "backup"]),
+    ("Backing up all tables", "a b\n-c", "a b", ["list", "backup", "backup"]),
+    ("Backing up all tables", "a b\n-c", "list", ["list"]),
+    ("Backing up all tables", "", "none", ["list"]),
+    ("Replacing a table with its backup", "", "none", ["restore", "scan", "rename_table", "rename_table"]),
+    ("Replacing a table with its backup", "", "restore", ["restore"])])
+def test_the_scripts_of_the_guide_report_each_failure(heading, tables, failing, calls):
+    """The command is a stand-in that fails if it has a certain argument."""
+    page = (REPOSITORY / "docs/backup.md").read_text()
+    script = re.search(rf"^### {heading}\n.*?^```sh\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)[1]
+    stand_in = """kudu-storage() {
+        echo "$2" >&3
+        for word; do [ "$word" != "$FAILING" ] || return 1; done
+        [ "$2" != list ] || echo "$LISTED"
+    }
+    exec 3>&1
+    """
+    variables = {"LISTED": tables, "FAILING": failing, "MASTERS": "m", "BACKUPS": "/b", "TABLE": "t"}
+    done = subprocess.run([shutil.which("bash"), "-c", stand_in + script], env=variables, stdin=subprocess.DEVNULL,
+                          capture_output=True, text=True)
+    assert (done.stdout.split(), done.returncode) == (calls, int(failing != "none"))
