@@ -8,11 +8,13 @@ import os
 import threading
 
 import pytest
+from support.commands import succeeds
 from support.models.mirror import Mirror, kinds
 from support.waiting import WAIT_S, in_loop, wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
+from kudu_storage.backup.definition import definition_of
 from kudu_storage.changes import Checkpoint, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.client import aio
 from kudu_storage.client.cluster import change_feed, change_watch
@@ -102,6 +104,20 @@ def replace_tablet(table):
     table.client.run(replace(table.scan_token_builder().build()[0].tablet().id().encode()))
 
 
+def tablet_ids(table):
+    return set(table.client.run(definition_of(table.client.cluster, table.info, WAIT_S)).tablets)
+
+
+def wait_until_deleted(client, ids):
+    """The master responds before the tablet server has deleted a dropped tablet, which serves scans until then."""
+    [server] = client.run(tablet_servers(client))
+    wait_until(lambda: not any(one in succeeds("remote_replica", "list", str(server.addresses[0])) for one in ids))
+
+
+async def tablet_servers(client):
+    return await client.cluster.catalog.tablet_servers(Deadline(WAIT_S))
+
+
 def recreate_column(table):
     alter(table, lambda one: one.drop_column("a"), lambda one: one.add_column("a", kudu.int64, default=7))
 
@@ -154,8 +170,10 @@ def test_ddl_within_a_round_leaves_an_exact_copy(table, mirror, ddl, is_killed):
     with table.changes(mirror.checkpoint, follow=False) as stream:
         alter(table, lambda one: one.add_column("b", kudu.int64, default=9))
         mirror.apply_until(stream, Upserted if is_killed else SchemaChanged)
+        before = tablet_ids(table)
         DDL[ddl](table)
         if not is_killed:
+            wait_until_deleted(table.client, before - tablet_ids(table))
             checkpoint = mirror.apply_until(stream, Checkpoint)
             scanner = reopened(table).scanner().set_snapshot(checkpoint.timestamp)
             assert mirror.rows() == sorted(scanner.read_all_tuples())
