@@ -34,8 +34,8 @@ def root_of(directory: str | os.PathLike[str]) -> Path:
         raise InvalidArgument("the name of the backups' directory is empty", advice="'.' for the current directory")
     if _ADDRESS.match(text):
         raise InvalidArgument(
-            f"{text!r} is a URL or a remote address, but backups need a mounted file system: HDFS, S3 and other "
-            "remote stores are not supported", advice="the absolute path of a local or mounted directory")
+            f"{text!r} is a URL or a remote address, but backups need a mounted file system: HDFS and object "
+            "stores are not supported", advice="the absolute path of a local or mounted directory")
     return Path(text)
 
 

@@ -9,8 +9,8 @@
      its next call repeats the round.
  F4  A step that is cancelled loses nothing.
  F5  Memory holds one batch for each tablet that is being read.
- F6  Before a round's first event, each of its tablets is checked for lost operations (rounds.N5). On our servers that
-     also shows that the tablet can be read, so a consumer drops no range whose rows cannot be sent again.
+ F6  Before a round's first event, each of its tablets is checked for lost operations (changes/rounds.N5). On our
+     servers that also shows that it can be read, so a consumer drops no range whose rows cannot be sent again.
 Runs on the event loop.
 """
 from __future__ import annotations

@@ -86,9 +86,10 @@ def delete_all(tablet: Tablet) -> None:
 
 
 def as_a_server_leaves_it(directory: Path) -> None:
-    """The table has no age of its own."""
+    """The table has no age of its own, and Kudu has dropped the recorded history mark."""
     (path,) = (directory / "tablet-meta").iterdir()
     message: Any = read_single(path, message_class(TYPE))
+    message.DiscardUnknownFields()
     message.extra_config.Clear()
     message.extra_config.SetInParent()
     write_superblock(path, message)
