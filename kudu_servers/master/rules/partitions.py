@@ -8,7 +8,7 @@ from __future__ import annotations
 import bisect
 import itertools
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -16,7 +16,7 @@ from consensus.transport.codes import AppStatus
 from kudu_servers.master.rules.bounds import LOWER_KINDS, SPLIT_ROW, UPPER_KINDS, put_bounds, read_bounds
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, as_invalid_schema, quoted
 from kudu_storage.protos import pb
-from kudu_storage.schema.partition import BUCKET_BYTES, HashDimension, Partition, PartitionSchema
+from kudu_storage.schema.partition import HashDimension, PartitionSchema
 from kudu_storage.schema.partition import RangeHashSchema as Range
 from kudu_storage.schema.schema import Schema
 
@@ -122,16 +122,6 @@ def check_count(tablet_count: int) -> None:
     if tablet_count > NEW_TABLETS_MAX:
         raise MasterRefusal(f"one request may create at most {NEW_TABLETS_MAX} tablets; more may be added as range "
                             "partitions later", code=MasterError.TOO_MANY_TABLETS)
-
-
-def partitions_of(one: Range) -> Iterator[Partition]:
-    """Yield a range's partitions. Without an upper bound each ends at the next bucket number, even the last."""
-    def key(buckets: Iterable[int]) -> bytes:
-        return b"".join(bucket.to_bytes(BUCKET_BYTES, "big") for bucket in buckets)
-
-    for buckets in itertools.product(*(range(dimension.bucket_count) for dimension in one.dimensions)):
-        end = key(buckets) + one.upper if one.upper or not buckets else key((*buckets[:-1], buckets[-1] + 1))
-        yield Partition(buckets, key(buckets) + one.lower, end)
 
 
 def rules_message(rules: PartitionSchema) -> pb.PartitionSchemaPB:

@@ -30,6 +30,7 @@ from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, as_in
 from kudu_servers.master.rules.schemas import Limits
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import pb
+from kudu_storage.schema.coverage import partitions_of
 from kudu_storage.schema.partition import PartitionSchema, RangeHashSchema
 from kudu_storage.schema.schema import Schema
 
@@ -236,4 +237,4 @@ def _new_tablets(labels: Mapping[RangeHashSchema, str | None], limits: Limits) -
         schemas.check_text("dimension label", label or "", limits.max_identifier_length)
     return [TabletEntry(state=TabletState.PREPARING, dimension_label=label, partition={
                 "hash_buckets": part.hash_buckets, "partition_key_start": part.start, "partition_key_end": part.end})
-            for one, label in labels.items() for part in partitions.partitions_of(one)]
+            for one, label in labels.items() for part in partitions_of(one)]

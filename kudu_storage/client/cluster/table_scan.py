@@ -7,6 +7,8 @@
  A5  Tablets whose responses have arrived are read round-robin.
  A6  A tablet whose server is too busy to open a scanner waits until another tablet is done. Retrying it at once could
      wait for memory that this scan's other scanners hold.
+ A7  A cached map may have tablets that were dropped before the scan began. A scan that meets one goes on with the
+     current tablets, unless it has returned rows of a dropped one: those would be a part of their range.
 Runs on the event loop.
 """
 from __future__ import annotations
@@ -23,8 +25,8 @@ from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.predicate_types import PredicateTypes
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, TabletScan, scan_closed
-from kudu_storage.client.cluster.tablets import Tablet, TabletServer
-from kudu_storage.errors import ServerTooBusy
+from kudu_storage.client.cluster.tablets import Tablet, TabletMap, TabletServer
+from kudu_storage.errors import KuduNotFound, ServerTooBusy
 from kudu_storage.table.partition_pruner import Pruner
 
 if TYPE_CHECKING:
@@ -37,8 +39,15 @@ MAP_FRESH_S: Final = 1.0
 
 async def tablets_with_matches(cluster: Cluster, table: TableInfo, spec: ScanSpec) -> list[Tablet]:
     """The tablets that may have rows for the scan, in the order of their partitions."""
+    return _matching(await _recent_map(cluster, table, spec), spec)
+
+
+async def _recent_map(cluster: Cluster, table: TableInfo, spec: ScanSpec) -> TabletMap:
     now = asyncio.get_running_loop().time()
-    found = await cluster.locations.map_of(table, Deadline(spec.timeout_s), newer_than=now - MAP_FRESH_S)
+    return await cluster.locations.map_of(table, Deadline(spec.timeout_s), newer_than=now - MAP_FRESH_S)
+
+
+def _matching(found: TabletMap, spec: ScanSpec) -> list[Tablet]:
     pruner = Pruner(found.partition_schema, spec.predicates)
     return [tablet for tablet in found.tablets if pruner.may_match(tablet.partition)]
 
@@ -68,6 +77,8 @@ class TableScan:
         self._at_once = 1 if (spec.by_key and not interleaved) or spec.limit is not None else at_once
         self._deferred_count = 0                        # by which fewer tablets are read at a time (A6)
         self._waiting: deque[Tablet] | None = None if tablets is None else deque(tablets)
+        self._cached_map: TabletMap | None = None       # that gave the tablets, if it is older than the scan (A7)
+        self._with_rows: set[str] = set()               # the IDs of the tablets that have given rows
         self.has_ended = False                          # next_batch() has returned None after the last row
         self._reading: list[TabletScan] = []            # the least recently read is first
         self._refusing: set[str] = set()
@@ -91,17 +102,49 @@ class TableScan:
     async def open(self) -> None:
         """Find the tablets, and open the first scanner, which determines `snapshot` and `server`."""
         if self._waiting is None:
-            tablets = await tablets_with_matches(self.cluster, self._table, self.spec)
-            self._waiting = deque(() if self._is_closed else tablets)
-        if not self._reading:
+            began_at = asyncio.get_running_loop().time()
+            found = await _recent_map(self.cluster, self._table, self.spec)
+            self._cached_map = found if found.made_at < began_at else None
+            self._waiting = deque(() if self._is_closed else _matching(found, self.spec))
+        while True:
             await self._start_tablets(1)
-        if self._reading:
+            if not self._reading:
+                break
             first = self._reading[0]
-            await first.open()
+            try:
+                await first.open()
+            except KuduNotFound:
+                if await self._replace_dropped(first.tablet):
+                    continue
+                raise
             self.server = first.server
             if first.snapshot is not None:
                 self.snapshot = first.snapshot
+            break
         self._is_open = True
+
+    async def _replace_dropped(self, failed: Tablet) -> bool:
+        """Go on with the table's current tablets after one was not found (A7). Returns False if the scan must fail."""
+        before = self._cached_map
+        if before is None or not failed.is_gone:
+            return False
+        try:
+            current = await self.cluster.locations.map_of(self._table, Deadline(self.spec.timeout_s),
+                                                          newer_than=asyncio.get_running_loop().time())
+        except KuduNotFound:        # the whole table was dropped
+            return False
+        known = {tablet.id for tablet in before.tablets}
+        dropped = known - {tablet.id for tablet in current.tablets}
+        if self._is_closed or failed.id not in dropped or dropped & self._with_rows:
+            return False
+        ended = [scan for scan in self._reading if scan.tablet.id in dropped]
+        self._reading = [scan for scan in self._reading if scan not in ended]
+        unread = {tablet.id for tablet in self._waiting or ()}
+        self._waiting = deque(tablet for tablet in _matching(current, self.spec)
+                              if tablet.id in unread or tablet.id not in known)
+        self._cached_map, self._deferred_count = None, 0
+        await asyncio.shield(asyncio.gather(*(scan.close() for scan in ended)))
+        return True
 
     async def _start_tablets(self, at_once: int) -> None:
         if self._waiting and len(self._reading) < at_once:
@@ -151,7 +194,12 @@ class TableScan:
                 self._waiting.appendleft(scan.tablet)
                 self._deferred_count += 1
                 continue
-            block = await scan.next_response(deadline)
+            try:
+                block = await scan.next_response(deadline)
+            except KuduNotFound:
+                if await self._replace_dropped(scan.tablet):
+                    continue
+                raise
             if self._is_closed:
                 raise scan_closed()
             self._reading.remove(scan)
@@ -162,6 +210,7 @@ class TableScan:
             if len(block):
                 self.server = scan.server
                 self._rows += len(block)
+                self._with_rows.add(scan.tablet.id)
                 return block
         self.has_ended = True
         await self.close()

@@ -6,6 +6,8 @@
      that was fetched after the tablets.
  T4  Rows that no range covers are looked up once more, in a map fetched after the write began: a range may have been
      added.
+ T5  A hash bucket that the catalog has lost gets a stand-in, which fails every operation that needs it. Otherwise a
+     scan would return a part of the table as if it were all.
 """
 from __future__ import annotations
 
@@ -15,17 +17,20 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.rows.router import Router
+from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import Masters
 from kudu_storage.client.cluster.tables import TableInfo, table_info
 from kudu_storage.errors import KuduTimedOut
 from kudu_storage.protos import pb
+from kudu_storage.schema.coverage import missing_partitions
 from kudu_storage.schema.partition import BUCKET_BYTES, Partition
 
 _LEADER: Final = 1              # kudu.consensus.RaftPeerPB.Role
 # Between two questions who leads: what a writer waits at most once an election has ended.
 ELECTION_PAUSE_S: Final = 0.1
+_MISSING: Final = "missing-"    # and the partition key make the ID of a stand-in (T5)
 _PAGE: Final = 5000             # tablets a call; some 150 bytes each
 
 
@@ -48,6 +53,7 @@ class Tablet:
     leader: TabletServer | None
     # Servers that did not respond, or are not the leader, since the master was last asked.
     avoided: set[str] = field(default_factory=set)
+    is_gone: bool = False       # the master did not know it when it was last asked
 
     def usable_leader(self) -> TabletServer | None:
         """Return the cached leader, or None if the master must be asked."""
@@ -110,9 +116,12 @@ class Locations:
             for tablet in _tablets_of(response, len(tablets)):
                 tablets.setdefault(tablet.id, tablet)
         found = [*tablets.values()]
+        table = await self._described_again(table, deadline)
+        if missing := missing_partitions(table.partition_schema, (tablet.partition for tablet in found)):
+            found += (Tablet(_MISSING + partition.start.hex(), 0, partition, (), None) for partition in missing)
+            found.sort(key=lambda tablet: tablet.partition.start)
         for number, tablet in enumerate(found):
             tablet.number = number
-        table = await self._described_again(table, deadline)
         self._maps[table.id] = made = TabletMap(table, found, asked_at)
         return made
 
@@ -135,16 +144,31 @@ class Locations:
         return server
 
     async def find_again(self, tablet: Tablet, deadline: Deadline) -> bool:
-        """Refresh the tablet's replicas from the master. Returns False if it does not know the tablet."""
+        """Refresh the tablet's replicas from the master. Returns False if it does not know the tablet.
+
+        Raises ClusterError for a stand-in (T5).
+        """
+        if tablet.id.startswith(_MISSING):
+            self._forget_maps_with(tablet)
+            raise statuses.cluster_error(
+                statuses.ILLEGAL_STATE, "the table is incomplete: the catalog has no tablet for hash bucket "
+                + ", ".join(map(str, tablet.partition.hash_buckets)) + " of one of its ranges",
+                advice="start all tablet servers, and rebuild the table with `master unsafe_rebuild --tables`")
         request = pb.GetTabletLocationsRequestPB(tablet_ids=[tablet.id.encode()],
                                                  intern_ts_infos_in_response=True)
         response: pb.GetTabletLocationsResponsePB = await self._masters.call("GetTabletLocations", request, deadline)
         for found in _tablets_of(response, 0):
             if found.id == tablet.id:
-                tablet.replicas, tablet.leader = found.replicas, found.leader
+                tablet.replicas, tablet.leader, tablet.is_gone = found.replicas, found.leader, False
                 tablet.avoided.clear()
                 return True
+        tablet.is_gone = True
+        self._forget_maps_with(tablet)
         return False
+
+    def _forget_maps_with(self, tablet: Tablet) -> None:
+        self._maps = {table_id: found for table_id, found in self._maps.items()
+                      if tablet not in found.tablets[tablet.number:tablet.number + 1]}
 
 
 async def location_pages(masters: Masters, table_id: str, deadline: Deadline,
