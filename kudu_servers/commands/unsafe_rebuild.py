@@ -1,8 +1,8 @@
 """The command `kudu-storage master unsafe_rebuild`, registered through an entry point."""
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
@@ -17,8 +17,17 @@ if TYPE_CHECKING:
     from kudu_servers.master.rules.rebuilding import Rebuilt, Reported
     from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.client.cluster.cluster import Cluster
+    from kudu_storage.protos import pb
 
 _OK = "OK"
+
+
+class _Gathered(NamedTuple):
+    """Each listed server's status, all replicas, and the addresses of the servers that exist and were not heard."""
+
+    outcomes: dict[str, str]
+    replicas: list[Reported]
+    absent: list[str]
 
 
 @click.command("unsafe_rebuild", cls=OnlineCommand)
@@ -30,11 +39,17 @@ _OK = "OK"
               help="Schema version of tables whose servers, older than Kudu 1.16, do not report one.")
 @click.option("--tables", default="", metavar="NAMES",
               help="Comma-separated tables to rebuild in an existing catalog, instead of creating a new one.")
+@click.option("--leave_out", default="", metavar="IDS",
+              help="Comma-separated IDs of dropped tables and tablets, of which a server still has replicas.")
+@click.option("--merge_tables", default="", metavar="NAMES",
+              help="Comma-separated tables that got a new ID in an earlier rebuild, and have tablets with both IDs.")
+@click.option("--allow_missing_tablets", is_flag=True,
+              help="Rebuild tables although they lack tablets, or although absent servers may have further ones.")
 @with_dry_run
 @with_connection
 def unsafe_rebuild(servers: tuple[Address, ...], connection: Connection, fs_wal_dir: str, fs_data_dirs: str,
                    fs_metadata_dir: str, default_num_replicas: int | None, default_schema_version: int, tables: str,
-                   dry_run: bool) -> None:
+                   leave_out: str, merge_tables: str, allow_missing_tablets: bool, dry_run: bool) -> None:
     """Build the catalog of a single master from the replicas on the running tablet servers. List all of them.
 
     Use it only if every master's directories are lost for good. Tables lose their owners, comments and extra
@@ -46,68 +61,111 @@ def unsafe_rebuild(servers: tuple[Address, ...], connection: Connection, fs_wal_
     from kudu_servers.master.rules.rebuilding import rebuild
     from kudu_storage.client.cluster import statuses
 
-    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
-    names = {name.strip() for name in tables.split(",") if name.strip()}
+    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
+    names, unwanted, merged = ({part.strip() for part in text.split(",") if part.strip()}
+                               for text in (tables, leave_out, merge_tables))
     (offline_catalog.check_own_catalog if names else offline_catalog.check_no_catalog)(roots)
-    outcomes, reported = connection.run(servers, lambda cluster: _gather(cluster, servers, connection.timeout_s))
+    outcomes, reported, absent = connection.run(servers,
+                                                lambda cluster: _gather(cluster, servers, connection.timeout_s))
     if _OK not in outcomes.values():
         raise statuses.cluster_error(statuses.SERVICE_UNAVAILABLE, "unable to gather any tablet server metadata: "
                                      + "; ".join(f"{server}: {outcome}" for server, outcome in outcomes.items()))
     rebuilt = rebuild(reported, lambda: uuid4().hex.encode(), names=names, num_replicas=default_num_replicas,
-                      default_version=default_schema_version)
-    if unknown := names - {name for name, _, _ in rebuilt.problems}:
+                      default_version=default_schema_version, absent_count=len(absent), unwanted=unwanted,
+                      merged=merged)
+    if unknown := (names | merged) - {name for name, _, _ in rebuilt.problems}:
         raise statuses.cluster_error(statuses.NOT_FOUND,
                                      f"no tablet server has a replica of table {', '.join(sorted(unknown))}")
+    if unknown := unwanted - {key for one in reported for key in (one.status.table_id, one.status.tablet_id)}:
+        raise statuses.cluster_error(statuses.NOT_FOUND, "no tablet server has a table or a tablet with the ID "
+                                     + ", ".join(sorted(unknown)))
     if dry_run:
         ByteExactOutput().write(_report(outcomes, rebuilt))
-    if announce(*_losses(outcomes, rebuilt, is_new=not names), dry_run=dry_run):
+    _check(rebuilt, names, absent, allows_shortfalls=allow_missing_tablets)
+    if announce(*_losses(absent, rebuilt, is_new=not names), dry_run=dry_run):
         (offline_catalog.update_catalog if names else offline_catalog.create_catalog)(roots, rebuilt)
         ByteExactOutput().write(_report(outcomes, rebuilt))
 
 
-async def _gather(cluster: Cluster, servers: Sequence[Address],
-                  timeout_s: float) -> tuple[dict[str, str], list[Reported]]:
-    """Return each server's status and all replicas. Raises ClusterError if a server denies access."""
+async def _gather(cluster: Cluster, servers: Sequence[Address], timeout_s: float) -> _Gathered:
+    """Raises ClusterError if a server denies access."""
     import asyncio
 
     from kudu_servers.master.rules.rebuilding import Reported
     from kudu_storage.admin.health import members_of
     from kudu_storage.admin.remote_replicas import RemoteReplicas
     from kudu_storage.admin.single_server import is_unauthorized
+    from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.errors import ClusterError, KuduNotAuthorized
 
     outcomes = {str(server): _OK for server in servers}
-    reported: list[Reported] = []
+    listed: list[tuple[str, pb.ListTabletsResponsePB.StatusAndSchemaPB, Collection[str]]] = []
+    tablets_on: dict[str, set[str]] = {}        # by UUID, with tombstones and with replicas that have no schema
+    peers: dict[str, str] = {}                  # the addresses in the leaders' configurations, by UUID
 
     async def ask(server: Address) -> None:
         replicas = RemoteReplicas(cluster.servers, server, timeout_s)
         try:
-            entries = await replicas.with_schemas()
-            states = (await replicas.server.consensus(await replicas.uuid())).tablets
+            entries, uuid = await replicas.with_schemas(), await replicas.uuid()
+            states = (await replicas.server.consensus(uuid)).tablets
+            tablets_on[uuid] = {status.tablet_id for status in await replicas.server.replicas()}
         except ClusterError as error:
             if is_unauthorized(error) or isinstance(error, KuduNotAuthorized):
                 raise
             outcomes[str(server)] = status_text(error)
             return
-        voters = {state.tablet_id.decode(): len(members_of(state.cstate).voters) for state in states}
-        reported.extend(Reported(str(server), entry, voters.get(entry.tablet_status.tablet_id, 0)) for entry in entries)
+        voters = {state.tablet_id.decode(): members_of(state.cstate).voters for state in states}
+        listed.extend((str(server), entry, voters.get(entry.tablet_status.tablet_id, ())) for entry in entries)
+        peers.update((peer.permanent_uuid.decode(), str(Address(peer.last_known_addr.host, peer.last_known_addr.port)))
+                     for state in states if state.cstate.leader_uuid == uuid
+                     for peer in state.cstate.committed_config.peers)
 
     for error in await asyncio.gather(*map(ask, dict.fromkeys(servers)), return_exceptions=True):
         if error is not None:
             raise error
-    return outcomes, sorted(reported, key=lambda one: one.server)
+    reported = [Reported(server, entry, len(voters), sum(
+        uuid in tablets_on and entry.tablet_status.tablet_id not in tablets_on[uuid] for uuid in voters))
+        for server, entry, voters in listed]
+    absent = {server for server, outcome in outcomes.items() if outcome != _OK} | \
+        {address for uuid, address in peers.items() if uuid not in tablets_on}
+    return _Gathered(outcomes, sorted(reported, key=lambda one: one.server), sorted(absent))
 
 
-def _losses(outcomes: Mapping[str, str], rebuilt: Rebuilt, *, is_new: bool) -> Iterator[str]:
+def _check(rebuilt: Rebuilt, names: set[str], absent: Sequence[str], *, allows_shortfalls: bool) -> None:
+    """Raise ClusterError if the catalog could give a table the wrong rows, or too few."""
+    from kudu_storage.client.cluster import statuses
+
+    if dropped := names - {table.name.decode() for table in rebuilt.tables.values()}:
+        raise statuses.cluster_error(statuses.NOT_FOUND, f"all tablets of table {', '.join(sorted(dropped))} were "
+                                     "dropped or are left out")
+    if rebuilt.guesses:
+        raise statuses.cluster_error(
+            statuses.ILLEGAL_STATE, "the replicas do not show which of them were dropped. "
+            + " ".join(rebuilt.guesses.values()),
+            advice="look at their rows with `remote_replica dump`, and name the dropped ones, as in "
+                   f"--leave_out={','.join(rebuilt.guesses)}; or --merge_tables, if an earlier rebuild gave a table a "
+                   "new ID")
+    if rebuilt.shortfalls and not allows_shortfalls:
+        raise statuses.cluster_error(
+            statuses.INCOMPLETE, "the catalog would be incomplete. " + " ".join(rebuilt.shortfalls),
+            advice=f"start and list all tablet servers{', also ' if absent else ''}{', '.join(absent)}; or "
+                   "--allow_missing_tablets")
+
+
+def _losses(absent: Sequence[str], rebuilt: Rebuilt, *, is_new: bool) -> Iterator[str]:
     from collections import Counter
 
     counts = Counter(tablet.table_id for tablet in rebuilt.tablets.values())
     for table_id, table in sorted(rebuilt.tables.items(), key=lambda item: item[1].name):
         yield (f"Rebuilding table {table.name.decode()!r} with {counts[table_id]} tablet(s) and replication factor "
                f"{table.num_replicas}.")
-    yield "Tablets that have no replica on these servers are left out, and dropped tables that still have one return."
-    if silent := [server for server, outcome in outcomes.items() if outcome != _OK]:
-        yield f"The replicas on {', '.join(silent)} could not be listed."
+    yield from rebuilt.shortfalls
+    if left_out := {tablet_id.encode() for _, tablet_id, _ in rebuilt.problems} - rebuilt.tablets.keys():
+        yield f"{len(left_out)} tablet(s) are left out and stay on their servers. The report says why."
+    yield ("Tables and ranges that have no replica on these servers are left out. Dropped ones return if they still "
+           "have a majority of their replicas.")
+    if absent:
+        yield f"The replicas on {', '.join(absent)} could not be listed."
     if is_new:
         yield ("Tables lose their owners, comments and extra configuration, and the cluster gets a new ID and new "
                "keys. Restart the tablet servers and the clients.")

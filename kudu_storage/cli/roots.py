@@ -41,8 +41,12 @@ def with_history_age(command: _Command) -> _Command:
                              "option, snapshots go back as far as the files allow.")(command)
 
 
-def find_roots(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str) -> ServerRoots:
-    """Resolve the options and the argument to roots. Warns about a corrupt instance file."""
+def find_roots(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str, *,
+               to_write: bool = False) -> ServerRoots:
+    """Resolve the options and the argument to roots. Warns about a corrupt instance file.
+
+    With `to_write`, raises InvalidArgument if root is about to write into another user's directories.
+    """
     from kudu_storage.fs.roots import server_roots, single_root
 
     if directory is not None and fs_wal_dir:
@@ -57,4 +61,8 @@ def find_roots(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_met
         roots = server_roots(directory or fs_wal_dir, fs_data_dirs, fs_metadata_dir)
     for error in roots.check_instances():
         click.echo(f"warning: {error}", err=True)
+    if to_write:
+        from kudu_storage.fs.ownership import check_owner
+
+        check_owner(roots)
     return roots

@@ -16,6 +16,7 @@ import logging
 import time
 from typing import Final
 
+from kudu_servers.master.leader.adoption import look_for_lost_tablets
 from kudu_servers.master.leader.auto_rebalancer import AutoRebalancer
 from kudu_servers.master.leader.catalog import Table, Tablet
 from kudu_servers.master.leader.ddl import removal, replacement
@@ -44,6 +45,8 @@ async def take_report(leader: Leader, server: TServer, report: pb.TabletReportPB
             found = {tablet: one for one in part if (tablet := tablets.get(one.tablet_id)) is not None}
             strangers += len(part) - len(found)
             await _take(leader, server, found)
+            if len(found) < len(part):
+                look_for_lost_tablets(leader, server, part)
     if not report.is_incremental:
         server.reported_term = leader.term
         if strangers:
@@ -95,6 +98,8 @@ def _accepted_state(leader: Leader, server: TServer, tablet: Tablet, report: pb.
         return None
     if reports.is_being_added(known, uuid, report):
         leader.tasks.delete_unless_added(tablet, uuid, state.current_term)
+    elif reports.is_stray(known, uuid, report):
+        leader.tasks.delete_stray(tablet, uuid, state.current_term)
     has_failed = report.HasField("error")
     if has_failed != (uuid in tablet.failed):
         tablet.failed ^= {uuid}

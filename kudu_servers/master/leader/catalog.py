@@ -14,6 +14,7 @@ from typing import Any, Final
 from kudu_servers.base.generic import printable
 from kudu_servers.master.rules.entries import CREATING_STATES, GONE, MAINTENANCE_MODE, TableState, is_soft_deleted
 from kudu_servers.master.rules.placement import shares_of
+from kudu_servers.master.rules.rebuilding import REBUILT
 from kudu_servers.master.rules.refusals import MasterRefusal, quoted, table_not_found
 from kudu_servers.master.rules.replication import ReportedReplica
 from kudu_servers.master.rules.reports import Known
@@ -130,6 +131,8 @@ class Catalog:
         unsettled: The tables that are being created or altered, or are soft-deleted and will expire.
         deleted: The time of deletion of each deleted entry.
         by_address: For each server, the addresses that Raft configurations have for it, with their tablets.
+        rebuilt: The IDs of the tables that come from `master unsafe_rebuild`.
+        examined: The unknown tablets of which it was decided in this term whether they belong to such a table.
         load: The replica counts that the placement policy uses.
     """
 
@@ -142,6 +145,8 @@ class Catalog:
         self.in_maintenance: set[bytes] = set()
         self.load: defaultdict[Hashable, Counter[bytes]] = defaultdict(Counter)
         self.by_address: dict[bytes, dict[tuple[str, int], set[Tablet]]] = {}
+        self.rebuilt: set[bytes] = set()
+        self.examined: set[bytes] = set()
         self.cluster_id = ""
 
     def find(self, identifier: pb.TableIdentifierPB, *, or_soft_deleted: bool = True,
@@ -197,6 +202,8 @@ class Catalog:
         tablet = self.tablets.get(tablet_id)
         if tablet is None:
             tablet = self.tablets[tablet_id] = Tablet(tablet_id, self.tables[entry.table_id], entry)
+        if entry.state_msg == REBUILT:
+            self.rebuilt.add(entry.table_id)
         known, is_gone = Known.of(entry.consensus_state), entry.state in GONE or tablet.table.is_removed
         before, tablet.entry, tablet.last_healthy_report = tablet.entry, entry, None
         if (known, is_gone) != (tablet.known, tablet.is_gone):

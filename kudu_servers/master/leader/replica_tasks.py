@@ -5,6 +5,7 @@ out of date changes nothing. May not touch: files. Runs on the event loop.
 """
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
 from collections.abc import Callable
@@ -117,6 +118,16 @@ class ReplicaTasks:
         self._tasks.start(f"checking that {printable(server)} was added to {tablet}",
                           partial(self._delete_unless_added, tablet, server, term))
 
+    def delete_stray(self, tablet: Tablet, server: bytes, term: int) -> None:
+        """Tombstone a replica that is in no configuration, unless it is added soon (rules/reports.P5)."""
+        due_at = time.monotonic() + self._flags["follower_unavailable_considered_failed_sec"]
+
+        async def attempt() -> None:
+            await asyncio.sleep(due_at - time.monotonic())
+            await self._delete_unless_added(tablet, server, term)
+
+        self._tasks.start(f"deleting the stray replica of {tablet} on {printable(server)}", attempt)
+
     async def _delete_unless_added(self, tablet: Tablet, server: bytes, term: int) -> None:
         known = tablet.known
         if server in known.members or not self._tasks.can_reach(server):
@@ -178,6 +189,7 @@ class ReplicaTasks:
             any(not servers[uuid].is_last_resort and uuid not in tablet.shunned for uuid in spare),
             self._catalog.in_maintenance, {server.uuid for server in members if self._tservers.is_dead(server)},
             tablet.failed.union(uuid for uuid in tablet.known.members if uuid not in servers))
+        replicas = replication.failing_when_dead(replicas, facts)
         if facts.has_spare:
             replicas = replication.failing_without_space(replicas, {one.uuid for one in members if one.lacks_space})
         evicted = replication.to_evict(replicas, tablet.known.leader, factor, facts)

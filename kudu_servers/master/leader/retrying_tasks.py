@@ -86,10 +86,12 @@ class RetryingTasks:
         if server is None:
             raise ConnectionLost(f"tablet server {uuid!r} has not registered", maybe_sent=False)
         channel, turns = await self._channel_to(server)
+        request_type = typed_method(service, method).request_type
+        if "dest_uuid" in request_type.DESCRIPTOR.fields_by_name:
+            fields["dest_uuid"] = uuid
         async with turns:
             response, _ = await Proxy(channel, service).call(
-                method, typed_method(service, method).request_type(dest_uuid=uuid, **fields),
-                CallOptions(self._base.flags["master_ts_rpc_timeout_ms"] / 1000))
+                method, request_type(**fields), CallOptions(self._base.flags["master_ts_rpc_timeout_ms"] / 1000))
         if response.HasField("error") and response.error.code not in harmless:
             raise CallRefused(f"{server}: {response.error.status.message!s:.500}")
         return response

@@ -109,7 +109,8 @@ class Leader:
         if before is not None and before.members:
             for server in before.members:
                 if tablet.is_gone or server not in tablet.known.members:
-                    self.tasks.delete(tablet, server, before.config_index)
+                    # A tablet copy that is in flight may bring the new configuration (rules/reports.P5).
+                    self.tasks.delete(tablet, server, tablet.known.config_index)
         elif tablet.entry.state == TabletState.CREATING:
             self.tasks.create(tablet)
 

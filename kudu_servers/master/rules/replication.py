@@ -77,6 +77,16 @@ def failing_without_space(replicas: Sequence[ReportedReplica], full: Collection[
             for one in replicas]
 
 
+def failing_when_dead(replicas: Sequence[ReportedReplica], facts: Facts) -> list[ReportedReplica]:
+    """Return the replicas, with those that are still being added on a server that is presumed dead marked as failed.
+
+    The leader waits for them as long as for a voter. But they have no data that is worth it, and they keep any other
+    server from getting the replica.
+    """
+    return [one._replace(health=Health.FAILED) if one.promote and not one.votes and one.server in facts.dead
+            and one.server not in facts.in_maintenance else one for one in replicas]
+
+
 def needs_another(replicas: Sequence[ReportedReplica], factor: int, facts: Facts) -> bool:
     """Return whether to add a replica. One on a server in maintenance mode is expected to come back."""
     staying = sum((not one.replace if one.votes else one.promote)

@@ -8,6 +8,8 @@ Reports can be late, duplicated or from stale replicas, and a faulty server may 
      change which was to add it was aborted. The request carries the configuration's index, so a replica that was added
      again in the meantime rejects it.
  P4  `kudu master unsafe_rebuild` stores tablets as RUNNING and without members. The first credible report names them.
+ P5  A tablet copy that overlaps its replica's eviction brings the very configuration that omits the replica. So does
+     one that an operator makes in order to add the replica. It is tombstoned unless it is added within a grace period.
 """
 from __future__ import annotations
 
@@ -43,6 +45,13 @@ def is_evicted(known: Known, reporter: bytes, report: pb.ReportedTabletPB) -> bo
     if reporter in known.members or report.tablet_data_state in _WITHOUT_DATA:
         return False
     return Known.of(report.consensus_state).config_index < known.config_index
+
+
+def is_stray(known: Known, reporter: bytes, report: pb.ReportedTabletPB) -> bool:
+    """Whether the reporter has a running replica although its own configuration leaves it out too (P5)."""
+    return reporter not in known.members and report.state == _RUNNING and \
+        report.consensus_state.HasField("committed_config") and \
+        reporter not in Known.of(report.consensus_state).members
 
 
 def is_being_added(known: Known, reporter: bytes, report: pb.ReportedTabletPB) -> bool:

@@ -61,7 +61,8 @@ def test_the_tablets_of_two_complete_tables_with_one_name_are_not_mixed():
 
 
 def test_a_table_that_got_a_new_id_in_an_earlier_rebuild_keeps_all_tablets():
-    assert len(rebuilt_from(replica("1", end=b"m"), replica("2", table_id="later", start=b"m")).tablets) == 2
+    rebuilt = rebuilt_from(replica("1", end=b"m"), replica("2", table_id="later", start=b"m"), merged={"t"})
+    assert len(rebuilt.tablets) == 2 and not rebuilt.guesses
 
 
 def test_each_range_keeps_its_own_hash_schema():
@@ -132,3 +133,24 @@ def test_a_power_cut_leaves_the_whole_catalog_or_directories_for_another_run(tmp
     for made in (*some(range(len(calls)), 6), len(calls)):
         each_state(CrashedDirectory(root, calls[:made]), fates(made, 1), check)
     assert reruns == {False, True}
+
+
+def test_a_namesake_of_the_same_shape_fills_no_gap_and_is_a_guess_unless_its_voters_have_deleted_it():
+    current = [replica("new", server, start=b"m") for server in "bc"]
+    for lacking_count, guesses in ((0, {"dropped"}), (1, {"dropped"}), (2, set())):
+        stale = replica("old", table_id="dropped", end=b"m")._replace(lacking_count=lacking_count)
+        rebuilt = rebuilt_from(stale, *current)
+        assert (rebuilt.tablets.keys(), rebuilt.guesses.keys()) == ({b"new"}, guesses)
+
+
+def test_overlapping_tablets_are_a_guess_until_one_is_named():
+    both = replica("first", voters=1), replica("second", "b", voters=1)
+    assert rebuilt_from(*both).guesses.keys() == {"first"}
+    chosen = rebuilt_from(*both, unwanted={"second"})
+    assert (list(chosen.tablets), chosen.guesses) == ([b"first"], {})
+
+
+def test_a_gap_is_a_shortfall_only_if_enough_servers_are_absent_to_have_a_whole_tablet():
+    low, high = replica("1", end=b"m"), replica("2", start=b"m")
+    assert [len(rebuilt_from(*replicas, absent_count=count).shortfalls)
+            for replicas, count in (([low], 2), ([low], 3), ([high], 3), ([low, high], 3))] == [0, 1, 1, 0]

@@ -1,0 +1,151 @@
+"""After `master unsafe_rebuild` with stale or absent servers, a scan returns all rows of its table, or fails."""
+from __future__ import annotations
+
+import json
+import re
+import shutil
+
+import pytest
+from support.commands import refusal, run_ours, succeeds
+from support.servers.both_engines import wait_for_ksck
+from support.servers.ranged_tables import create_ranged, keys_of, write_keys
+from support.waiting import wait_until
+
+import kudu_storage.client as kudu
+from kudu_servers.master.rules import rebuilding
+from kudu_storage.errors import ClusterError
+from sim.cluster.local_cluster import SimulatedCluster
+
+THIRDS = [(0, 10), (10, 20), (20, 30)]
+
+
+def lose_catalog(cluster, servers=None):
+    """Return the command that rebuilds it from these servers, or from all."""
+    [master] = cluster.masters
+    cluster.kill(master)
+    shutil.rmtree(master.folder)
+    return ("master", "unsafe_rebuild", *(server.address for server in servers or cluster.tservers),
+            f"--fs_wal_dir={master.folder}")
+
+
+def scanned(cluster, name="t"):
+    """The keys that a new client reads, or its error."""
+    with cluster.connect() as client:
+        try:
+            return keys_of(client.table(name), timeout_ms=2000)
+        except ClusterError as error:
+            return error
+
+
+def wait_for_deletions(servers, replica_count):
+    wait_until(lambda: sum(succeeds("remote_replica", "list", server.address).count("Tablet id:")
+                           for server in servers) == replica_count, "the deletion of replicas")
+
+
+def test_dropped_tables_and_ranges_do_not_return_from_a_stale_server(cluster, client):
+    stale, *others = cluster.tservers
+    for name in ("t", "gone", "trimmed"):
+        write_keys(create_ranged(client, name, THIRDS[:2]), range(20))
+    cluster.kill(stale)
+    client.delete_table("t")
+    client.delete_table("gone")
+    alterer = client.new_table_alterer(client.table("trimmed"))
+    alterer.drop_range_partition({"id": 0}, {"id": 10})
+    alterer.alter()
+    write_keys(create_ranged(client, "t", THIRDS[2:], replicas=1), range(20, 30))
+    wait_for_deletions(others, 3)
+    rebuild = lose_catalog(cluster)
+    cluster.restart(stale)
+    assert succeeds(*rebuild).count("its tablet was dropped") == 5
+    cluster.restart(*cluster.servers)
+    assert sorted(succeeds("table", "list", cluster.master_addresses).split()) == ["t", "trimmed"]
+    assert (scanned(cluster), scanned(cluster, "trimmed")) == (list(range(20, 30)), list(range(10, 20)))
+
+
+@pytest.mark.parametrize("cluster", [SimulatedCluster(2)], ids=["two tablet servers"])
+def test_the_operator_chooses_between_two_working_tables_of_one_name(cluster, client):
+    dropped = create_ranged(client, "t", THIRDS[:1], replicas=1)
+    write_keys(dropped, range(10))
+    cluster.kill(stale := cluster.leader(dropped))
+    client.delete_table("t")
+    write_keys(create_ranged(client, "t", THIRDS[1:2], replicas=1), range(10, 20))
+    rebuild = lose_catalog(cluster)
+    cluster.restart(stale)
+    assert f"{dropped.id} on {stale.address}" in refusal(*rebuild)
+    assert "with the ID typo" in refusal(*rebuild, "--leave_out=typo")
+    assert not cluster.masters[0].folder.exists()
+    succeeds(*rebuild, f"--leave_out={dropped.id}")
+    cluster.restart(*cluster.servers)
+    assert scanned(cluster) == list(range(10, 20))
+
+
+def test_a_missing_hash_bucket_fails_scans_until_its_server_returns_or_it_is_replaced(cluster, client):
+    write_keys(create_ranged(client, "t", [(0, 30)], buckets=3, replicas=1), range(30))
+    late, lost, present = cluster.tservers
+    cluster.kill(late, lost)
+    rebuild = lose_catalog(cluster)
+    assert re.search(rf"lacks 2 tablet.*also {late.address}, {lost.address}", refusal(*rebuild), re.DOTALL)
+    succeeds(*rebuild, "--allow_missing_tablets")
+    cluster.restart(*cluster.masters, present)
+    assert isinstance(scanned(cluster), ClusterError)
+    cluster.restart(late)
+
+    def unavailable():
+        report = json.loads(run_ours("cluster", "ksck", cluster.master_addresses, "--ksck_format=json_compact").stdout)
+        return [tablet["id"] for tablet in report["tablet_summaries"] if tablet["health"] == "UNAVAILABLE"]
+
+    wait_until(lambda: len(unavailable()) == 1, "the late server's tablet")
+    assert isinstance(scanned(cluster), ClusterError)
+    succeeds("tablet", "unsafe_replace_tablet", cluster.master_addresses, *unavailable())
+    assert 0 < len(scanned(cluster)) < 30
+
+
+def test_the_ranges_of_a_forgotten_server_are_added_when_it_reports_them(cluster, client):
+    table = create_ranged(client, "t", THIRDS[:1], replicas=1)
+    present = cluster.leader(table)
+    alterer = client.new_table_alterer(table)
+    for lower, upper in THIRDS[1:]:
+        alterer.add_range_partition({"id": lower}, {"id": upper})
+    write_keys(alterer.alter(), range(30))
+    assert "may lack range partitions" in refusal(*lose_catalog(cluster, [present]), cluster.masters[0].address)
+    cluster.masters[0].folder.mkdir()
+    assert succeeds(*lose_catalog(cluster, [present])).endswith("Rebuilt from 1 replicas, of which 0 had errors\n")
+    cluster.restart(*cluster.servers)
+    wait_until(lambda: scanned(cluster) == list(range(30)), "all ranges")
+    wait_for_ksck(cluster)
+
+
+def test_a_range_with_its_own_hash_schema_is_added_with_all_its_buckets(cluster, client):
+    *absent, present = cluster.tservers
+    for server in absent:
+        succeeds("tserver", "state", "enter_maintenance", cluster.master_addresses, server.uuid)
+    table = create_ranged(client, "t", THIRDS[:1], buckets=2, replicas=1)
+    for server in cluster.tservers:
+        change = "enter" if server is present else "exit"
+        succeeds("tserver", "state", f"{change}_maintenance", cluster.master_addresses, server.uuid)
+    own = kudu.RangePartition({"id": 10}, {"id": 20})
+    own.add_hash_partitions(["id"], 4)
+    alterer = client.new_table_alterer(table)
+    alterer.add_custom_range_partition(own)
+    write_keys(alterer.alter(), range(20))
+    cluster.kill(*absent)
+    succeeds(*lose_catalog(cluster, [present]))
+    cluster.restart(*cluster.masters, present, absent[0])
+    wait_until(lambda: isinstance(scanned(cluster), ClusterError), "half of the range")
+    cluster.restart(absent[1])
+    wait_until(lambda: scanned(cluster) == list(range(20)), "the whole range")
+
+
+def test_a_client_does_not_skip_a_bucket_that_another_tool_has_left_out(cluster, client, monkeypatch):
+    write_keys(create_ranged(client, "t", [(0, 30)], buckets=3, replicas=1), range(30))
+    lost, *present = cluster.tservers
+    cluster.kill(lost)
+    monkeypatch.setattr(rebuilding, "_missing", lambda *_: [])
+    succeeds(*lose_catalog(cluster, present))
+    cluster.restart(*cluster.masters, *present)
+    with cluster.connect() as new:
+        table = new.table("t")
+        for read in (lambda: keys_of(table), table.count, lambda: table.get_many(range(30)), lambda: [
+                token.into_kudu_scanner().read_all_tuples() for token in table.scan_token_builder().build()]):
+            with pytest.raises(ClusterError, match="the table is incomplete"):
+                read()
