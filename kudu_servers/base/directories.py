@@ -22,6 +22,7 @@ from kudu_storage.fs.extension import add_data_directories, has_data_directory, 
 from kudu_storage.fs.file_system import all_roots, contents, format_file_system, server_instance
 from kudu_storage.fs.files.layout import CONSENSUS_META, INSTANCE, TABLET_META, WALS
 from kudu_storage.fs.offline import SERVER
+from kudu_storage.fs.ownership import check_owner
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.tenancy import Tenant, open_tenant
 
@@ -34,6 +35,7 @@ def open_directories(roots: ServerRoots, block_manager: str, umask: str, disk: D
     Raises InvalidArgument, NotFound, DirectoryLocked, CorruptionError, Unsupported or DiskError.
     """
     mask = parse_umask(umask)
+    check_owner(roots)
     if not is_formatted(roots):
         _format(roots, block_manager, disk)
     uuid = server_instance(roots).uuid

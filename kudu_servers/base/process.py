@@ -25,6 +25,8 @@ from kudu_servers.base.lifecycle import Server
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError
 from kudu_storage.former_names import logger_name
+from kudu_storage.fs.ownership import check_owner
+from kudu_storage.fs.roots import server_roots
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 _LEVELS: Final = (logging.INFO, logging.WARNING, logging.ERROR, logging.CRITICAL)
@@ -42,6 +44,8 @@ _log = logging.getLogger(logger_name(__name__))
 def run_until_signal(server: Server, flags: Flags, name: str) -> None:
     """Run a server in the main thread until a signal. `name` names the log file. Raises the server's fatal error."""
     os.umask(parse_umask(flags["umask"]))
+    # Before the log file is created, which the service user must be able to open too.
+    check_owner(server_roots(flags["fs_wal_dir"], flags.items_of("fs_data_dirs"), flags["fs_metadata_dir"]))
     server.own_process()
     with _logging(flags, name):
         _raise_open_files_limit()

@@ -31,7 +31,7 @@ def set_term(tablet: str, term: int, fs_wal_dir: str, fs_data_dirs: str, fs_meta
     from kudu_storage.fs.consensus_metadata import back_up, read_consensus_metadata, write_consensus_metadata
     from kudu_storage.fs.file_system import locked
 
-    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
+    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     with locked(roots):
         path = roots.tablet(tablet).cmeta_path
         if path is None:
@@ -67,7 +67,7 @@ def unsafe_recreate(tablet: str, term: int, index: int, peers: tuple[str, ...], 
     from kudu_storage.fs.file_system import locked
 
     message = new_consensus_metadata(term, index, [parse_voter(peer) for peer in peers])
-    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
+    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     with locked(roots):
         files = roots.tablet(tablet)
         path = _path_to_recreate(roots, files, term, force)

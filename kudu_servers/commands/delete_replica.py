@@ -38,7 +38,7 @@ def delete(tablets: str, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: st
     patterns = [pattern for pattern in tablets.split(",") if pattern]
     if not patterns:
         raise InvalidArgument("no tablet identifiers provided")
-    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
+    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     with stopped_server(roots, read_only=dry_run) as blocks:
         files = ReplicaFiles(roots, blocks)
         planned = plan_deletions(roots, files, patterns, tables=tables, clean=clean_unsafe,

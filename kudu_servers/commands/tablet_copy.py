@@ -39,7 +39,7 @@ def copy_from_remote(tablets: str, source: str, fs_wal_dir: str, fs_data_dirs: s
     wanted = [tablet for tablet in tablets.split(",") if tablet]
     if not wanted:
         raise click.UsageError("at least one tablet id is required")
-    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
+    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     host, port = split_host_port(source)
     address = join_address(host, port or _PORT)
     for tablet in wanted:
@@ -81,7 +81,7 @@ def copy_from_local(tablets: str, src_fs_wal_dir: str, src_fs_data_dirs: str, sr
     if not patterns:
         raise InvalidArgument("no tablet identifiers provided")
     source = find_roots(None, src_fs_wal_dir, src_fs_data_dirs, src_fs_metadata_dir)
-    destination = find_roots(None, dst_fs_wal_dir, dst_fs_data_dirs, dst_fs_metadata_dir)
+    destination = find_roots(None, dst_fs_wal_dir, dst_fs_data_dirs, dst_fs_metadata_dir, to_write=True)
     if shared := {root.resolve() for root in all_roots(source)} & {root.resolve() for root in all_roots(destination)}:
         raise InvalidArgument("the source and the destination share a directory", path=str(min(shared)))
     with stopped_server(source, read_only=True) as blocks, stopped_server(destination, read_only=False):

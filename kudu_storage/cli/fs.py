@@ -39,7 +39,7 @@ def format_(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metada
     """Format a new file system in empty directories. Missing directories are created."""
     from kudu_storage.fs.file_system import format_file_system
 
-    roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
+    roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     format_file_system(roots, uuid=uuid, block_manager=block_manager)
 
 
@@ -55,7 +55,7 @@ def update_dirs(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_me
     from kudu_storage.fs.extension import add_data_directories, leave_lost_directories, plan_update
     from kudu_storage.fs.tenancy import open_tenant
 
-    roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
+    roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     new, endangered = plan_update(roots, force=force)
     sentences = [f"Adding {root}." for root in new if dry_run] + [
         f"Tablet {tablet} uses a directory that is lost. If it has blocks there, its replica fails, and rows that no "
@@ -82,7 +82,7 @@ def check(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata
     from kudu_storage.cli.output import ByteExactOutput
     from kudu_storage.fs.file_system import check_file_system
 
-    roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
+    roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=repair)
     report = check_file_system(roots, repair=repair, force=force)
     ByteExactOutput().write(report.text())
     if report.doubts and not force:

@@ -364,7 +364,7 @@ def rewrite_raft_config(tablet: str, peers: tuple[str, ...], fs_wal_dir: str, fs
     from kudu_storage.fs.file_system import locked
 
     voters = [parse_voter(peer) for peer in peers]
-    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
+    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     files = roots.tablet(tablet)
     if files.cmeta_path is None:
         raise NotFound(f"tablet {tablet} has no consensus-meta file", path=str(files.wal_dir), advice=_MISSING)
