@@ -1,7 +1,10 @@
 """Options of RPC connections and servers. Times are in seconds and sizes in bytes."""
 from __future__ import annotations
 
+import contextlib
 import getpass
+import os
+import pwd
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -19,10 +22,18 @@ NEGOTIATION_S: Final = 3.0
 
 
 def this_user() -> str:
-    """Return the name of the user who runs the process, which Kudu's clients send by default."""
+    """Return the name of the user who runs the process, which Kudu's clients send by default.
+
+    As in Kudu, it is KUDU_USER_NAME, or else the name of the real user ID. Process managers leave USER and LOGNAME
+    stale, so those count only for a user ID without a name, as in some containers.
+    """
+    if name := os.environ.get("KUDU_USER_NAME"):
+        return name
+    with contextlib.suppress(KeyError):
+        return pwd.getpwuid(os.getuid()).pw_name
     try:
         return getpass.getuser()
-    except (KeyError, OSError):     # a user id without an entry, as in some containers
+    except (KeyError, OSError):
         return "unknown"
 
 

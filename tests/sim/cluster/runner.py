@@ -54,7 +54,7 @@ def worker_environment(product: Path | None = None) -> dict[str, str]:
     path = (*([product] if product else []), Path(kudu_storage.__file__).parents[1], TESTS)
     return {"LD_PRELOAD": str(library()), "PYTHONPATH": os.pathsep.join(map(str, path)), "PYTHONSAFEPATH": "1",
             "PYTHONHASHSEED": "0", "PYTHONUTF8": "1", "TZ": "UTC", "ARROW_DEFAULT_MEMORY_POOL": "system",
-            "OMP_NUM_THREADS": "2", "USER": "kudu"}
+            "OMP_NUM_THREADS": "2", "KUDU_USER_NAME": "kudu"}
 
 
 class Runner:

@@ -113,9 +113,9 @@ def test_a_caller_without_rights_changes_nothing(cluster, monkeypatch):
     masters = Masters(cluster)
     only, new, _ = masters.all
     cluster.restart(only, flags=["--user_acl=alice", f"--master_addresses={only.address}"], wait=False)
-    monkeypatch.setenv("LOGNAME", "bob")
+    monkeypatch.setenv("KUDU_USER_NAME", "bob")
     assert "unauthorized access" in refusal("table", "set_comment", only.address, "table", "comment")
-    monkeypatch.setenv("LOGNAME", "alice")
+    monkeypatch.setenv("KUDU_USER_NAME", "alice")
     for command in (masters.adding(1), ("master", "remove", only.address, new.address),
                     ("master", "set_flag_for_all", only.address, "v", "1"),
                     ("master", "authz_cache", "refresh", only.address)):
