@@ -3,7 +3,8 @@
 Such timestamps cannot be taken back. The peers of a replicated tablet reject them, but a tablet with one replica has no
 peers: its log would keep them after the clock is corrected, and clients would propagate them to servers that reject
 them. So the server compares its clock with the masters' before it opens a replica, and repeatedly while its hybrid
-clock is held back (hybrid_clock.H7). If no master responds in time, it trusts its own clock until it first registers.
+clock is held back (hybrid_clock.H7). If no master responds in time, a server with such a tablet goes on from its last
+timestamp until one does: timestamps that are too early catch up in one step.
 
 May not touch: files. Runs on the event loop.
 """
@@ -45,7 +46,13 @@ class ClockCheck:
         deadline = loop.time() + (_MASTERS_START_S if must_wait else 0)
         while not await self._compare() and loop.time() < deadline:
             await asyncio.sleep(_RETRY_S)
-        if must_wait and not self._has_compared:
+        if not must_wait or self._has_compared:
+            return
+        if self._clock.latest:
+            self._clock.hold_at_latest()
+            _log.warning("no master has responded, so timestamps go on from the last run's until another server "
+                         "confirms this machine's clock")
+        else:       # the previous server was not one of ours, or has assigned no timestamp
             _log.warning("no master has responded, so this server trusts its own clock; if it is ahead, writes to "
                          "single-replica tablets will be stored with future timestamps")
 

@@ -14,6 +14,7 @@ H5  Threads share it without a lock, which would cost more than all else here. B
 H6  After keep_bound(), no timestamp is returned or observed before a bound at or above it is recorded.
 H7  A machine's clock that is ahead of the first reference counts as having leaped (H3), unless timestamps have passed
     that reference already. Given a reference, the timestamps after a leap keep to it, and no longer gain on it.
+H8  Without any reference, the time that seems to have passed since the previous process can count as a leap too.
 """
 from libc.stdint cimport int64_t
 
@@ -129,6 +130,15 @@ cdef class HybridClock:
         if self._leaped:
             self._advance_to(reference_us)
             self._has_reference = True
+
+    def hold_at_latest(self):
+        """Go on from the latest timestamp, until a reference or another's timestamp confirms the machine's clock (H8).
+
+        Needs `elapsed_us`.
+        """
+        at_us = self._elapsed_us()
+        self._followed_us, self._followed_at_us = self._latest >> LOGICAL_BITS, at_us
+        self._leaped = self._has_reference = True
 
     cdef int _advance_to(self, confirmed_us) except -1:
         """After a leap: go on from a time that is known to have come, unless timestamps have passed it."""

@@ -1,0 +1,36 @@
+"""A tablet server with a one-replica tablet starts while no master runs, so that nothing confirms its clock."""
+from __future__ import annotations
+
+import time
+
+import pytest
+from support.servers.both_engines import wait_for_ksck
+from support.servers.ranged_tables import create_ranged, keys_of, write_keys
+
+from kudu_storage.common.hybrid_time import to_micros
+from sim.cluster.local_cluster import SimulatedCluster
+
+
+@pytest.fixture
+def cluster():
+    return SimulatedCluster(1)
+
+
+@pytest.mark.parametrize("is_corrected_first", [False, True])
+def test_its_writes_get_no_timestamps_of_the_future(cluster, client, is_corrected_first):
+    master, server = cluster.servers
+    table = create_ranged(client, "t", [(0, 10)], replicas=1)
+    write_keys(table, [1])
+    cluster.kill(master, server)
+    server.host.set_clock_error(3600)
+    cluster.restart(server)
+    write_keys(table, [2])
+    if is_corrected_first:
+        server.host.set_clock_error(0)
+        cluster.restart(server)
+    cluster.restart(master)
+    write_keys(table, [3])
+    assert abs(to_micros(client.cluster.latest_timestamp) / 1e6 - time.time()) < 1
+    server.host.set_clock_error(0)
+    wait_for_ksck(cluster)
+    assert keys_of(table) == [1, 2, 3] and table.count() == 3
