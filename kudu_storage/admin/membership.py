@@ -156,6 +156,18 @@ class Membership:
         await self._ask(leader, "BulkChangeConfig", "BulkChangeConfigRequestPB", config_changes=changes,
                         cas_config_opid_index=state.committed_config.opid_index)
 
+    async def cancel_move(self, target: str) -> None:
+        """Take back the move to this server, unless its replica has been promoted. Raises ClusterError."""
+        leader = await self.leader()
+        state, peers = await self._config(leader)
+        if target not in peers or peers[target].member_type == MemberType.VOTER:
+            return
+        changes: list[dict[str, Any]] = [{"type": _REMOVE, "peer": {"permanent_uuid": target.encode()}}]
+        changes += ({"type": _MODIFY, "peer": {"permanent_uuid": uuid.encode(), "attrs": {"replace": False}}}
+                    for uuid, peer in peers.items() if peer.attrs.replace and uuid != target)
+        await self._ask(leader, "BulkChangeConfig", "BulkChangeConfigRequestPB", config_changes=changes,
+                        cas_config_opid_index=state.committed_config.opid_index)
+
     async def _has_moved(self, source: str, target: str, deadline: Deadline, what: str) -> bool:
         """Raises ClusterError where the move has failed, or the tablet is gone."""
         try:

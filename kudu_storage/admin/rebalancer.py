@@ -5,6 +5,7 @@
  A2  Kudu has no lock for rebalancing. A run that sees new moves begin while it waits for those has met another
      rebalancer, and fails before it has begun a move of its own.
  A3  A failed move ends its plan. Once the other moves have finished, the cluster is surveyed and planned again.
+ A4  A move whose target is down, or is ignored and copies nothing, is cancelled. The cluster would wait for minutes.
 """
 from __future__ import annotations
 
@@ -20,6 +21,7 @@ from kudu_storage.admin.membership import Membership
 from kudu_storage.admin.rebalancing.layout import TabletLayout
 from kudu_storage.admin.rebalancing.replicas import Goals, Move, plan_moves
 from kudu_storage.admin.rebalancing.schedule import Schedule
+from kudu_storage.admin.remote_replicas import data_state_of
 from kudu_storage.admin.survey import SurveySettings, survey
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -120,6 +122,7 @@ class Rebalancer:
         settings = self._settings
         inherited: set[tuple[str, str]] | None = _replaced_anywhere(report)
         while True:
+            await self._cancel_hopeless_moves(report)
             check_servers(report, settings)
             moved_count, changing = self.moved_count, _changing(report)
             if inherited is not None and (foreign := _replaced(changing) - inherited):      # A2
@@ -170,6 +173,20 @@ class Rebalancer:
                 with suppress(ClusterError):        # the next survey shows whether it is still needed
                     await members.step_down(await members.replica(state.leader_uuid))
 
+    async def _cancel_hopeless_moves(self, report: Report) -> None:
+        """A4."""
+        goals, servers = self._settings.goals, report.survey.tablet_servers
+        for tablet_id, state in _changing(report).items():
+            if not any(peer.attrs.replace for peer in state.committed_config.peers):
+                continue
+            for target in _incoming(state):
+                server = servers.get(target)
+                is_unwanted = target in goals.ignored or target in goals.drained
+                if server is None or server.health is not ServerHealth.HEALTHY or \
+                        (is_unwanted and not _has_data(server.replicas.get(tablet_id))):
+                    with suppress(ClusterError):    # the next survey shows whether it is still needed
+                        await Membership(self._cluster, tablet_id, self._settings.survey.timeout_s).cancel_move(target)
+
     async def _run_plan(self, moves: list[Move]) -> str:
         """Run the moves, and return why the last failed one did, or "" (A3)."""
         schedule, failure = Schedule(moves, self._settings.moves_per_server_max), ""
@@ -180,7 +197,8 @@ class Rebalancer:
                 self._on_progress(self.moved_count, len(running) + schedule.waiting_count)
                 done, _ = await asyncio.wait(running, timeout=_RESURVEY_S, return_when=asyncio.FIRST_COMPLETED)
                 if not done:
-                    check_servers(report := await inspect(self._cluster, self._settings.survey), self._settings)
+                    await self._cancel_hopeless_moves(report := await inspect(self._cluster, self._settings.survey))
+                    check_servers(report, self._settings)
                     if not any(task.done() for task in running):
                         await self._pause(report, f"the move of tablet {min(running.values())[0]} has not finished")
                 for task in [task for task in running if task in done]:
@@ -225,6 +243,15 @@ def _changing(report: Report) -> dict[str, pb.ConsensusStatePB]:
                 any(replica.uuid not in members for replica in tablet.replicas):
             found[tablet.id] = state
     return found
+
+
+def _has_data(status: pb.TabletStatusPB | None) -> bool:
+    return status is not None and data_state_of(status) in ("TABLET_DATA_COPYING", "TABLET_DATA_READY")
+
+
+def _incoming(state: pb.ConsensusStatePB) -> list[str]:
+    """Return the servers whose replicas are waiting to be promoted."""
+    return [peer.permanent_uuid.decode() for peer in state.committed_config.peers if peer.attrs.promote]
 
 
 def _leading_state(report: Report, tablet: TabletReport) -> pb.ConsensusStatePB | None:

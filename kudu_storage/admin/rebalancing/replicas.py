@@ -4,7 +4,7 @@ The goals are those of Kudu's rebalancer, in this order of priority:
 
  1. The servers that are being drained have no replicas.
  2. No location has so many replicas of a tablet that the rest are no majority.
- 3. The locations have about the same number of a table's replicas per server.
+ 3. The locations have about the same number of a table's replicas per server, and of each of its ranges.
  4. Within a location, the servers' replica counts differ by at most one: for each range, each table, and in total.
 
  B1  Each step comes closer to one goal and costs none that has priority over it. So planning ends, and the layout that
@@ -115,6 +115,10 @@ def _cost(tablet: TabletLayout, server: str) -> int:
     return 0 if server not in tablet.servers else 2 if server == tablet.leader else 1
 
 
+def _mean(counts: Counter[str], servers: Sequence[str]) -> float:
+    return sum(counts[server] for server in servers) / len(servers)
+
+
 class _Planner:
     def __init__(self, tablets: Iterable[TabletLayout], locations: Mapping[str, str], goals: Goals) -> None:
         self._layout, self._goals = _Layout(tablets), goals
@@ -129,12 +133,13 @@ class _Planner:
         movable = [tablet for tablet in layout.first.values() if tablet.is_movable]
         for tablet in movable:
             self._drain(tablet)
+        groups = dict.fromkeys(tablet.group[:length] for length in (2, 1) for tablet in movable)     # ranges first
         step_count = None
         while len(self._by_location) > 1 and step_count != layout.step_count:
             step_count = layout.step_count
             for tablet in movable if goals.fixes_placement else ():
                 self._fix_placement(tablet)
-            for group in dict.fromkeys(tablet.group for tablet in movable) if goals.balances_across_locations else ():
+            for group in groups if goals.balances_across_locations else ():
                 while move := self._move_across_locations(group):
                     layout.step(move)
         for servers in self._by_location.values() if goals.balances_within_locations else ():
@@ -182,16 +187,36 @@ class _Planner:
 
     # -- goal 3 --------------------------------------------------------------------------------------------------------
     def _move_across_locations(self, group: Group) -> Move | None:
-        counts = self._layout.counts[group]
-        loads = sorted((sum(counts[server] for server in servers) / len(servers), servers)
-                       for servers in self._by_location.values())
+        for sources, targets in self._imbalances(group, self._layout.counts[group]):
+            for part in self._layout.subgroups.get(group) or (group,):
+                if (part == group or self._can_spare(part, sources, targets)) and \
+                        (move := self._move_between(part, sources, targets)):
+                    return move
+        return None
+
+    def _imbalances(self, group: Group, counts: Counter[str]) -> Iterator[tuple[list[str], list[str]]]:
+        """Yield the servers of each two locations whose loads differ too much, the more loaded one first."""
+        loads = sorted((_mean(counts, servers), servers) for servers in self._by_location.values())
         for high, sources in reversed(loads):
             for low, targets in loads:
                 # Between small locations, one replica could turn the imbalance around and make it no smaller (B1).
-                gain_min = max(self._goals.load_imbalance_threshold, (1 / len(sources) + 1 / len(targets)) / 2)
-                if high - low > gain_min + 1e-9 and (move := self._move_between(group, sources, targets)):
-                    return move
-        return None
+                # A range tolerates one replica anywhere, or the table could never use its smallest location.
+                steps = 1 / len(sources), 1 / len(targets)
+                gain_min = max(steps) if len(group) > 1 else sum(steps) / 2
+                if high - low > max(self._goals.load_imbalance_threshold, gain_min) + 1e-9:
+                    yield sources, targets
+
+    def _can_spare(self, part: Group, sources: Sequence[str], targets: Sequence[str]) -> bool:
+        """Return whether a move of one of a range's replicas leaves the range balanced, or no worse than it is (B1)."""
+        counts = self._layout.counts[part]
+        if not any(counts[server] for server in sources):
+            return False
+        moved = counts.copy()
+        moved.update({sources[0]: -1, targets[0]: 1})
+        if not any(self._imbalances(part, moved)):
+            return True
+        return any(self._imbalances(part, counts)) and \
+            _mean(counts, sources) - _mean(counts, targets) >= (1 / len(sources) + 1 / len(targets)) / 2 - 1e-9
 
     def _move_between(self, group: Group, sources: Sequence[str], targets: Sequence[str]) -> Move | None:
         for source in sorted(sources, key=lambda server: self._load(group, server), reverse=True):

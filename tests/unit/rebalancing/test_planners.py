@@ -186,3 +186,17 @@ def test_a_schedule_keeps_its_limits_and_runs_every_move():
         schedule.finish(move := running.pop(rng.randrange(len(running))))
         done.add(move)
     assert done == moves
+
+
+@pytest.mark.parametrize("threshold", [0.0, 1.0])
+@pytest.mark.parametrize(("sizes", "factor", "buckets"), [
+    ((1, 1), 1, 1), ((3, 1), 1, 1), ((1, 3), 1, 1), ((2, 2), 1, 2), ((1, 1, 1, 1), 3, 1), ((2, 2, 2, 2), 3, 1)])
+def test_small_ranges_give_each_location_its_share_of_their_table(sizes, factor, buckets, threshold):
+    locations = {f"{name}{number}": name for name, size in zip("abcd", sizes, strict=False) for number in range(size)}
+    hosts = tuple(f"{name}0" for name in "abc"[:factor])
+    tablets = [TabletLayout(f"{day}-{bucket}", ("t", str(day)), hosts)
+               for day in range(24) for bucket in range(buckets)]
+    moves = plan_moves(tablets, locations, Goals(load_imbalance_threshold=threshold))
+    counts = replicas_by_location((server for one in after(tablets, moves) for server in one.servers), locations)
+    loads = [counts[name] / size for name, size in zip("abcd", sizes, strict=False)]
+    assert max(loads) - min(loads) <= 1
