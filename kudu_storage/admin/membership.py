@@ -5,12 +5,14 @@ replacement. The leader and the master do the rest, while move() polls. It waits
 """
 from __future__ import annotations
 
+from contextlib import suppress
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage.admin.health import TabletHealth
 from kudu_storage.admin.placement import PlacedReplica, tablet_of
 from kudu_storage.admin.single_server import CONSENSUS, SingleServer
+from kudu_storage.admin.stalled_moves import PATIENCE_S, Party, lack_of_space, obstacle
 from kudu_storage.admin.survey import SurveySettings, survey_tablet
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
@@ -109,8 +111,35 @@ class Membership:
     async def finish_move(self, source: str, target: str, copy_timeout_s: float) -> None:
         """Wait for a move that has begun. Raises ClusterError if it fails or times out."""
         deadline, what = Deadline(copy_timeout_s), f"moving a replica of tablet {self._id}"
-        while not await self._has_moved(source, target, deadline, what):
-            await deadline.pause(deadline.last_trouble, what, at_most_s=_POLL_S)
+        try:
+            while not await self._has_moved(source, target, deadline, what):
+                await deadline.pause(deadline.last_trouble, what, at_most_s=_POLL_S)
+        except ClusterError as error:
+            if error.code not in (statuses.TIMED_OUT, statuses.INCOMPLETE):
+                raise
+            raise statuses.cluster_error(
+                error.code, f"{error.detail.removeprefix(f'{error.status}: ')}; {await self.obstacle(target)}",
+                advice=error.advice) from error
+
+    async def obstacle(self, target: str) -> str:
+        """Return a sentence that says why this server does not get its replica."""
+        try:
+            leader: Party | None = None
+            with suppress(NoLeader):
+                leader = await self._party((await self.leader()).uuid)
+            return await obstacle(self._id, leader, await self._party(target))
+        except ClusterError as error:
+            return error.detail
+
+    async def lack_of_space(self, target: str) -> str:
+        """Return a sentence if this server is known to be out of disk space, or ""."""
+        with suppress(ClusterError):
+            return await lack_of_space(await self._party(target))
+        return ""
+
+    async def _party(self, uuid: str) -> Party:
+        return Party(uuid, SingleServer(self._cluster.servers, await self._address_of(uuid),
+                                        min(self._timeout_s, PATIENCE_S)))
 
     async def _require_health(self) -> None:
         """Elections and heartbeats in progress make a tablet look unhealthy for a moment."""

@@ -159,6 +159,10 @@ class Rebalancer:
             await asyncio.sleep(_PAUSE_S_MIN)
             await self._stale.pause(None, "", at_most_s=_PAUSE_S_MAX)
         except KuduTimedOut:
+            if changing := _changing(report):
+                for target in _incoming(changing[tablet_id := min(changing)])[:1]:
+                    obstacle = (f"the move of tablet {tablet_id} has not finished: "
+                                + await self._members(tablet_id).obstacle(target))
             raise statuses.cluster_error(
                 statuses.INCOMPLETE, f"stalled with no progress for more than {self._stale.timeout_s:g} seconds, "
                 f"aborting: {obstacle}", advice="kudu-storage cluster doctor") from None
@@ -169,7 +173,7 @@ class Rebalancer:
             peers = state.committed_config.peers
             if not any(peer.attrs.promote for peer in peers) and \
                     any(peer.attrs.replace and peer.permanent_uuid.decode() == state.leader_uuid for peer in peers):
-                members = Membership(self._cluster, tablet_id, self._settings.survey.timeout_s)
+                members = self._members(tablet_id)
                 with suppress(ClusterError):        # the next survey shows whether it is still needed
                     await members.step_down(await members.replica(state.leader_uuid))
 
@@ -185,7 +189,7 @@ class Rebalancer:
                 if server is None or server.health is not ServerHealth.HEALTHY or \
                         (is_unwanted and not _has_data(server.replicas.get(tablet_id))):
                     with suppress(ClusterError):    # the next survey shows whether it is still needed
-                        await Membership(self._cluster, tablet_id, self._settings.survey.timeout_s).cancel_move(target)
+                        await self._members(tablet_id).cancel_move(target)
 
     async def _run_plan(self, moves: list[Move]) -> str:
         """Run the moves, and return why the last failed one did, or "" (A3)."""
@@ -215,10 +219,19 @@ class Rebalancer:
             for task in running:
                 task.cancel()
             await asyncio.gather(*running, return_exceptions=True)
+        # The master has given those replicas to other servers, and the next plan would only move them here again.
+        for move in {move.target: move for move in self._in_doubt}.values():
+            if shortage := await self._members(move.tablet_id).lack_of_space(move.target):
+                raise statuses.cluster_error(
+                    statuses.INCOMPLETE, f"the move of tablet {move.tablet_id} has failed: {shortage}",
+                    advice=f"free some space, or pass --ignored_tservers={move.target}")
         return failure
 
+    def _members(self, tablet_id: str) -> Membership:
+        return Membership(self._cluster, tablet_id, self._settings.survey.timeout_s)
+
     async def _move(self, move: Move) -> None:
-        members = Membership(self._cluster, move.tablet_id, self._settings.survey.timeout_s)
+        members = self._members(move.tablet_id)
         await members.begin_move(move.source, move.target)
         await members.finish_move(move.source, move.target, math.inf)
 

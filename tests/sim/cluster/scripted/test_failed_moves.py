@@ -1,4 +1,4 @@
-"""Moves whose target dies, and replicas that are evicted while they are being copied."""
+"""Moves whose target is full, cut off or dead, and replicas that are evicted while they are being copied."""
 from __future__ import annotations
 
 import time
@@ -38,11 +38,22 @@ def test_a_rebalance_cancels_the_moves_to_a_dead_server_and_goes_on(cluster, cli
     crowd_the_first_server(cluster, client, 4)
     masters, target = cluster.master_addresses, cluster.tservers[2]
     cluster.partition([cluster.tservers[0]], [target])
-    refusal("cluster", "rebalance", masters, "--max_staleness_interval_sec=0")
+    assert f"cannot reach tablet server {target.uuid}" in refusal("cluster", "rebalance", masters,
+                                                                  "--max_staleness_interval_sec=0")
     cluster.kill(target)
     assert replica_counts(cluster)[2] == 1
     succeeds("cluster", "rebalance", masters, f"--ignored_tservers={target.uuid}", "--max_staleness_interval_sec=5")
     assert replica_counts(cluster) == [2, 2, 0]
+
+
+@pytest.mark.parametrize("cluster", [SimulatedCluster(2), SimulatedCluster(3)], ids=["it stalls", "it is diverted"])
+def test_a_move_to_a_full_disk_names_its_cause(cluster, client):
+    crowd_the_first_server(cluster, client, 3)
+    cluster.set_flag(full := cluster.tservers[-1], "fs_data_dirs_reserved_bytes", 1 << 62)
+    rebalance = ("cluster", "rebalance", cluster.master_addresses, "--max_staleness_interval_sec=0")
+    assert f"({full.address}) is out of disk space" in refusal(*rebalance)
+    succeeds(*rebalance[:-1], f"--ignored_tservers={full.uuid}", "--max_staleness_interval_sec=5")
+    assert replica_counts(cluster)[-1] == 0
 
 
 def test_the_master_gives_up_a_move_once_its_target_is_presumed_dead(cluster, client):
@@ -51,8 +62,8 @@ def test_the_master_gives_up_a_move_once_its_target_is_presumed_dead(cluster, cl
     cluster.set_flag(cluster.masters[0], "tserver_unresponsive_timeout_ms", 3000)
     cluster.kill(target)
     began_at = time.monotonic()
-    assert "disappeared" in refusal("tablet", "change_config", "move_replica", cluster.master_addresses, tablet,
-                                    source.uuid, target.uuid)
+    assert f"({target.address}) does not respond" in refusal(
+        "tablet", "change_config", "move_replica", cluster.master_addresses, tablet, source.uuid, target.uuid)
     wait_until(lambda: "State: RUNNING" in replicas_on(spare), "another server to get the replica")
     assert time.monotonic() - began_at < 10
 
