@@ -25,8 +25,15 @@ from kudu_servers.local.engines import find_engine
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs/operations.md").read_text()
 FILES = dict(re.findall(r"^```ini\n# (\S+)\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL))
-SCRIPTS = {heading: script for heading, text in re.findall(r"^##+ (.+)\n((?:(?!##).*\n)*)", PAGE, re.MULTILINE)
-           for script in re.findall(r"^```sh\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)}
+
+
+def scripts_of(page: str) -> dict[str, str]:
+    return {heading: script for heading, text in re.findall(r"^##+ (.+)\n((?:(?!##).*\n)*)", page, re.MULTILINE)
+            for script in re.findall(r"^```sh\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)}
+
+
+SCRIPTS = scripts_of(PAGE)
+BACKUP_SCRIPTS = scripts_of((Path(__file__).resolve().parents[2] / "docs/backup.md").read_text())
 UNIT = FILES["/etc/systemd/system/kudu-storage@.service"]
 PROGRAM = "/opt/kudu-storage/current/bin/kudu-storage"
 # A call is a line of quoted words. Its response is the exit code's digit, the standard output, and a NUL.
@@ -162,11 +169,11 @@ def test_the_doctor_finds_a_healthy_cluster_healthy(cluster):
 
 def test_all_tables_are_backed_up_and_one_is_restored(cluster, tmp_path):
     variables = {"MASTERS": cluster.master_addresses, "BACKUPS": str(tmp_path), "TABLE": "events"}
-    assert "full backup of events" in run_script(SCRIPTS["Backing up all tables"], **variables)
-    assert "incremental backup of events" in run_script(SCRIPTS["Backing up all tables"], **variables)
+    assert "full backup of events" in run_script(BACKUP_SCRIPTS["Backing up all tables"], **variables)
+    assert "incremental backup of events" in run_script(BACKUP_SCRIPTS["Backing up all tables"], **variables)
     with cluster.connect() as client:
         before = client.table("events")
-        run_script(SCRIPTS["Restoring a table"], **variables)
+        run_script(BACKUP_SCRIPTS["Replacing a table with its backup"], **variables)
         assert client.table("events.replaced").id == before.id and client.table("events").count() == before.count()
         client.delete_table("events")
         client.new_table_alterer(client.table("events.replaced")).rename("events").alter()
