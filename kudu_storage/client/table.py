@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from kudu_storage.changes import ChangeStream
     from kudu_storage.client.client import Client
     from kudu_storage.client.cluster.tables import TableInfo
+    from kudu_storage.client.settings import ClientSettings
     from kudu_storage.query.source import Source
     from kudu_storage.table.predicates import Predicates
     from kudu_storage.table.result import Row, ScanResult
@@ -35,7 +36,8 @@ if TYPE_CHECKING:
 class Table(OpenTable, Scannable):
     """An open table, created by Client.table(). Open it again to see later alterations.
 
-    `table["name"]` returns a column, from which predicates are built.
+    `table["name"]` returns a column, from which predicates are built. A pickled table is opened again by its ID
+    where it is loaded, with the same client settings.
     """
 
     def __init__(self, client: Client, info: TableInfo) -> None:
@@ -203,6 +205,16 @@ class Table(OpenTable, Scannable):
         from kudu_storage.client.scan_source import TableSource
 
         return TableSource(self)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _reopened, (self.client.settings, self.name, self.id)
+
+    def __copy__(self) -> Table:
+        return type(self)(self.client, self.info)
+
+
+def _reopened(settings: ClientSettings, name: str, table_id: str) -> Table:
+    return settings.shared_client().open_table(name, table_id)
 
 
 __all__ = ["Column", "Table"]

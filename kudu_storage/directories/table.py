@@ -2,8 +2,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import NoReturn
 
 from kudu_storage._native.columns.arrow import ArrowStream
+from kudu_storage.errors import WrongType
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.schema.schema import Schema
@@ -29,6 +31,12 @@ class DirectoryTable(Scannable):
         source = self._scan_source()
         blocks = source.scan(source.schema.names, (), None, ReadPoint())
         return ArrowStream(source.schema, blocks).__arrow_c_stream__(requested_schema)
+
+    def __reduce__(self) -> NoReturn:
+        raise WrongType("a table in directories cannot be pickled", advice="Directories() in the other process")
+
+    def __copy__(self) -> DirectoryTable:
+        return DirectoryTable(self.name, self._open_source)
 
     def __repr__(self) -> str:
         return f"<DirectoryTable {self.name!r}>"
