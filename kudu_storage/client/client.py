@@ -270,42 +270,49 @@ class Client(BaseClient):
         return scanner_of(self, serialized_token)
 
     # -- SQL -----------------------------------------------------------------------------------------------------------
-    def sql(self, query: str, *, params: object = None, at: int | datetime.datetime | None = None) -> Any:
+    def sql(self, query: str, *, params: object = None, at: int | datetime.datetime | None = None,
+            strings_as_binary: bool = False) -> Any:
         """Return a lazy DuckDB relation for a query on the cluster's tables, which are read at one snapshot.
 
         Args:
             query: The query, in DuckDB's dialect.
             params: The values of its placeholders, as a list or a dict.
             at: A hybrid time, or a datetime with a time zone. By default, each run reads the current rows.
+            strings_as_binary: Read STRING and VARCHAR columns as BLOB, so that they need not be UTF-8.
 
         Raises:
             duckdb.Error: The query is invalid. The relation's methods raise it if a scan fails.
             ReadOnly: The statement would write to a table.
+            Unsupported: The statement would have no effect, as a temporary table would. Use duckdb() for those.
             MissingExtra: duckdb is not installed.
         """
         from kudu_storage.query.connection import Database
+        from kudu_storage.query.lost_effects import run_alone
 
         if os.getpid() not in self._databases:
             self._databases.setdefault(os.getpid(), Database())
-        return self._connect(self._databases[os.getpid()], at).sql(query, params=params)
+        return run_alone(self._connect(self._databases[os.getpid()], at, strings_as_binary), query, params)
 
-    def duckdb(self, *, at: int | datetime.datetime | None = None) -> SqlConnection:
+    def duckdb(self, *, at: int | datetime.datetime | None = None, strings_as_binary: bool = False) -> SqlConnection:
         """Return a connection to a new DuckDB database in memory, in which the cluster's tables are known by name.
 
         Each query sees the tables that exist then, and reads them at one snapshot: a new one, or that of `at`.
+        The arguments are as for sql().
 
         Raises:
             MissingExtra: duckdb is not installed.
         """
         from kudu_storage.query.connection import Database
 
-        return self._connect(Database(), at)
+        return self._connect(Database(), at, strings_as_binary)
 
-    def _connect(self, database: Database, at: int | datetime.datetime | None) -> SqlConnection:
+    def _connect(self, database: Database, at: int | datetime.datetime | None,
+                 strings_as_binary: bool) -> SqlConnection:
         from kudu_storage.client.scan_source import ClusterCatalog
         from kudu_storage.query.connection import SqlConnection
 
-        return SqlConnection(database, ClusterCatalog(self), None if at is None else hybrid_time_of(at))
+        timestamp = None if at is None else hybrid_time_of(at)
+        return SqlConnection(database, ClusterCatalog(self), timestamp, strings_as_binary)
 
 
 async def _new_cluster(addresses: Sequence[Address], options: ConnectionOptions, rpc_timeout_s: float) -> Cluster:

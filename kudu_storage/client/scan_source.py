@@ -40,7 +40,7 @@ class TableSource:
 
     def __init__(self, table: Table, tablet_id: str | None = None) -> None:
         self._table, self._tablet_id = table, tablet_id
-        self.schema = table.info.client_schema
+        self.schema, self.origin, self.table_id = table.info.client_schema, table.client, table.id
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _reopened, (self._table.client.settings, self._table.name, self._table.id, self._tablet_id)
@@ -54,7 +54,7 @@ class TableSource:
         matching = BlockFilter(read, self.schema.project(columns),
                                [(names.index(one.column), one.kind, one.cells) for one in doubtful])
         scan_pass = self._open(ScanSpec(read, tuple(predicates), read_mode=AT_SNAPSHOT, batch_bytes=_BATCH_BYTES,
-                                        limit=None if doubtful else limit), at)
+                                        limit=None if doubtful else limit, by_key=self.table_id in at.ordered), at)
         for block in scan_pass.blocks():
             found = matching.apply(block, limit)
             yield found

@@ -37,6 +37,7 @@ from kudu_storage.embedded_tablet.view import SharedBlocks
 from kudu_storage.errors import InvalidArgument, NotFound, TabletClosed
 from kudu_storage.fs.files.layout import CATALOG_TABLET
 from kudu_storage.query.connection import Database, SqlConnection
+from kudu_storage.query.lost_effects import run_alone
 from kudu_storage.query.source import Source
 from kudu_storage.tablet.stores.history import checked_history_seconds
 
@@ -73,22 +74,25 @@ class Directories(metaclass=UnlistedInClass):
         self._databases: dict[int, Database] = {}       # of sql(), by process, because starting one takes long
         self._is_closed = False
 
-    def sql(self, query: str, *, params: object = None, at: int | datetime.datetime | None = None) -> Any:
+    def sql(self, query: str, *, params: object = None, at: int | datetime.datetime | None = None,
+            strings_as_binary: bool = False) -> Any:
         """Return a query's result as a DuckDB relation. The arguments are as for `Client.sql()`."""
         if os.getpid() not in self._databases:
             self._databases.setdefault(os.getpid(), Database())
-        return self._connect(self._databases[os.getpid()], at).sql(query, params=params)
+        return run_alone(self._connect(self._databases[os.getpid()], at, strings_as_binary), query, params)
 
-    def duckdb(self, *, at: int | datetime.datetime | None = None) -> SqlConnection:
+    def duckdb(self, *, at: int | datetime.datetime | None = None, strings_as_binary: bool = False) -> SqlConnection:
         """Return a DuckDB connection that knows all tables by name. Raises MissingExtra.
 
         Args:
             at: A hybrid time, or a datetime with a time zone, as of which the tables are read.
+            strings_as_binary: Read STRING and VARCHAR columns as BLOB, so that they need not be UTF-8.
         """
-        return self._connect(Database(), at)
+        return self._connect(Database(), at, strings_as_binary)
 
-    def _connect(self, database: Database, at: int | datetime.datetime | None) -> SqlConnection:
-        return SqlConnection(database, self, None if at is None else hybrid_time_of(at))
+    def _connect(self, database: Database, at: int | datetime.datetime | None,
+                 strings_as_binary: bool) -> SqlConnection:
+        return SqlConnection(database, self, None if at is None else hybrid_time_of(at), strings_as_binary)
 
     def names(self) -> list[str]:
         """Return the names of all tables."""
@@ -102,7 +106,7 @@ class Directories(metaclass=UnlistedInClass):
 
     def open(self, name: str) -> Source:
         """Return a table as a source of the scan interface. For internal use."""
-        return CurrentSource(self._look_up(name).schema, partial(self._look_up, name))
+        return CurrentSource(self._look_up(name).schema, self, name, partial(self._look_up, name))
 
     def _look_up(self, name: str) -> TableSource:
         with self._lock:

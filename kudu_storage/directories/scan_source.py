@@ -28,7 +28,7 @@ from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.partition_pruner import Pruner
 from kudu_storage.table.predicates import Predicate
-from kudu_storage.tablet.scans.read_ahead import in_any_order
+from kudu_storage.tablet.scans.read_ahead import in_any_order, in_order
 from kudu_storage.tablet.scans.tablet_scan import TabletScan, limited
 
 _log = logging.getLogger(__name__)
@@ -84,12 +84,21 @@ class TableSource:
     def schema(self) -> Schema:
         return self.layout.schema
 
+    @property
+    def origin(self) -> object:
+        return self.layout
+
+    @property
+    def table_id(self) -> str:
+        return self.name
+
     def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
              at: ReadPoint) -> Iterator[ColumnBlock]:
         tablets = [tablet for _, tablet in self._needed(predicates)]
         threads = min(len(os.sched_getaffinity(0)), _THREADS_MAX) if limit is None else 1
         scan = partial(self._scan_tablet, columns, predicates, limit, at, max(1, threads // max(1, len(tablets))))
-        blocks = in_any_order([partial(scan, tablet) for tablet in tablets], threads)
+        blocks = (in_order if self.name in at.ordered else in_any_order)(
+            [partial(scan, tablet) for tablet in tablets], threads)
         yield from blocks if limit is None else limited(blocks, limit)
 
     def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
@@ -140,7 +149,8 @@ class TableSource:
                 raise ViewOutdated(f"column {dropped[0]!r} was dropped from table {self.name!r}")
         try:
             for block in TabletScan(view.rowsets, view.memrowsets, self.schema, snapshot, columns=columns,    # S3
-                                    predicates=predicates, limit=limit, threads=threads):
+                                    predicates=predicates, limit=limit, threads=threads,
+                                    ordered=self.name in at.ordered):
                 if len(block):
                     yield block
         except KuduStorageError as error:
@@ -156,6 +166,8 @@ class CurrentSource:
     """A table whose tablets are looked up for each scan, because a relation or a lazy frame may be run much later."""
 
     schema: Schema
+    origin: object
+    table_id: str
     look_up: Callable[[], TableSource]
 
     def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,

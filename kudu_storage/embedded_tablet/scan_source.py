@@ -11,30 +11,42 @@ from kudu_storage.table.predicates import Predicate
 
 if TYPE_CHECKING:
     from kudu_storage.embedded_tablet.read_api import TabletReading
+    from kudu_storage.tablet.scans.scanner import Scanner
 
 _THREADS_MAX: Final = 8
 
 
 class TabletSource:
-    """Implements query.source.Source. A scan whose ReadPoint has no time reads all operations applied so far."""
+    """Implements query.source.Source. The first scan of a query reads all operations applied so far."""
 
     def __init__(self, tablet: TabletReading) -> None:
         self._tablet = tablet
-        self.schema = tablet.schema
+        self.schema, self.origin, self.table_id = tablet.schema, tablet, tablet.tablet_id
 
     def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
              at: ReadPoint) -> Iterator[ColumnBlock]:
-        scanner = self._tablet.scanner().set_projected_column_names(columns).add_predicates(predicates)
-        if at.timestamp is not None:
-            scanner.set_snapshot(at.timestamp)
-        if limit is None:
-            scanner.set_threads(min(len(os.sched_getaffinity(0)), _THREADS_MAX))
-        else:
-            scanner.set_limit(limit)
+        scanner = self._scanner(columns, predicates, limit, at)
+        with at.lock:
+            # The latest rows can always be read, even without history or on a full disk. A snapshot may be refused.
+            latest = scanner._opened().moment
+            if at.timestamp is None:
+                at.timestamp = scanner._later_moment(latest)
+        if latest > at.timestamp:
+            scanner.close()
+            scanner = self._scanner(columns, predicates, limit, at).set_snapshot(at.timestamp)
         try:
             yield from scanner.blocks()
         finally:
             scanner.close()
+
+    def _scanner(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
+                 at: ReadPoint) -> Scanner:
+        scanner = self._tablet.scanner().set_projected_column_names(columns).add_predicates(predicates)
+        if limit is None:
+            scanner.set_threads(min(len(os.sched_getaffinity(0)), _THREADS_MAX))
+        else:
+            scanner.set_limit(limit)
+        return scanner.set_fault_tolerant(self.table_id in at.ordered)
 
     def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
         return [self]

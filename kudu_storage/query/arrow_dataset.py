@@ -58,13 +58,25 @@ class SourceDataset(pyarrow.dataset.UnionDataset):      # type: ignore[misc]
             yield SourceFragment(part, at, self._where)
 
     def sort_by(self, *arguments: Any, **options: Any) -> Any:
-        return _in_memory(self).sort_by(*arguments, **options)
+        return self._in_memory(self._read_point()).sort_by(*arguments, **options)
 
     def join(self, right_dataset: Any, *arguments: Any, **options: Any) -> Any:
-        return _in_memory(self).join(_in_memory(right_dataset), *arguments, **options)
+        left, right = self._in_memory_with(right_dataset)
+        return left.join(right, *arguments, **options)
 
     def join_asof(self, right_dataset: Any, *arguments: Any, **options: Any) -> Any:
-        return _in_memory(self).join_asof(_in_memory(right_dataset), *arguments, **options)
+        left, right = self._in_memory_with(right_dataset)
+        return left.join_asof(right, *arguments, **options)
+
+    def _in_memory_with(self, other: Any) -> tuple[Any, Any]:
+        """Read this dataset and another, at one snapshot if they have the same origin."""
+        at = self._read_point()
+        if isinstance(other, SourceDataset):
+            other = other._in_memory(at if other.source.origin is self.source.origin else other._read_point())
+        return self._in_memory(at), other
+
+    def _in_memory(self, at: ReadPoint) -> Any:
+        return pyarrow.dataset.dataset(_scanner(self.source, at, None, self._where, None, {}).to_table())
 
 
 class SourceFragment:
@@ -125,7 +137,3 @@ def _needed_columns(source: Source, columns: Any, where: Any) -> list[str]:
 
 def _both(first: Any, second: Any) -> Any:
     return second if first is None else first if second is None else first & second
-
-
-def _in_memory(dataset: Any) -> Any:
-    return pyarrow.dataset.dataset(dataset.to_table()) if isinstance(dataset, SourceDataset) else dataset

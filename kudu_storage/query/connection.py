@@ -6,11 +6,13 @@ looks at each statement first, and makes a temporary view of each table that the
 V1  A statement sees the tables and columns that exist when it is given to the connection.
 V2  All tables of a query are read at one snapshot, and each query has a new one unless the connection has a time.
 V3  A name that could mean two tables, or two columns, because DuckDB ignores case, is an error and never a guess.
+V4  A statement has its effect or is refused, whether it is given to the connection or to one of its relations.
 """
 from __future__ import annotations
 
 import ctypes
 import difflib
+import functools
 import os
 import re
 from collections import Counter
@@ -18,21 +20,27 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Self
 from weakref import WeakSet
 
-from kudu_storage.errors import InvalidArgument, KuduStorageError, ReadOnly
+from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
+from kudu_storage.query.binary_strings import BinaryStrings
 from kudu_storage.query.duckdb_protocol import joined_class, scan_base
-from kudu_storage.query.duckdb_scan import DuckDbScan, Snapshots
+from kudu_storage.query.duckdb_scan import BindWatch, DuckDbScan
+from kudu_storage.query.interrupts import interruptible
+from kudu_storage.query.relations import intercepted
+from kudu_storage.query.snapshots import Snapshots
 from kudu_storage.query.source import Catalog, Source
-from kudu_storage.query.sql_text import Write, fold, quote, tokens_of, writes_in
+from kudu_storage.query.sql_text import Token, by_statement, fold, quote, shape_of, tokens_of
 from kudu_storage.query.table_names import TableNames
+from kudu_storage.query.writes import OWN_SCHEMAS, Scope, Write, refuse_whole_database, refuse_write, writes_in
 from kudu_storage.schema.schema import Schema
 
-_OWN_SCHEMAS: Final = frozenset({"temp", "main", "memory"})
 _UNKNOWN_TABLE: Final = re.compile(r'Catalog Error: Table with name "?(.+?)"? does not exist.*\n(Did you mean .*\n)?')
-_ROW_ADVICE: Final = ("the table's insert_arrow(), upsert_arrow() or delete_arrow(), which accept the result of a "
-                      "query, or a session")
-_TABLE_ADVICE: Final = ("the client's create_table(), new_table_alterer() or delete_table(); CREATE TEMP TABLE with "
-                        "another name keeps rows in this connection")
+# The methods of a relation that write to the name in their first argument, and the statements that they stand for.
+_RELATION_WRITES: Final = {"create": "CREATE TABLE", "to_table": "CREATE TABLE", "insert_into": "INSERT INTO",
+                           "create_view": "CREATE VIEW", "to_view": "CREATE VIEW"}
+_NAME_PART: Final = re.compile(r'"(?:[^"]|"")*"|[^.]+')
+# Matches the shape of a statement that pairs or numbers rows in the order in which they are scanned.
+_BY_POSITION: Final = re.compile(r"\bpositional join |\brow_number (?:\( \) )?over \( \) ")
 
 
 class Database:
@@ -42,6 +50,7 @@ class Database:
         # Python's variables are not tables here: DuckDB would look for them in this module's frames.
         self.root = import_duckdb().connect(config={"python_enable_replacements": False})
         self.stored_names: dict[str, str] = {}      # see TableNames
+        self.schemas = set(OWN_SCHEMAS)             # see writes.Scope
         _databases.add(self)
 
 
@@ -64,13 +73,15 @@ class SqlConnection:
     """A DuckDB connection that knows Kudu's tables by name, and reads them with push-down.
 
     It has all methods of `duckdb.DuckDBPyConnection`. Like that, it serves one thread at a time; `cursor()` returns a
-    connection for another thread. Errors in SQL and failed scans are raised as `duckdb.Error`, and a write to one of
-    Kudu's tables as `ReadOnly`.
+    connection for another thread. Errors in SQL and failed scans are raised as `duckdb.Error`, a write to one of
+    Kudu's tables as `ReadOnly`, and a statement that would ignore them, such as `EXPORT DATABASE`, as `Unsupported`.
     """
 
-    def __init__(self, database: Database, catalog: Catalog, at: int | None) -> None:
+    def __init__(self, database: Database, catalog: Catalog, at: int | None, strings_as_binary: bool = False) -> None:
         self._connection = database.root.cursor()
         self._database, self._catalog, self._at = database, catalog, at
+        self._strings_as_binary = strings_as_binary
+        self._is_default_own = True             # see writes.Scope
         self._snapshots = Snapshots(at)
         self._names = TableNames(database.stored_names)
         self._shadowed: set[str] = set()        # the user's own tables and views, which hide later ones of the catalog
@@ -78,7 +89,7 @@ class SqlConnection:
 
     def sql(self, query: Any, **options: Any) -> Any:
         """Return a lazy DuckDB relation for a query. Any other statement runs at once. `params=` fills placeholders."""
-        return self._run(query, lambda: self._connection.sql(query, **options))
+        return intercepted(self._run(query, lambda: self._connection.sql(query, **options)), self._call_relation)
 
     query = from_query = sql
     """Other names of sql(), as in DuckDB."""
@@ -104,14 +115,14 @@ class SqlConnection:
 
     def register(self, view_name: str, python_object: object) -> Self:
         """Make a data frame or another Python object known as a table in this connection."""
-        _refuse(Write("create view", [view_name]), self._tables())
+        refuse_write(Write("create view", [view_name]), self._scope())
         self._connection.register(view_name, python_object)
         self._shadowed.add(fold(view_name))
         return self
 
     def unregister(self, view_name: str) -> Self:
         """Forget an object that register() made known."""
-        _refuse(Write("drop view", [view_name]), self._tables())
+        refuse_write(Write("drop view", [view_name]), self._scope())
         self._connection.unregister(view_name)
         self._shadowed.discard(fold(view_name))
         return self
@@ -120,9 +131,13 @@ class SqlConnection:
         """Roll back DuckDB's transaction, which covers temporary tables and views."""
         return self.execute("ROLLBACK")
 
+    def checkpoint(self) -> Self:
+        """Run `CHECKPOINT`, which is refused unless `USE` has named an attached database."""
+        return self.execute("CHECKPOINT")
+
     def cursor(self) -> SqlConnection:
         """Return another connection to the same database. It does not share temporary tables with this one."""
-        return SqlConnection(self._database, self._catalog, self._at)
+        return SqlConnection(self._database, self._catalog, self._at, self._strings_as_binary)
 
     duplicate = cursor
     """Another name of cursor(), as in DuckDB."""
@@ -141,7 +156,16 @@ class SqlConnection:
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):
             raise AttributeError(name)
-        return getattr(self._connection, name)
+        member = getattr(self._connection, name)
+        if not callable(member):
+            return member
+
+        @functools.wraps(member)
+        def call(*arguments: Any, **options: Any) -> Any:
+            result = interruptible(lambda: member(*arguments, **options), self._connection)
+            return self if result is self._connection else intercepted(result, self._call_relation)
+
+        return call
 
     def __dir__(self) -> Iterable[str]:
         return {*super().__dir__(), *(name for name in dir(self._connection) if not name.startswith("_"))}
@@ -151,23 +175,63 @@ class SqlConnection:
         """Drop the unread rows of the last statement, as the next would. No view can be made while they are pending."""
         self._connection.execute("")
 
-    def _tables(self) -> list[str]:
-        return [name for name in self._catalog.names() if fold(name) not in self._shadowed]
+    def _scope(self) -> Scope:
+        tables = [name for name in self._catalog.names() if fold(name) not in self._shadowed]
+        return Scope(tables, self._database.schemas, self._is_default_own)
 
-    def _run(self, query: Any, run: Callable[[], Any]) -> Any:
+    def _call_relation(self, relation: Any, method: str, arguments: Sequence[Any], run: Callable[[], Any]) -> Any:
+        """Call a method of one of this connection's relations (V4)."""
+        texts = [argument for argument in arguments if isinstance(argument, str)]
+        if method == "query" and len(texts) == 2:
+            return self._run(texts[1], run, alias=texts[0])
+        if method in _RELATION_WRITES and texts:
+            name = ".".join(part if part.startswith('"') else quote(part) for part in _NAME_PART.findall(texts[0]))
+            body = f" AS {relation.sql_query()}" if method.endswith("view") else ""
+            return self._run(f"{_RELATION_WRITES[method]} {name}{body}", run)
+        for text in texts:
+            self._order_if_needed(tokens_of(f"{method} {text}"))
+        return self._call(run)
+
+    def _call(self, run: Callable[[], Any]) -> Any:
+        """Make a call into DuckDB that may run a query (V2)."""
+        return interruptible(lambda: self._snapshots.call(run, import_duckdb().DuckDBPyRelation), self._connection)
+
+    def _order_if_needed(self, tokens: Sequence[Token]) -> None:
+        """From now on, read the tables in use in a fixed order if a query depends on it. It may be run again later."""
+        if _BY_POSITION.search(shape_of(tokens)):
+            self._snapshots.ordered.update(view.source.table_id for view in self._views.values() if view is not None)
+
+    def _checked_writes(self, tokens: Sequence[Token], scope: Scope) -> tuple[list[Write], Scope]:
+        """Return the writes to tables and views in memory, and the scope afterwards. Raises ReadOnly, Unsupported."""
+        writes = []
+        for statement, _ in by_statement(tokens):
+            refuse_whole_database(statement, scope)
+            scope = scope.after(statement)
+            for write in writes_in(statement):
+                refuse_write(write, scope)
+                if "schema" in write.verb.split() and scope.is_own(write.target[:-1]):
+                    self._database.schemas.add(fold(write.target[-1]))
+                elif write.names_table and OWN_SCHEMAS.issuperset(map(fold, write.target[:-1])):
+                    writes.append(write)
+        return writes, scope
+
+    def _run(self, query: Any, run: Callable[[], Any], alias: str | None = None) -> Any:
+        """Prepare for the statements in `query`, and call `run`. In them, `alias` is the name of a relation."""
         text = query if isinstance(query, str) else getattr(query, "query", "")
-        tokens, tables = tokens_of(text), self._tables()
-        writes = [write for write in writes_in(tokens) if _OWN_SCHEMAS.issuperset(map(fold, write.target[:-1]))]
-        for write in writes:
-            _refuse(write, tables)
+        tokens = tokens_of(text)
+        writes, scope = self._checked_writes(tokens, self._scope())
+        tables = scope.tables
+        if alias is not None:
+            tokens = [token for token in tokens if fold(token.text) != fold(alias)]
         failures = self._update_views(self._names.resolve(tokens, tables), tables)
+        self._order_if_needed(tokens)
         words = {fold(token.text) for token in tokens}
         for key in words.intersection(failures):
             if "." in key:      # DuckDB would take the name for that of a file
                 raise failures[key]
-        self._snapshots.begin_query()
+        self._is_default_own |= scope.is_default_own        # also if a later statement fails
         try:
-            result = run()
+            result = self._call(run)
         except import_duckdb().CatalogException as error:
             if (missing := _UNKNOWN_TABLE.match(f"{error}\n")) is None:
                 raise
@@ -179,6 +243,7 @@ class SqlConnection:
         finally:
             if words & {"rollback", "abort"}:       # it may have undone changes of views
                 self._views = dict.fromkeys(self._views)
+        self._is_default_own = scope.is_default_own
         for write in writes:
             if write.verb.startswith("create"):
                 self._shadowed.add(fold(write.target[-1]))
@@ -207,6 +272,8 @@ class SqlConnection:
                 failures[key] = error
                 self._drop_view(meant)
                 continue
+            if self._strings_as_binary:
+                source = BinaryStrings(source)
             view = self._views.get(meant)
             if view is not None and view.source.schema == source.schema:
                 view.source = source
@@ -222,24 +289,19 @@ class SqlConnection:
     def _create_view(self, name: str, source: Source) -> Any:
         if (base := scan_base()) is not None:
             scanned, first = joined_class(DuckDbScan, base)(source, self._snapshots, has_placeholder=True), 2
+            rows = self._connection.from_arrow(scanned)
         else:
             import_pyarrow()
             from kudu_storage.query.arrow_dataset import SourceDataset
 
             scanned, first = SourceDataset(source, self._snapshots.current), 1
+            # DuckDB asks a dataset for its schema only once.
+            watch = self._connection.from_arrow(BindWatch(source.schema, self._snapshots))
+            rows = self._connection.from_arrow(scanned).union(watch.filter("false"))
         columns = ", ".join(f"#{position} AS {quote(column)}"
                             for position, column in enumerate(_column_names(source.schema), first))
-        self._connection.register(name, self._connection.from_arrow(scanned).project(columns))
+        self._connection.register(name, rows.project(columns))
         return scanned
-
-
-def _refuse(write: Write, tables: Sequence[str]) -> None:
-    """Raise ReadOnly if the write is meant for Kudu. It would otherwise fail obscurely, or succeed in memory."""
-    name, words = write.target[-1], write.verb.split()
-    creates_table = words[0] == "create" and "table" in words and not {"temp", "temporary"} & set(words)
-    if creates_table or fold(name) in map(fold, tables):
-        raise ReadOnly(f"{words[0].upper()} is refused for {name!r}: SQL only reads Kudu's tables",
-                       advice=_TABLE_ADVICE if words[0] in ("create", "alter", "drop") else _ROW_ADVICE)
 
 
 def _column_names(schema: Schema) -> list[str]:

@@ -1,8 +1,7 @@
 """A source as DuckDB 2 scans it: with projections, filters and an estimate of the number of rows.
 
 K1  DuckDB does not apply a filter that was accepted, so only exact ones are.
-K2  DuckDB binds all tables of a query, which asks for their schemas, before it opens a stream, and it binds them again
-    for every run.
+K2  DuckDB asks for the schema whenever it binds a table, by which `Snapshots` tells queries apart.
 K3  For count(*), DuckDB reads a table's first column. A connection therefore puts a placeholder there, which its view
     hides and which costs no transfer.
 """
@@ -16,27 +15,14 @@ from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock, restored
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.query.conditions import And, Condition, Micros, Not, Or, PushedDown, Test, TestKind, push_down
-from kudu_storage.query.source import ReadPoint, Source
+from kudu_storage.query.snapshots import Snapshots
+from kudu_storage.query.source import Source
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.schema.types import BY_NAME
 
 _COMPARISONS: Final[dict[str, TestKind]] = {"=": "eq", "!=": "ne", "<": "lt", "<=": "le", ">": "gt", ">=": "ge"}
 _NULL_TESTS: Final[dict[str, TestKind]] = {"IS NULL": "null", "IS NOT NULL": "not_null"}
 _PLACEHOLDER: Final = ColumnSchema("kudu_storage_row_placeholder", BY_NAME["INT8"])
-
-
-class Snapshots:
-    """The snapshots of one DuckDB connection, which runs one query at a time: a new one for each, or `timestamp`."""
-
-    def __init__(self, timestamp: int | None) -> None:
-        self._timestamp = timestamp
-        self._current = ReadPoint(timestamp)
-
-    def begin_query(self) -> None:
-        self._current = ReadPoint(self._timestamp)
-
-    def current(self) -> ReadPoint:
-        return self._current
 
 
 class DuckDbScan:
@@ -51,7 +37,7 @@ class DuckDbScan:
         self._declared = Schema((_PLACEHOLDER, *map(_plain, source.schema))) if has_placeholder else source.schema  # K3
 
     def __arrow_c_schema__(self) -> object:
-        self._snapshots.begin_query()       # K2
+        self._snapshots.bind()      # K2
         return ArrowStream(self._declared, (), narrow_decimals=True).__arrow_c_schema__()
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
@@ -84,6 +70,20 @@ class DuckDbScan:
             return push_down(self.source.schema, _condition(node), nan_is_greatest=True)
         except RecursionError:
             return PushedDown((), False)
+
+
+class BindWatch:
+    """A table without rows that reports each bind (K2), for a source that cannot. It uses only Arrow's protocol."""
+
+    def __init__(self, schema: Schema, snapshots: Snapshots) -> None:
+        self._schema, self._snapshots = schema, snapshots
+
+    def __arrow_c_schema__(self) -> object:
+        self._snapshots.bind()
+        return ArrowStream(self._schema, ()).__arrow_c_schema__()
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        return ArrowStream(self._schema, ()).__arrow_c_stream__()
 
 
 def _plain(column: ColumnSchema) -> ColumnSchema:

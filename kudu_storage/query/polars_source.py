@@ -6,13 +6,22 @@ P2  Polars gets at least one frame, because older versions panic without one. If
     still have their number of rows; older versions need a column for that.
 P3  For sort().head(), some versions add a "dynamic predicate" that only their engine can evaluate. It is a hint about
     rows that may be skipped, and is ignored.
+P4  Polars scans a frame once for each use in a query, and assumes that all scans return the same rows in one order.
+    It plans all uses on one thread before it starts any. So the uses that a thread plans share a snapshot until one
+    starts, and a table with several uses is read in key order.
+P5  Before version 2, polars may keep a plan and run it much later. There each use has its own snapshot, in key order.
 """
 from __future__ import annotations
 
 import inspect
 import json
-from collections.abc import Iterator
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import Any, Final
+from weakref import WeakValueDictionary
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.errors import MissingExtra
@@ -37,25 +46,69 @@ _BETWEEN: Final[dict[str, tuple[TestKind, TestKind]]] = {
     "Both": ("ge", "le"), "Left": ("ge", "lt"), "Right": ("gt", "le"), "None": ("gt", "lt")}
 
 
+class _Plan:
+    """The uses of sources in one query (P4). Polars' plan owns it, so it ends with a plan that is not run."""
+
+    def __init__(self) -> None:
+        self.has_started = False
+        self._used: set[str] = set()
+        self._repeated: set[str] = set()
+        self._read_points: dict[object, ReadPoint] = {}     # by origin
+
+    def add_use(self, source: Source) -> ReadPoint:
+        (self._repeated if source.table_id in self._used else self._used).add(source.table_id)
+        return self._read_points.setdefault(source.origin, ReadPoint(None, self._repeated))
+
+
+# The last plan of each thread. A threading.local would lose its values between two calls from one of polars' threads.
+_plans: WeakValueDictionary[int, _Plan] = WeakValueDictionary()
+
+
 def lazy_frame(source: Source) -> Any:
     """Return the source as a polars.LazyFrame. Raises MissingExtra."""
     try:
-        import polars
-        from polars.io.plugins import register_io_source
+        import polars.io.plugins
     except ImportError as error:
         raise MissingExtra("scan_polars() needs the package polars 1.22 or newer, which cannot be imported",
                            advice="pip install 'kudu-storage[polars]'") from error
-    if tuple(map(int, polars.__version__.split(".")[:2])) < (1, 22):    # they drop filters that they cannot pass on
+    version = tuple(map(int, polars.__version__.split(".")[:2]))
+    if version < (1, 22):       # they drop filters that they cannot pass on
         raise MissingExtra(f"scan_polars() needs polars 1.22 or newer, not {polars.__version__}",
                            advice="pip install --upgrade polars, or use to_polars()")
+    schema = polars_frame(ScanResult(source.schema, [])).schema
+    if version < (2, 0):        # P5
+        return _scan(source, schema, lambda: None)
+    return polars.LazyFrame(schema=schema).pipe_with_schema(lambda _frame, _schema: _planned_scan(source, schema))
+
+
+def _planned_scan(source: Source, schema: Any) -> Any:
+    """Return the frame for one use in the query that this thread is planning (P4)."""
+    # Polars keeps the plan of collect_schema() but never runs it. Its uses would slow down the next query.
+    if any(frame.f_code.co_name == "collect_schema" for frame, _ in islice(traceback.walk_stack(sys._getframe()), 5)):
+        return _scan(source, schema, lambda: None)
+    last = _plans.get(threading.get_ident())
+    plan = _plans[threading.get_ident()] = _Plan() if last is None or last.has_started else last
+    unused = [plan.add_use(source)]
+
+    def start() -> ReadPoint | None:
+        plan.has_started = True
+        return unused.pop() if unused else None
+
+    return _scan(source, schema, start)
+
+
+def _scan(source: Source, schema: Any, start: Callable[[], ReadPoint | None]) -> Any:
+    """Return a frame. `start` gives each scan its snapshot, or None if the rest of its query is unknown (P5)."""
+    from polars.io.plugins import register_io_source
 
     def read(columns: list[str] | None, condition: Any, row_count: int | None, _: int | None) -> Iterator[Any]:
-        return _frames(source, columns, condition, row_count)
+        return _frames(source, columns, condition, row_count, start() or ReadPoint(None, [source.table_id]))
 
-    return register_io_source(read, schema=polars_frame(ScanResult(source.schema, [])).schema)
+    return register_io_source(read, schema=schema)
 
 
-def _frames(source: Source, columns: list[str] | None, condition: Any, row_count: int | None) -> Iterator[Any]:
+def _frames(source: Source, columns: list[str] | None, condition: Any, row_count: int | None,
+            at: ReadPoint) -> Iterator[Any]:
     import polars
 
     conditions = [] if condition is None else _conjuncts(condition)
@@ -79,7 +132,7 @@ def _frames(source: Source, columns: list[str] | None, condition: Any, row_count
         return frame.select(columns) if columns else polars.DataFrame(height=frame.height)
 
     is_empty = True
-    for block in source.scan(names, predicates, row_count, ReadPoint()) if row_count != 0 else ():
+    for block in source.scan(names, predicates, row_count, at) if row_count != 0 else ():
         is_empty = False
         yield frame_of([block])
     if is_empty:                        # P2

@@ -7,13 +7,18 @@ a proxy does. isinstance() honours it, and type() is unchanged.
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary
 
 from kudu_storage.common.listing import UnlistedInClass, unlisted
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.duckdb_protocol import PROTOCOL_FIELDS, PROTOCOL_METHODS, joined_class, scan_base
 
 if TYPE_CHECKING:
+    from kudu_storage.query.snapshots import Snapshots
     from kudu_storage.query.source import Source
+
+# For the user's own DuckDB connections, by origin. They cannot be told apart, so one may renew the snapshot of another.
+_snapshots: WeakKeyDictionary[object, Snapshots] = WeakKeyDictionary()
 
 
 @unlisted(*PROTOCOL_METHODS, *PROTOCOL_FIELDS)
@@ -23,18 +28,29 @@ class Scannable(metaclass=UnlistedInClass):
     def _scan_source(self) -> Source:
         raise NotImplementedError
 
-    def scan_polars(self) -> Any:
+    def _source_for_engine(self, strings_as_binary: bool) -> Source:
+        from kudu_storage.query.binary_strings import BinaryStrings
+
+        return BinaryStrings(self._scan_source()) if strings_as_binary else self._scan_source()
+
+    def scan_polars(self, *, strings_as_binary: bool = False) -> Any:
         """Return a polars.LazyFrame. Its projection, its limit and most filters are pushed down into the scan.
+
+        Args:
+            strings_as_binary: Read STRING and VARCHAR columns as binary, so that they need not be UTF-8.
 
         Raises:
             MissingExtra: polars is not installed.
         """
         from kudu_storage.query.polars_source import lazy_frame
 
-        return lazy_frame(self._scan_source())
+        return lazy_frame(self._source_for_engine(strings_as_binary))
 
-    def to_dataset(self) -> Any:
+    def to_dataset(self, *, strings_as_binary: bool = False) -> Any:
         """Return a pyarrow.dataset.Dataset that reads lazily, with projections and most filters pushed down.
+
+        Args:
+            strings_as_binary: Read STRING and VARCHAR columns as binary, so that they need not be UTF-8.
 
         Raises:
             MissingExtra: pyarrow is not installed.
@@ -42,18 +58,26 @@ class Scannable(metaclass=UnlistedInClass):
         import_pyarrow()
         from kudu_storage.query.arrow_dataset import SourceDataset
 
-        return SourceDataset(self._scan_source())
+        return SourceDataset(self._source_for_engine(strings_as_binary))
 
     def __arrow_c_schema__(self) -> object:
         from kudu_storage._native.columns.arrow import ArrowStream
 
-        return ArrowStream(self._scan_source().schema, ()).__arrow_c_schema__()
+        source = self._scan_source()
+        _snapshots_of(source).bind()
+        return ArrowStream(source.schema, ()).__arrow_c_schema__()
 
     if not TYPE_CHECKING:       # to type checkers, `__class__` is the real class
         @property
         def __class__(self) -> type:
             base = scan_base()
             return type(self) if base is None else joined_class(type(self), base)
+
+
+def _snapshots_of(source: Source) -> Snapshots:
+    from kudu_storage.query.snapshots import Snapshots
+
+    return _snapshots.setdefault(source.origin, Snapshots(None))
 
 
 class _DuckDbMember:
@@ -65,9 +89,10 @@ class _DuckDbMember:
     def __get__(self, table: Scannable | None, owner: type) -> Any:
         if table is None or scan_base() is None:
             raise AttributeError(f"{owner.__name__!r} object has no attribute {self._name!r}")
-        from kudu_storage.query.duckdb_scan import DuckDbScan, Snapshots
+        from kudu_storage.query.duckdb_scan import DuckDbScan
 
-        return getattr(DuckDbScan(table._scan_source(), Snapshots(None), has_placeholder=False), self._name)
+        source = table._scan_source()
+        return getattr(DuckDbScan(source, _snapshots_of(source), has_placeholder=False), self._name)
 
 
 for _name in (*PROTOCOL_METHODS, *PROTOCOL_FIELDS):

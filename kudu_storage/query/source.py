@@ -3,11 +3,13 @@
 Q1  A scan returns exactly the rows that satisfy all of its predicates. NULL and NaN satisfy no comparison.
 Q2  All scans that are given the same ReadPoint read the same snapshot.
 Q3  A scan may be started in one thread and continued in others, one at a time. Dropping it releases what it holds.
+Q4  Rows come in any order, unless the ReadPoint lists the table as ordered. Then they come tablet by tablet in key
+    order, which depends neither on the projection, nor on the replica, nor on flushes and compactions.
 """
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Protocol
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -18,8 +20,9 @@ from kudu_storage.table.predicates import Predicate
 class ReadPoint:
     """The snapshot of one query. Unless it is given, the first scan chooses it while holding `lock`."""
 
-    def __init__(self, timestamp: int | None = None) -> None:
+    def __init__(self, timestamp: int | None = None, ordered: Collection[str] = ()) -> None:
         self.timestamp = timestamp      # a hybrid time
+        self.ordered = ordered          # the IDs of the tables whose rows the query matches by position (Q4)
         self.lock = threading.Lock()
 
     def __reduce__(self) -> tuple[type[ReadPoint], tuple[int | None]]:
@@ -33,9 +36,17 @@ class Source(Protocol):
     def schema(self) -> Schema:
         """The columns."""
 
+    @property
+    def origin(self) -> object:
+        """The client, tablet or directories. Only sources of the same origin may share a ReadPoint."""
+
+    @property
+    def table_id(self) -> str:
+        """What identifies the table within its origin."""
+
     def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
              at: ReadPoint) -> Iterator[ColumnBlock]:
-        """Yield the matching rows in any order. Without columns, the blocks only count rows. A limit is positive."""
+        """Yield the matching rows (Q4). Without columns, the blocks only count rows. A limit is positive."""
 
     def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
         """Return a source for each tablet that may have matching rows, for engines that read them in parallel."""

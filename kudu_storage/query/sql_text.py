@@ -1,42 +1,27 @@
-"""What a connection must know about SQL text before DuckDB sees it: the names in it, and what it writes to. Pure.
-
-This is a lexer, not a parser. It may take a column or an alias for a table's name, which costs only a lookup.
-"""
+"""SQL text as DuckDB's tokenizer sees it: its tokens and its statements. The text may be incomplete. Pure."""
 from __future__ import annotations
 
 import re
 import string
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
-_TOKEN: Final = re.compile(r"""
-    --[^\n]* | (?P<comment>/\*)
-  | \$(?P<tag>[^\W\d]\w*|)\$.*?\$(?P=tag)\$ | [eE]'(?:[^'\\]|\\.|'')*'
-  | "(?P<double>(?:[^"]|"")*)" | '(?P<single>(?:[^']|'')*)'
-  | (?P<word>[A-Za-z_\x80-\U0010ffff][\w$\x80-\U0010ffff]*) | (?P<sign>\S)""", re.VERBOSE | re.DOTALL)
-_COMMENT_MARK: Final = re.compile(r"/\*|\*/")
+from kudu_storage.process.extras import import_duckdb
+
 _ASCII_LOWER: Final = str.maketrans(string.ascii_uppercase, string.ascii_lowercase)
-# Matches a statement's shape, in which each token is followed by one space and each quoted name is a `"`.
-_WRITE: Final = re.compile(r"""
-    (?:^|(?<=[;()]\ )|(?<=analyze\ ))
-    (?P<verb>insert\ (?:or\ \w+\ )?into | update | delete\ from | merge\ into | truncate(?:\ table)? | copy
-      | (?:drop|alter)\ (?:table|view)(?:\ if\ exists)?
-      | create\ (?:or\ replace\ )?(?:temp\ |temporary\ )?(?:table|view)(?:\ if\ not\ exists)?)
-    \ (?P<target>(?:[^\ ]+\ \.\ )*[^\ ]+)\ (?P<rest>(?:\(\ [^()]*\)\ )?from\ )?""", re.VERBOSE)
+# DuckDB's parser turns these into blanks before it calls the tokenizer, which would take them for letters.
+_UNICODE_BLANK: Final = re.compile("[\u00a0\u2000-\u200f\u202f\u205f\u2060\u3000\ufeff]")
+_NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
+_QUOTED: Final = re.compile(r"""[eEnN]?(?P<mark>['"`]|\$\w*\$)(?P<inside>.*?)(?P=mark)?""", re.DOTALL)
 
 
 class Token(NamedTuple):
-    """A word, a quoted name or string without its quotes, or a sign."""
+    """A word, a number, a sign, or a quoted name or string without its quotes. `start` is its index in the text."""
 
     text: str
     is_quoted: bool
-
-
-class Write(NamedTuple):
-    """A statement that creates, changes or drops something: its leading words in lower case, and the dotted name."""
-
-    verb: str
-    target: list[str]
+    start: int
 
 
 def fold(name: str) -> str:
@@ -50,35 +35,37 @@ def quote(name: str) -> str:
 
 
 def tokens_of(text: str) -> list[Token]:
-    """Return the tokens of SQL text, without comments."""
-    tokens, position = [], 0
-    while match := _TOKEN.search(text, position):
-        position = match.end()
-        if match.lastgroup == "comment":
-            position = _comment_end(text, match.start())
-        elif match.lastgroup in ("double", "single"):
-            mark = match[0][0]
-            tokens.append(Token(match[match.lastgroup].replace(2 * mark, mark), True))
-        elif match.lastgroup in ("word", "sign"):
-            tokens.append(Token(match[0], False))
+    """Return the tokens of SQL text. A comment is left out, unless it is never closed."""
+    duckdb = import_duckdb()
+    # The tokenizer counts bytes, so it gets one for each character. The last semicolon is a token unless a quote or a
+    # comment is open.
+    plain = _NOT_ASCII.sub("_", _UNICODE_BLANK.sub(" ", text)) + "\n;"
+    tokens = []
+    for (start, kind), (end, following) in pairwise([*duckdb.tokenize(plain), (len(text), None)]):
+        if start < len(text) and (kind != duckdb.token_type.comment or following is None):
+            tokens.append(_token(text[start:start + len(plain[start:end].rstrip())], start))
     return tokens
 
 
-def _comment_end(text: str, start: int) -> int:
-    """Return the position after the block comment that begins at `start`. Such comments nest."""
-    depth = 0
-    for mark in _COMMENT_MARK.finditer(text, start):
-        depth += 1 if mark[0] == "/*" else -1
-        if not depth:
-            return mark.end()
-    return len(text)
+def _token(written: str, start: int) -> Token:
+    if (quoted := _QUOTED.fullmatch(written)) is None:
+        return Token(written, False, start)
+    return Token(quoted["inside"].replace(2 * quoted["mark"], quoted["mark"]), True, start)
 
 
-def writes_in(tokens: Sequence[Token]) -> Iterator[Write]:
-    """Yield the writes among the statements."""
-    shape = "".join('" ' if token.is_quoted else f"{fold(token.text)} " for token in tokens)
-    for match in _WRITE.finditer(shape):
-        if match["verb"] != "copy" or match["rest"]:
-            first = shape.count(" ", 0, match.start("target"))
-            parts = tokens[first:first + match["target"].count(" ") + 1:2]
-            yield Write(match["verb"], [part.text for part in parts])
+def shape_of(tokens: Sequence[Token]) -> str:
+    """Return tokens for a regular expression: in lower case, each followed by one space, and `"` for a quoted one."""
+    return "".join('" ' if token.is_quoted else f"{fold(token.text)} " for token in tokens)
+
+
+def by_statement(tokens: Iterable[Token]) -> Iterator[tuple[list[Token], int | None]]:
+    """Yield the tokens of each statement that is not empty, and the index of its semicolon if it has one."""
+    statement: list[Token] = []
+    for token in tokens:
+        if token.is_quoted or token.text != ";":
+            statement.append(token)
+        elif statement:
+            yield statement, token.start
+            statement = []
+    if statement:
+        yield statement, None

@@ -4,6 +4,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
+import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,13 +23,14 @@ if TYPE_CHECKING:
     from kudu_storage.query.connection import SqlConnection
 
 _FORMATS: Final = ("table", "csv", "json", "jsonl", "arrow", "parquet")
+_COMMENTED: Final = re.compile(r"--.*[\r\n]")
 
 
 class _SqlCommand(FlagCommand):
     """A command whose query may begin with a comment, which would look like an option."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        return super().parse_args(ctx, [" " + argument if argument.startswith("--") and "\n" in argument else argument
+        return super().parse_args(ctx, [" " + argument if _COMMENTED.match(argument) else argument
                                         for argument in args])
 
 
@@ -41,6 +43,8 @@ class _SqlCommand(FlagCommand):
 @click.option("--out", type=click.Path(path_type=Path),
               help="Write the result of the last statement to this file instead of standard output.")
 @with_csv_options
+@click.option("--strings-as-binary", "--strings_as_binary", is_flag=True,
+              help="Read STRING and VARCHAR columns as BLOB, so that they need not be UTF-8.")
 @click.option("--at", type=HybridTime(), metavar="TIMESTAMP",
               help="Read the tables as they were at this time, such as 2026-11-23T14:59:24Z, or hybrid time.")
 @click.option("--allow_missing", "--allow-missing", is_flag=True,
@@ -48,7 +52,8 @@ class _SqlCommand(FlagCommand):
 @with_history_age
 @with_connection
 def sql(source: str, query: str | None, result_format: str | None, out: Path | None, csv_raw: bool, csv_bom: bool,
-        at: int | None, allow_missing: bool, history_seconds: int | None, connection: Connection) -> None:
+        strings_as_binary: bool, at: int | None, allow_missing: bool, history_seconds: int | None,
+        connection: Connection) -> None:
     """Query the tables of a cluster, or of servers' directories, with DuckDB's SQL.
 
     SOURCE is a comma-separated list of masters, or of directories. Directories are only read, and their servers may be
@@ -65,7 +70,8 @@ def sql(source: str, query: str | None, result_format: str | None, out: Path | N
     if is_prompt and out is not None:
         raise click.UsageError("--out requires a QUERY, or statements on standard input")
     output = _output(out, result_format, csv_raw, csv_bom)
-    with _warnings_shown(), _connected(source, at, allow_missing, history_seconds, connection) as connected:
+    with _warnings_shown(), \
+            _connected(source, at, strings_as_binary, allow_missing, history_seconds, connection) as connected:
         if is_prompt:
             run_prompt(connected, output)
             return
@@ -95,7 +101,7 @@ def _directories_in(source: str) -> list[str]:
 
 
 @contextlib.contextmanager
-def _connected(source: str, at: int | None, allow_missing: bool, history_seconds: int | None,
+def _connected(source: str, at: int | None, strings_as_binary: bool, allow_missing: bool, history_seconds: int | None,
                connection: Connection) -> Iterator[SqlConnection]:
     from kudu_storage.process.extras import import_duckdb
 
@@ -104,13 +110,14 @@ def _connected(source: str, at: int | None, allow_missing: bool, history_seconds
         from kudu_storage.directories import Directories
 
         with Directories(*paths, allow_missing=allow_missing, history_seconds=history_seconds) as directories, \
-                directories.duckdb(at=at) as connected:
+                directories.duckdb(at=at, strings_as_binary=strings_as_binary) as connected:
             yield connected
         return
     if allow_missing or history_seconds is not None:
         raise click.UsageError(f"--allow_missing and --tablet_history_max_age_sec require directories, but {source} is "
                                "not one")
-    with connection.client(Masters().convert(source, None, None)) as client, client.duckdb(at=at) as connected:
+    with connection.client(Masters().convert(source, None, None)) as client, \
+            client.duckdb(at=at, strings_as_binary=strings_as_binary) as connected:
         yield connected
 
 

@@ -1,12 +1,11 @@
 """Runs statements from a script or a prompt, and reports their errors."""
 from __future__ import annotations
 
-import contextlib
 import signal
 import sys
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -16,8 +15,10 @@ from kudu_storage.cli.sql.prompt_history import History
 from kudu_storage.cli.sql.results import Output
 from kudu_storage.cli.sql.statements import split
 from kudu_storage.cli.sql.terminal_text import escaped
-from kudu_storage.errors import InvalidArgument, KuduStorageError
+from kudu_storage.errors import InvalidArgument, KuduStorageError, ReadOnly
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
+from kudu_storage.query.interrupts import RecordingHandler, interruptible
+from kudu_storage.query.lost_effects import refuse_lost_object
 
 if TYPE_CHECKING:
     from kudu_storage.query.connection import SqlConnection
@@ -38,10 +39,11 @@ def run_script(connection: SqlConnection, statements: Iterable[str], output: Out
     """Run statements until one fails, and return whether none did. A file gets the last statement's result."""
     try:
         if output.file.path is None:
-            is_full = False
+            is_full, statement = False, ""
             for statement in statements:
                 if _run(connection, statement, output, is_full=is_full) is not None:
                     is_full = output.holds_one_result
+            refuse_lost_object(connection, statement)
             return True
         *earlier, last = list(statements) or [""]
         for statement in earlier:
@@ -49,6 +51,9 @@ def run_script(connection: SqlConnection, statements: Iterable[str], output: Out
         if not last or _run(connection, last, output) is None:
             raise InvalidArgument("the last statement has no result to write", path=str(output.file.path))
     except _Failed:
+        return False
+    except ReadOnly as error:
+        _print_error(f"{type(error).__name__}: {error}")
         return False
     return True
 
@@ -108,16 +113,7 @@ def _run(connection: SqlConnection, statement: str, output: Output, table_rows_m
     """
     try:
         statement.encode()
-        with _cancelled_by_ctrl_c(connection):
-            relation = connection.sql(statement)
-            kind = connection.extract_statements(statement)[-1].type.name
-            # For SET, CREATE and the like, DuckDB returns a status.
-            if relation is None or (kind not in ("SELECT", "EXECUTE") and relation.columns in (["Success"], ["Count"])):
-                return None
-            if is_full:
-                raise InvalidArgument(f"the format {output.format} holds only one result",
-                                      advice="one query, or --format jsonl")
-            return output.write(relation, is_plan=kind == "EXPLAIN", table_rows_max=table_rows_max)
+        return _cancelled_by_ctrl_c(connection, lambda: _write(connection, statement, output, table_rows_max, is_full))
     except BrokenPipeError:
         raise
     except UnicodeEncodeError:
@@ -126,31 +122,40 @@ def _run(connection: SqlConnection, statement: str, output: Output, table_rows_m
         message = f"{type(error).__name__}: {error}"
     except (import_duckdb().Error, import_pyarrow().ArrowException, OSError) as error:
         message = str(error).removeprefix(_SCAN_FAILED)
-    sys.stdout.flush()
-    click.echo(escaped(message), err=True)      # it may quote a value
+    _print_error(message)
     raise _Failed
 
 
-@contextlib.contextmanager
-def _cancelled_by_ctrl_c(connection: SqlConnection) -> Iterator[None]:
+def _print_error(message: str) -> None:
+    sys.stdout.flush()
+    click.echo(escaped(message), err=True)      # it may quote a value
+
+
+def _write(connection: SqlConnection, statement: str, output: Output, table_rows_max: int | None,
+           is_full: bool) -> int | None:
+    relation = connection.sql(statement)
+    kind = connection.extract_statements(statement)[-1].type.name
+    # For SET, CREATE and the like, DuckDB returns a status.
+    if relation is None or (kind not in ("SELECT", "EXECUTE") and relation.columns in (["Success"], ["Count"])):
+        return None
+    if is_full:
+        raise InvalidArgument(f"the format {output.format} holds only one result",
+                              advice="one query, or --format jsonl")
+    return output.write(relation, is_plan=kind == "EXPLAIN", table_rows_max=table_rows_max)
+
+
+def _cancelled_by_ctrl_c(connection: SqlConnection, run: Callable[[], int | None]) -> int | None:
     """Raise KeyboardInterrupt after Ctrl-C. DuckDB turns it into various errors, depending on where it arrives."""
     if threading.current_thread() is not threading.main_thread() \
             or signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
-        yield
-        return
-    was_pressed = False
-
-    def interrupt(*_: object) -> None:
-        nonlocal was_pressed
-        was_pressed = True
-        connection.interrupt()
-        raise KeyboardInterrupt
-
-    signal.signal(signal.SIGINT, interrupt)
+        return run()
+    handler = RecordingHandler()
+    signal.signal(signal.SIGINT, handler)
     try:
-        yield
-    except Exception:
-        if was_pressed:
+        return interruptible(run, connection)
+    except BaseException:
+        if handler.was_called:
+            connection.interrupt()      # DuckDB's other threads may still be working
             raise KeyboardInterrupt from None
         raise
     finally:

@@ -1,0 +1,63 @@
+"""Tells when one query of DuckDB ends and the next begins, so that each has one snapshot of its own.
+
+B1  DuckDB binds all tables of a query, which asks for their schemas, before it opens a stream, and it binds them again
+    for every run. Unless more is known, a bind therefore begins a new snapshot.
+B2  A call can bind more often: PIVOT first runs a query for the names of its columns. All streams that one call opens
+    read the same snapshot.
+B3  A call can bind without running, to make a relation, while an earlier query is still being fetched. That query keeps
+    its snapshot.
+"""
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from kudu_storage.query.source import ReadPoint
+
+
+@dataclass(slots=True)
+class _Call:
+    thread_id: int
+    at: ReadPoint
+    has_bound: bool = False
+
+
+class Snapshots:
+    """The snapshots of queries that run one at a time: a new one for each, or `timestamp`."""
+
+    def __init__(self, timestamp: int | None) -> None:
+        self._timestamp = timestamp
+        self.ordered: set[str] = set()      # see ReadPoint
+        self._current = self._new()
+        self._call: _Call | None = None
+
+    def _new(self) -> ReadPoint:
+        return ReadPoint(self._timestamp, self.ordered)
+
+    def bind(self) -> None:
+        """Record that DuckDB binds a table (B1). It does so on the caller's thread."""
+        if (call := self._call) is not None and call.thread_id == threading.get_ident():
+            call.has_bound = True
+        else:
+            self._current = self._new()
+
+    def current(self) -> ReadPoint:
+        """Return the snapshot for a stream that DuckDB opens, on any thread."""
+        if (call := self._call) is not None:
+            self._current = call.at
+        return self._current
+
+    def call(self, function: Callable[[], Any], lazy_type: type) -> Any:
+        """Call into DuckDB (B2). Unless the result is a `lazy_type`, it may open further streams afterwards (B3)."""
+        if self._call is not None:
+            return function()
+        try:
+            call = self._call = _Call(threading.get_ident(), self._new())
+            result = function()
+            if call.has_bound and not isinstance(result, lazy_type):
+                self._current = call.at
+            return result
+        finally:
+            self._call = None
