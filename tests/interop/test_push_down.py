@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
+from support import duckdb_releases
 from support.effort import tries
 from support.real_kudu.oracle import MiniCluster, require_kudu
 from support.tablet.generated_filters import COLUMNS, TYPES, Filter, as_expression, as_sql, random_filter, rows
@@ -17,6 +18,7 @@ from kudu_storage import Tablet
 from kudu_storage.query.connection import connect
 
 pyarrow = pytest.importorskip("pyarrow")
+duckdb = duckdb_releases.duckdb
 
 Reader = Callable[[Filter, list[str]], Any]
 FILTER_COUNT = 80 * tries(1)
@@ -84,9 +86,7 @@ def test_a_lazy_frame_returns_what_a_frame_in_memory_does(table: Any) -> None:
 
 
 @pytest.mark.frames
-def test_sql_returns_what_it_does_on_a_table_of_duckdb(table: Any) -> None:
-    duckdb = pytest.importorskip("duckdb")
-
+def test_sql_returns_what_it_does_on_a_table_of_duckdb(table: Any, duckdb: Any) -> None:
     class OneTable:
         def names(self) -> list[str]:
             return ["t"]

@@ -16,6 +16,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from support import duckdb_releases
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -27,6 +28,7 @@ from kudu_storage.query import connection
 
 pyarrow = pytest.importorskip("pyarrow")
 field = pytest.importorskip("pyarrow.compute").field
+duckdb = duckdb_releases.duckdb
 ROW_COUNT = 1000
 
 
@@ -39,9 +41,11 @@ def client() -> Iterator[kudu.Client]:
         yield made
 
 
-@pytest.fixture
-def duckdb() -> Any:
-    return pytest.importorskip("duckdb")
+@pytest.fixture(autouse=True)
+def only_items_remain(client: kudu.Client) -> Iterator[None]:
+    yield
+    for name in set(client.list_tables()) - {"items"}:
+        client.delete_table(name)
 
 
 class Traffic:
@@ -84,17 +88,19 @@ def numbers(client: kudu.Client, name: str, *ids: int) -> kudu.Table:
 def test_sql_asks_only_for_the_tablets_columns_and_rows_that_it_needs(client: kudu.Client, duckdb: Any,
                                                                       traffic: Traffic) -> None:
     items = client.table("items")
-    for run in (client.sql, duckdb.connect().register("items", items).sql):
+    # A DuckDB whose protocol is unknown pushes down only into a dataset, which also reads the columns of the filter.
+    given, keys, names = (items, set(), set()) if connection.scan_base() else (items.to_dataset(), {"id"}, {"name"})
+    for run in (client.sql, duckdb.connect().register("items", given).sql):
         assert run("select name from items where id = 7").fetchall() == [("n7",)]
-        assert traffic.take() == (1, {"name"}, 1)
+        assert traffic.take() == (1, {"name", *keys}, 1)
         assert run("select sum(id) from items where name = 'n1' or name = 'n20'").fetchall() == [(21,)]
-        assert traffic.take() == (3, {"id"}, 2)
+        assert traffic.take() == (3, {"id", *names}, 2)
         assert run("select max(id) from items where load between 1 and 2").fetchall() == [(8,)]
-        assert traffic.take() == (3, {"id", "load"}, 5)
-    assert duckdb.sql("select name from items where id = 7").fetchall() == [("n7",)]
-    assert traffic.take() == (1, {"name"}, 1)
+        assert traffic.take() == (3, {"id", "load"}, 5 if given is items else ROW_COUNT)      # because of NaN
+    assert duckdb.sql("select name from given where id = 7").fetchall() == [("n7",)]
+    assert traffic.take() == (1, {"name", *keys}, 1)
     assert client.sql("select count(*) from items where id >= 10").fetchall() == [(ROW_COUNT - 10,)]
-    assert traffic.take() == (3, set(), ROW_COUNT - 10)
+    assert traffic.take() == (3, keys, ROW_COUNT - 10)
     assert type(items) is kudu.Table
     assert "stream" not in dir(items)
 
@@ -159,11 +165,8 @@ def test_the_guide_runs_and_prints_what_it_says(client: kudu.Client, duckdb: Any
 
 # -- snapshots and the catalog -----------------------------------------------------------------------------------------
 @pytest.mark.frames
-@pytest.mark.parametrize("knows_protocol", [True, False])
-def test_all_tables_of_a_query_are_read_at_one_snapshot(client: kudu.Client, duckdb: Any, knows_protocol: bool,
+def test_all_tables_of_a_query_are_read_at_one_snapshot(client: kudu.Client, duckdb: Any,
                                                         monkeypatch: pytest.MonkeyPatch) -> None:
-    if not knows_protocol:
-        monkeypatch.setattr(connection, "scan_base", lambda: None)
     tables, scan = [numbers(client, name, 0) for name in ("debits", "credits")], TableSource.scan
     one_at_a_time = threading.Lock()
 

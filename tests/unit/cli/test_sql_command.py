@@ -10,6 +10,7 @@ import sys
 
 import pyarrow.parquet
 import pytest
+from support import duckdb_releases
 from support.commands import refusal, run_ours, succeeds
 
 import kudu_storage.client as kudu
@@ -19,17 +20,27 @@ from kudu_storage.cli.sql.statements import split, statements_in
 from kudu_storage.cli.sql.terminal_text import table_pages
 from kudu_storage.directories.scan_source import LazyTablet
 
+duckdb = duckdb_releases.duckdb
 ROWS = [{"id": 1, "name": "=1+1"}, {"id": 2, "name": "\x1b[2J\n"}, {"id": 3, "name": None}]
 
 
+@pytest.mark.frames
 @pytest.mark.parametrize("statement", [
     "select ';'", "select 'it''s;'", r"select E'\';'", 'select 1 as ";"', "select $$;$$", "select $a$;$$;$a$",
-    "select 1 -- ;\n", "select /* ; /* ; */ ; */ 1", r"select date'\'", "select a$b$"])
+    "select 1 -- ;\n", "select /* ; /* ; */ ; */ 1", r"select date'\'", "select a$b$",
+    "select 1 as `;`", "select 'é\udce9' -- ;\r"])
 def test_only_a_semicolon_outside_quotes_and_comments_ends_a_statement(statement):
     assert split(statement) == ([], statement)
     assert split(f"-- first\n{statement};; {statement}; -- last") == ([statement, statement], "")
 
 
+@pytest.mark.frames
+@pytest.mark.parametrize("rest", ["/* ;", "/* /* */ ;", "';", "`;", "$a$;"])
+def test_a_quote_or_comment_that_is_open_is_the_beginning_of_a_statement(rest):
+    assert split(f"select 1;\u00a0;{rest}") == (["select 1"], rest)
+
+
+@pytest.mark.frames
 def test_a_statement_is_complete_as_soon_as_its_line_has_arrived():
     lines = iter(["select 'a;\n", "b'; select\n", "2\n"])
     statements = statements_in(lines)
@@ -63,12 +74,16 @@ def schema():
 
 
 @pytest.fixture(scope="module")
-def source(tmp_path_factory):
-    pytest.importorskip("duckdb")
+def directory(tmp_path_factory):
     directory = tmp_path_factory.mktemp("sql")
     with Tablet.open(directory, create=schema(), table_name="people") as tablet:
         fill(tablet, tablet)
     return str(directory)
+
+
+@pytest.fixture
+def source(directory, duckdb):
+    return directory
 
 
 @pytest.mark.frames
@@ -125,6 +140,34 @@ def test_a_script_stops_at_its_first_error(source, monkeypatch):
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"select 1 a;\ndelete from people;\nselect 2 b")))
     done = run_ours("sql", source, "--format=csv")
     assert (done.returncode, done.stdout) == (1, "a\n1\n") and "SQL only reads" in done.stderr
+
+
+@pytest.mark.frames
+@pytest.mark.parametrize("end", ["\r", "\r\n", "\n"])
+def test_a_comment_ends_with_any_kind_of_line(source, monkeypatch, end):
+    script = end.join(["-- it's first", "select count(*) a -- ;", "from `people`; -- second", "select 2 b", ""])
+    assert succeeds("sql", source, script, "--format=csv") == "a\n3\nb\n2\n"
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(script.encode())))
+    assert succeeds("sql", source, "--format=csv") == "a\n3\nb\n2\n"
+
+
+@pytest.mark.frames
+def test_a_script_fails_if_it_ends_by_creating_what_is_lost_with_the_process(source, tmp_path):
+    assert "'v' was not stored" in run_ours("sql", source, "create view v as from people").stderr
+    assert run_ours("sql", source, "create macro m() as 1;").returncode == 1
+    assert succeeds("sql", source, "create view v as from people; select count(*) n from v", "--format=csv") == "n\n3\n"
+    assert succeeds("sql", source, f"attach '{tmp_path}/copy.db'; use copy; create table kept as from people") == ""
+
+
+@pytest.mark.frames
+def test_the_option_that_an_error_names_reads_text_that_is_not_utf_8(duckdb, tmp_path):
+    with Tablet.open(tmp_path, create=schema(), table_name="people") as tablet:
+        session = tablet.new_session()
+        session.apply(tablet.new_insert({"id": 1, "name": "Malm\udcf6"}))
+        session.flush()
+    query = r"select name from people where name >= 'Malm\xF0'"
+    assert "--strings-as-binary" in refusal("sql", str(tmp_path), "from people")
+    assert succeeds("sql", str(tmp_path), query, "--strings-as-binary").split()[-1] == r"Malm\xF6"
 
 
 @pytest.mark.frames

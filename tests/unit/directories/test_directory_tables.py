@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from support import duckdb_releases
 from support.files.stopped import golden_servers
 from support.wal import wal_format
 
@@ -23,6 +24,8 @@ from kudu_storage.fs.superblock import read_superblock, write_superblock
 from kudu_storage.query.source import ReadPoint
 from kudu_storage.table.predicates import Column
 from kudu_storage.wal.reader import list_segments
+
+duckdb = duckdb_releases.duckdb
 
 
 def schema():
@@ -253,8 +256,8 @@ def test_each_query_sees_what_a_running_writer_has_added(tmp_path):
 
 
 @pytest.mark.frames
-def test_query_engines_read_a_table_with_push_down(tmp_path):
-    polars, duckdb = pytest.importorskip("polars"), pytest.importorskip("duckdb")
+def test_query_engines_read_a_table_with_push_down(tmp_path, duckdb):
+    polars = pytest.importorskip("polars")
     with Tablet.open(tmp_path, create=schema(), table_name="t") as tablet:
         write(tablet, tablet, range(5), name="a")
     with Directories(tmp_path) as found:

@@ -1,0 +1,22 @@
+"""The fixture `duckdb` for all tests of SQL. The full tier repeats each on the fallback for a later DuckDB."""
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from kudu_storage.query import duckdb_protocol
+
+
+@pytest.fixture(params=["installed", pytest.param("later", marks=pytest.mark.slow)])
+def duckdb(request: pytest.FixtureRequest) -> Iterator[Any]:
+    """The module. The later release has one more member in its private class for sources."""
+    module = pytest.importorskip("duckdb")
+    with pytest.MonkeyPatch.context() as patch:
+        if request.param == "later":
+            patch.setattr(module._sources.ArrowScanSource, "is_sorted", False, raising=False)
+        duckdb_protocol._is_as_expected.cache_clear()
+        assert (duckdb_protocol.scan_base() is None) == (request.param == "later")
+        yield module
+    duckdb_protocol._is_as_expected.cache_clear()
