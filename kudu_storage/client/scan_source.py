@@ -14,7 +14,7 @@ from kudu_storage.client.cluster.table_scan import TableScan, tablets_with_match
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
 from kudu_storage.client.scan_pass import ScanPass
 from kudu_storage.common.limits import MIB
-from kudu_storage.errors import ClusterError
+from kudu_storage.errors import ClusterError, KuduNotFound
 from kudu_storage.query.conditions import is_real
 from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.schema.schema import Schema
@@ -64,14 +64,21 @@ class TableSource:
     def _open(self, spec: ScanSpec, at: ReadPoint) -> ScanPass:
         with at.lock:
             first, asked = None, []
-            if at.timestamp is None and (asked := self._tablets(spec, is_current=False) or self._tablets(spec)):
+            while at.timestamp is None and (asked := self._tablets(spec, is_current=False) or self._tablets(spec)):
                 # The first server chooses the snapshot. Other tablets wait for that, so it is asked for very little.
                 first = self._pass(spec if len(asked) == 1 else ScanSpec(Schema(()), read_mode=AT_SNAPSHOT, limit=1),
                                    asked[:1])
-                first.open()
-                at.timestamp = first.scan.snapshot
-            elif at.timestamp is None:
-                return self._pass(spec, [])
+                try:
+                    first.open()
+                    at.timestamp = first.scan.snapshot
+                    break
+                except KuduNotFound:
+                    first.close()
+                    if not asked[0].is_gone:    # else its range was dropped, and the cached map is forgotten now
+                        raise
+            else:
+                if at.timestamp is None:
+                    return self._pass(spec, [])
         tablets = self._tablets(spec)       # only now, so that every range with rows in the snapshot is among them
         if first is not None:
             if len(asked) == 1 and [tablet.id for tablet in tablets] == [asked[0].id]:

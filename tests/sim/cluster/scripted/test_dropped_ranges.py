@@ -7,7 +7,9 @@ from support.servers.ranged_tables import create_ranged, keys_of, write_keys
 from support.waiting import wait_until
 
 from kudu_storage.client.cluster import table_scan
+from kudu_storage.client.scan_source import TableSource
 from kudu_storage.errors import KuduNotFound
+from kudu_storage.query.source import ReadPoint
 from sim.cluster.local_cluster import SimulatedCluster
 
 
@@ -62,3 +64,10 @@ def test_a_scan_that_has_read_a_part_of_the_range_fails(cluster, client, monkeyp
         while scanner.has_more_rows():
             scanner.next_batch()
     assert keys_of(table) == list(range(10, 20))
+
+
+def test_a_query_goes_on_with_the_current_tablets(cluster, client, monkeypatch):
+    source = TableSource(cached_table(client, monkeypatch, 2))
+    for lower, row_count in ((0, 10), (10, 0)):
+        drop(cluster, lower)
+        assert sum(map(len, source.scan(["id"], [], None, ReadPoint()))) == row_count
