@@ -679,6 +679,7 @@ def test_an_invalid_budget_is_refused(clock: ManualClock) -> None:
 def test_the_budget_follows_the_memory_limit_of_the_container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     whole = default_budget_bytes()
     limit = tmp_path / "memory.max"
+    monkeypatch.setattr(machine_memory, "_OWN_GROUPS", tmp_path / "cgroup")
     monkeypatch.setattr(machine_memory, "_GROUPS_ROOT", tmp_path)
     for text, budget in (("max\n", None), (str(1 << 60), None), ("536870912\n", 256 * MIB), ("1", 64 * MIB),
                          ("", None)):
