@@ -6,6 +6,9 @@ L2  Rows keep a sixteenth of the limit, so that memory which no flush can free s
 L3  Freed memory is kept for reuse, because page faults cost. It is returned to the kernel when others need it.
 L4  The limit covers only unflushed rows and the block cache if the server runs inside another program, or if it is
     too low for a process.
+L5  A flush needs memory before it frees any. Rows leave room for it, unless the margin suffices, as for few columns.
+L6  Memory that is set aside for the block cache is no reason to refuse a scan. Once rows are down to their sixteenth,
+    the cache stops growing, except for its first quarter.
 Runs on one loop's thread, except for the methods that say otherwise.
 """
 from __future__ import annotations
@@ -34,7 +37,6 @@ PROCESS_BYTES_MIN: Final = 128 * MIB    # an idle server has about half of it
 _MACHINE_SHARE: Final = 0.8             # as in Kudu; the rest is for the kernel and its page cache
 _MARGIN_SHARE: Final = 0.07             # for what grows faster than a flush frees memory
 _MARGIN_BYTES_MIN: Final = 16 * MIB
-_MERGE_INPUT_BYTES: Final = 2 * MIB     # a batch of a rowset, and the blocks of a few columns
 _SLACK_BYTES_MAX: Final = 64 * MIB
 _NO_LIMIT: Final = 1 << 62
 _BUSY_INTERVAL_S: Final = 0.02
@@ -92,20 +94,17 @@ class MemoryLimit:
         Spare chunks count as free, and are unmapped as soon as their place is needed (L3). Any thread may call it.
         """
         assert self.process is not None
-        cached = 0 if self._shared is None else self._shared.cache.stats()["bytes"]
-        spare = arena.spare_bytes()
+        spare, cached = arena.spare_bytes(), self._cached_bytes()
         free = self.limit_bytes - self._margin_bytes - self.process.resident_bytes() - (self.cache_bytes - cached)
         if spare and free < self.gate.scan_bytes:
             arena.drop_spare_chunks(self.gate.scan_bytes - free)
         return free + spare
 
-    # -- shares --------------------------------------------------------------------------------------------------------
-    @property
-    def merge_input_count_max(self) -> int:
-        """The most rowsets that a compaction may read at once, in an eighth of the limit. 0: there is no limit."""
-        limit = self._process_limit()
-        return limit and max(4, limit // 8 // _MERGE_INPUT_BYTES)
+    def lendable_bytes(self) -> int:
+        """Return how much of what free_bytes() leaves to the block cache it can do without (L6)."""
+        return max(0, self.cache_bytes - max(self._cached_bytes(), self.cache_bytes // 4))
 
+    # -- shares --------------------------------------------------------------------------------------------------------
     @property
     def _margin_bytes(self) -> int:
         return max(int(self.limit_bytes * _MARGIN_SHARE), _MARGIN_BYTES_MIN)
@@ -118,6 +117,7 @@ class MemoryLimit:
 
     def _apply_flag(self) -> None:
         flag, limit = self._flags["memory_limit_hard_bytes"], self._process_limit()
+        self._scheduler.work_bytes = limit // 8
         if limit:
             self.limit_bytes, self.gate.process = limit, self
             self._scheduler.follow(self._rows_budget)
@@ -135,14 +135,24 @@ class MemoryLimit:
                 _log.warning("--memory_limit_hard_bytes is below %d MiB, too low for a process: it limits only "
                              "unflushed rows and the block cache", PROCESS_BYTES_MIN // MIB)
 
+    def _cached_bytes(self) -> int:
+        return 0 if self._shared is None else self._shared.cache.stats()["bytes"]
+
+    def _limit_block_cache(self, is_tight: bool) -> None:
+        """L6."""
+        if self._shared is not None:
+            lacking_bytes = self.limit_bytes // 16 - self._scheduler.used_bytes - self.free_bytes() if is_tight else 0
+            self._shared.cache.resize(max(self.cache_bytes - max(0, lacking_bytes), self.cache_bytes // 4))
+
     def _limit_log_caches(self) -> None:
         if self._shared is not None:
             self._shared.log_caches.bytes_max = min(self._shared.options.log_cache_bytes,
                                                     (self.limit_bytes or _NO_LIMIT) // 16)
 
     def _rows_budget(self, rows_bytes: int) -> int:
-        """L1 and L2. Any thread may call it."""
-        return max(rows_bytes + self.free_bytes() - self.gate.scan_bytes, self.limit_bytes // 16)
+        """L1, L2 and L5. Any thread may call it."""
+        flush_bytes = max(0, self._scheduler.writer_bytes - self._margin_bytes // 2)
+        return max(rows_bytes + self.free_bytes() - self.gate.scan_bytes - flush_bytes, self.limit_bytes // 16)
 
     # -- returning memory to the kernel (L3) ---------------------------------------------------------------------------
     async def _run(self, process: ProcessMemory) -> None:
@@ -160,6 +170,7 @@ class MemoryLimit:
             is_tight = bool(self.limit_bytes) and sizes[0] * MIB + self.gate.scan_bytes > self.limit_bytes // 2
             if is_tight:
                 self._scheduler.recount()
+            self._limit_block_cache(is_tight)
             # Trimming locks malloc's heaps, so it is rare unless the process has used up half of its margin.
             is_urgent = sizes[0] * MIB > self.limit_bytes - self._margin_bytes // 2
             if not was_idle and (is_idle or (is_tight and now() >= trimmed_at + pause_s / (10 if is_urgent else 1))):

@@ -109,8 +109,7 @@ class ServerBase:
     def _tune_scheduler(self) -> None:
         flags = self.flags
         log_bytes_max = min(flags["log_target_replay_size_mb"] * MIB, self.space.log_bytes_max)
-        compaction = CompactionPolicy(min(CompactionPolicy().budget_bytes, self.space.merge_bytes_max),
-                                      input_count_max=self.memory.merge_input_count_max)
+        compaction = CompactionPolicy(min(CompactionPolicy().budget_bytes, self.space.merge_bytes_max))
         self.scheduler.policy = Policy(MaintenancePolicy(
             log_bytes_max=log_bytes_max, flush_after_s=flags["flush_threshold_secs"],
             flush_bytes=max(1, flags["flush_threshold_mb"] * MIB)), compaction,

@@ -33,7 +33,7 @@ def memory_sections(site: Site, shared: Shared, replicas: Sequence[ReplicaView],
     totals = {name: sum(row[name] for row in rows) for name in ("unflushed_bytes", "log_cache_bytes")}
     memory, scheduler, cache = site.base.memory, shared.scheduler, shared.cache.stats()
     buffers = {
-        "Block cache": cache["bytes"], "Log caches": totals["log_cache_bytes"], "Scanners (estimated)": scanner_bytes,
+        "Block cache": cache["bytes"], "Log caches": totals["log_cache_bytes"], "Scanners": scanner_bytes,
         "RPC buffers": sum(site.ask_each(lambda: _connections(site), lambda one: one.buffer_bytes)),
         "Buffers kept for reuse": buffer_pool.kept_bytes() + batch.kept_bytes()}
     usage = None if memory.process is None else memory.process.usage()
@@ -47,15 +47,24 @@ def memory_sections(site: Site, shared: Shared, replicas: Sequence[ReplicaView],
 
 
 def _parts(rows_bytes: int, buffers: dict[str, int], usage: Usage | None, resident: int) -> dict[str, int]:
-    """Name the parts of the resident memory. `buffers` are from malloc."""
+    """Divide the resident memory into named parts. `buffers` are from malloc."""
     parts = {"Unflushed rows": rows_bytes, **buffers}
     if usage is None:
-        return parts | {"The program that runs the server": max(0, resident - sum(parts.values()))}
-    parts |= {"Flushed rows that scans hold, and rows being replayed": max(0, usage.arenas - rows_bytes)}
-    return parts | {
-        "Maintenance, open files and large objects": max(0, usage.arenas + usage.allocated - sum(parts.values())),
-        "Spare chunks for rows": usage.spare, "Small Python objects": usage.objects, "Program code": usage.code,
-        "Free in malloc's heaps, and thread stacks": usage.slack}
+        return _within(resident, parts, [], "The program that runs the server")
+    parts["Flushed rows that scans hold, and rows being replayed"] = max(0, usage.arenas - rows_bytes)
+    exact = {"Spare chunks for rows": usage.spare, "Small Python objects": usage.objects, "Program code": usage.code}
+    parts["Maintenance, open files and large objects"] = max(0, usage.arenas + usage.allocated - sum(parts.values()))
+    return _within(resident, parts | exact, list(exact), "Free in malloc's heaps, and thread stacks")
+
+
+def _within(resident: int, parts: dict[str, int], first: list[str], rest: str) -> dict[str, int]:
+    """Make the parts add up. Memory that is allocated but untouched or swapped out is not resident, so the last parts
+    may get less than their size. Those in `first` come before all others."""
+    sizes = dict.fromkeys(parts, 0)
+    for name in dict.fromkeys([*first, *parts]):
+        sizes[name] = min(parts[name], resident)
+        resident -= sizes[name]
+    return sizes | {rest: resident}
 
 
 def _untouched_bytes(rows: TabletRows) -> int:

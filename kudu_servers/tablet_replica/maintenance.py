@@ -55,6 +55,7 @@ class ReplicaMaintenance(MaintainedTablet):
         if self._store.kept.peers_need <= self._store.rows.applied_index:
             self._update_log_retention()       # they may have caught up while nothing was applied
         self._sweep_results()
+        self._maintenance.work_bytes = self._scheduler.action_bytes
         try:
             return super().facts()
         except CorruptionError as error:

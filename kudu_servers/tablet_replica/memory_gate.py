@@ -6,14 +6,17 @@ G2  A large write reserves memory until its response, and a new scan until it ha
     arrive together are not all promised the same free memory. A write that cannot commit loses its reservation.
 G3  The first scan in the queue takes its memory from the budget of unflushed rows, which starts flushes.
 G4  Nothing is locked out by memory that no flush can free: rows keep a minimum budget, and so do scans.
-G2 to G4 apply only if the limit covers the process, which is when `process` is set.
+    Open scanners that were admitted into free memory do not use up the minimum of small scans.
+G5  A scan is admitted by an estimate. From its first batch on, it counts with the memory that it is measured to hold.
+G2 to G5 apply only if the limit covers the process, which is when `process` is set.
 """
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol
 
 from kudu_storage.common.limits import KIB, MIB
@@ -27,6 +30,7 @@ _RESERVATION_S: Final = 2.0
 _WRITE_GROWTH: Final = 2            # a request becomes a log entry and rows
 _HELD_BYTES_MIN: Final = 8 * MIB
 _BATCH_BYTES_MIN: Final = 256 * KIB
+_TINY_SCAN_BYTES: Final = MIB
 
 
 class Process(Protocol):
@@ -37,6 +41,9 @@ class Process(Protocol):
 
     def free_bytes(self) -> int:
         """Measure how much the process may still allocate. It is negative if the process is too large."""
+
+    def lendable_bytes(self) -> int:
+        """Return how much more it may allocate at the expense of its block cache."""
 
 
 class _Held(NamedTuple):
@@ -50,13 +57,23 @@ class _Reserved(NamedTuple):
     until: float
 
 
+class _Allowance(Enum):
+    """What admits a scan: free memory, or the minimum for scans of its size (G4)."""
+
+    FREE = auto()
+    TINY = auto()       # a thirty-second of the limit, for scans of so few rows that they need not wait for a flush
+    SMALL = auto()      # a sixteenth
+    LARGE = auto()      # one scan of more than that
+
+
 @dataclass(slots=True)
 class ScanGrant:
     """The admission of a scan: its part of the share of all scans, and the memory that it has yet to allocate."""
 
-    counted_bytes: int
+    admitted_by: _Allowance
     reserved_bytes: int
-    is_large: bool
+    counted_bytes: int = 0
+    counted_in: _Allowance = _Allowance.FREE
 
 
 class MemoryGate:
@@ -75,7 +92,7 @@ class MemoryGate:
         self._timer: asyncio.TimerHandle | None = None
         self._writes: deque[_Reserved] = deque()
         self._write_bytes = 0
-        self._granted_bytes = {False: 0, True: 0}       # by whether the scans are large
+        self._granted_bytes: Counter[_Allowance] = Counter()
         self._scan_queue = asyncio.Lock()
 
     # -- writes --------------------------------------------------------------------------------------------------------
@@ -140,17 +157,23 @@ class MemoryGate:
 
         With `at_last`, the scan is admitted then all the same.
         """
-        if not self._scan_fits(size_bytes):
+        if (allowance := self._allowance_now(size_bytes)) is None:
             try:
                 async with asyncio.timeout(timeout_s), self._scan_queue:
-                    await self._wait_for_scan(size_bytes)
+                    allowance = await self._wait_for_scan(size_bytes)
             except TimeoutError:
                 if not at_last and not self._is_within_minimum(size_bytes):
                     return None
-        grant = ScanGrant(self._counted_bytes(size_bytes), size_bytes, size_bytes > self._small_scans_bytes)
+        minimum = _Allowance.LARGE if size_bytes > self._small_scans_bytes else _Allowance.SMALL
+        grant = ScanGrant(allowance or minimum, size_bytes)
         self.scan_bytes += size_bytes
-        self._granted_bytes[grant.is_large] += grant.counted_bytes
+        self._count(grant, size_bytes)
         return grant
+
+    def scan_measured(self, grant: ScanGrant, size_bytes: int) -> None:
+        """Count a scan with the memory that it holds now (G5)."""
+        self.scan_started(grant)
+        self._count(grant, size_bytes)
 
     def scan_started(self, grant: ScanGrant) -> None:
         """End the reservation of a scan that has allocated its memory (G2). Idempotent."""
@@ -158,8 +181,13 @@ class MemoryGate:
         grant.reserved_bytes = 0
 
     def scan_ended(self, grant: ScanGrant) -> None:
-        self.scan_started(grant)
-        self._granted_bytes[grant.is_large] -= grant.counted_bytes
+        self.scan_measured(grant, 0)
+
+    def _count(self, grant: ScanGrant, size_bytes: int) -> None:
+        self._granted_bytes[grant.counted_in] -= grant.counted_bytes
+        grant.counted_in = _Allowance.LARGE if size_bytes > self._small_scans_bytes else grant.admitted_by
+        grant.counted_bytes = self._counted_bytes(size_bytes)
+        self._granted_bytes[grant.counted_in] += grant.counted_bytes
 
     def batch_bytes(self, wanted_bytes: int, scanner_count: int) -> int:
         """Return the size of a scan's next batch. Each scanner has up to two, and all share a sixteenth of the limit.
@@ -168,8 +196,9 @@ class MemoryGate:
             return wanted_bytes
         return min(wanted_bytes, max(_BATCH_BYTES_MIN, self.process.limit_bytes // 32 // max(scanner_count, 1)))
 
-    async def _wait_for_scan(self, size_bytes: int) -> None:
-        while not self._scan_fits(size_bytes):
+    async def _wait_for_scan(self, size_bytes: int) -> _Allowance | None:
+        """Returns None if the scan is to take its minimum."""
+        while (allowance := self._allowance_now(size_bytes)) is None:
             # A scan that no flush could make room for must not take the budget from the rows.
             is_next = self._is_within_minimum(size_bytes) or (
                 self._is_within_share(size_bytes) and size_bytes <= 2 * self._counted_bytes(size_bytes))
@@ -179,15 +208,20 @@ class MemoryGate:
                 self._scheduler.recount()
                 await asyncio.sleep(POLL_S)
                 if is_next and not self._scheduler.is_short and self._is_within_minimum(size_bytes):
-                    return      # no flush is going to free more
+                    break       # no flush is going to free more
             finally:
                 self.scan_bytes -= wanted_bytes
+        return allowance
 
-    def _scan_fits(self, size_bytes: int) -> bool:
-        if self.process is None or size_bytes + sum(self._granted_bytes.values()) <= self.process.limit_bytes // 32:
-            return True
-        return (self._is_within_share(size_bytes)
-                and size_bytes + self.scan_bytes + self._write_bytes <= self.process.free_bytes())
+    def _allowance_now(self, size_bytes: int) -> _Allowance | None:
+        """Return what admits a scan without a wait, or None."""
+        if self.process is None or (self._is_within_share(size_bytes)
+                                    and size_bytes + self.scan_bytes + self._write_bytes <= self.process.free_bytes()):
+            return _Allowance.FREE
+        left_bytes = self.process.limit_bytes // 32 - size_bytes
+        if size_bytes < _TINY_SCAN_BYTES and self._granted_bytes[_Allowance.TINY] <= left_bytes:
+            return _Allowance.TINY
+        return _Allowance.SMALL if self._granted_bytes.total() <= left_bytes else None
 
     def _counted_bytes(self, size_bytes: int) -> int:
         """One scan counts as at most half of the share of scans, so that it never excludes all others."""
@@ -195,7 +229,7 @@ class MemoryGate:
 
     def _is_within_share(self, size_bytes: int) -> bool:
         """Scanners leave half of the limit to everything else."""
-        total_bytes = sum(self._granted_bytes.values()) + self._counted_bytes(size_bytes)
+        total_bytes = self._granted_bytes.total() + self._counted_bytes(size_bytes)
         return self.process is None or total_bytes <= self.process.limit_bytes // 2
 
     @property
@@ -203,7 +237,11 @@ class MemoryGate:
         return 0 if self.process is None else self.process.limit_bytes // 16
 
     def _is_within_minimum(self, size_bytes: int) -> bool:
-        """Small scans always get a sixteenth of the limit, and one larger scan what it needs (G4)."""
+        """Small scans always get a sixteenth of the limit, and one larger scan what it needs (G4). Beyond that, a scan
+        gets what the block cache has not filled."""
+        if self.process is not None and self._is_within_share(size_bytes) and (
+                size_bytes + self.scan_bytes <= self.process.free_bytes() + self.process.lendable_bytes()):
+            return True
         if size_bytes > self._small_scans_bytes:
-            return not self._granted_bytes[True]
-        return self._granted_bytes[False] + size_bytes <= self._small_scans_bytes
+            return not self._granted_bytes[_Allowance.LARGE]
+        return self._granted_bytes[_Allowance.SMALL] + size_bytes <= self._small_scans_bytes

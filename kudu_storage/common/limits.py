@@ -32,6 +32,8 @@ CONTAINER_RECORDS_MAX: Final = 20_000
 CONTAINER_BYTES_MAX: Final = 10 * 1024 * MIB
 # A block's first bytes wait in memory until there are so many: small blocks then share a container, and take no turns.
 BLOCK_BUFFER_BYTES: Final = 256 * KIB
+# The blocks of one delta file, of about 32 KiB each, that a read keeps decoded at a time.
+DELTA_BLOCKS_HELD_MAX: Final = 32
 # Data files grow in such steps. Kudu reserves 32 MiB at a time, for each column of a wide table.
 CONTAINER_PREALLOCATE_BYTES: Final = 256 * KIB
 # Column files. Kudu refuses headers and footers above 64 KiB (cfile_reader.cc) and, by default, compressed blocks that

@@ -102,6 +102,7 @@ class Scheduler:
             raise InvalidArgument("the maintenance manager needs at least one thread and a polling interval "
                                   "greater than 0")
         self.policy = policy or Policy()
+        self.work_bytes = 0         # for all running actions together, if their tablets heed it; 0: no limit
         self._memory = MemoryBudget(default_budget_bytes() if memory_budget_bytes is None else memory_budget_bytes,
                                     is_counted_elsewhere=bool(used_bytes))
         self._used_bytes = used_bytes
@@ -254,6 +255,16 @@ class Scheduler:
         return self._memory.budget_bytes // max(len(self._members), 1)
 
     @property
+    def action_bytes(self) -> int:
+        """The part of `work_bytes` that one action gets."""
+        return self.work_bytes // self._thread_count
+
+    @property
+    def writer_bytes(self) -> int:
+        """About the most that one flush of the present rows would allocate, as of the last poll."""
+        return self._memory.writer_bytes
+
+    @property
     def is_short(self) -> bool:
         """Whether memory was so short at the last count that flushes come first."""
         memory = self._memory.facts
@@ -393,6 +404,8 @@ class Scheduler:
         with self._condition:
             self._forget_collected()
             self._memory.largest_bytes = max((member.memory_bytes for member in self._all()), default=0)
+            self._memory.writer_bytes = max((member.writer_bytes for member in self._all() if member.memory_bytes),
+                                            default=0)
             tablets = {}
             withheld: dict[RegisteredTablet, Withheld] = {}
             for member in self._to_ask(now):
@@ -441,6 +454,7 @@ class Scheduler:
             member.facts_failure = None if error is None else self._failed_again(member.facts_failure, error, lacked)
             if error is None:
                 stores = () if facts is None else facts.stores
+                member.writer_bytes = 0 if facts is None else facts.work.writer_bytes
                 self._record_size(member, sum(store.memory_bytes for store in stores),
                                   max((store.anchor.log_bytes for store in stores), default=0))
         return facts

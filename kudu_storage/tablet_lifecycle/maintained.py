@@ -70,7 +70,7 @@ class MaintainedTablet:
             tuple(sizes.facts(flushed) for flushed in view.flushed if flushed.disk.row_count),
             tuple(map(self._maintenance.deltas_of, view.flushed)), self._log_facts(others),
             self._leader.rows.coming_history_mark, config.maintenance_priority, config.disable_compaction,
-            view.column_ids, sizes.orphan_bytes(self._maintenance.orphans.unused()))
+            view.column_ids, sizes.orphan_bytes(self._maintenance.orphans.unused()), self._maintenance.work_sizes())
 
     def _anchors(self) -> list[AnchorFacts]:
         self._leader.move_anchors()

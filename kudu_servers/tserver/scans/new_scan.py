@@ -22,9 +22,12 @@ READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = 1, 2, 3       # kudu.ReadMode
 UNORDERED, ORDERED = 1, 2                                       # kudu.OrderMode
 PADDED, COLUMNAR = 1, 2                                         # kudu.tserver.RowFormatFlags
 _ANCIENT: Final = "is earlier than the ancient history mark"    # backup tools look for these words
-# What a scan holds of each column of a rowset: a block of its file, and its cells in a batch.
-_COLUMN_BYTES: Final = 192 * KIB
-_STRINGS_BYTES: Final = 1024 * KIB      # of all columns in a batch
+# For the estimate: what a scan holds of each column of a rowset, and of all columns in a batch.
+_DECODER_BYTES: Final = 24 * KIB
+_BLOCK_BYTES: Final = 64 * KIB
+_DICTIONARY_BYTES: Final = 256 * KIB
+_CELLS_BYTES: Final = 1024 * KIB
+_STRING_BYTES: Final = 256      # a guess: the size of flushed strings is not known before they are read
 
 
 class NewScan:
@@ -52,16 +55,20 @@ class NewScan:
         return VALUE_BYTES * (sum([len(predicate.cells) for predicate in predicates]) + len(keys)) + sum(map(len, keys))
 
     def expected_bytes(self, batch_bytes: int) -> int:
-        """Estimate the memory that the scan will hold. A scan of a list of keys holds none between its batches."""
-        selection, view = self._selection, self.tablet.rows.view
+        """Estimate the memory that the scan will hold, until that can be measured. A list of keys needs none."""
+        selection, view, columns = self._selection, self.tablet.rows.view, self._columns
         if selection.keys is not None:
             return 0
-        rowset_count = min(len(view.flushed), 1)
+        row_bytes = 1 + columns.fixed_bytes + columns.string_count * _STRING_BYTES
+        flushed_bytes = [row_bytes * rowset.row_count for rowset in view.rowsets]
+        tablet_bytes = sum(flushed_bytes) + sum(rows.content_bytes for rows in view.memrowsets)
+        rowset_count, rowset_bytes = min(len(flushed_bytes), 1), max(flushed_bytes, default=0)
         if self._ordered:       # the merge reads all rowsets that overlap at a key
             rowset_count = max_height(view.rowsets, selection.lower, selection.upper)
-        columns_bytes = (len(self._columns.messages) + len(selection.predicates)) * _COLUMN_BYTES
-        strings_bytes = _STRINGS_BYTES if self._columns.has_strings else 0
-        return 2 * batch_bytes + strings_bytes + rowset_count * (columns_bytes + strings_bytes)
+        column_count = len(columns.messages) + len(selection.predicates)
+        blocks_bytes = column_count * _BLOCK_BYTES + columns.string_count * _DICTIONARY_BYTES
+        reader_bytes = column_count * _DECODER_BYTES + min(blocks_bytes + _CELLS_BYTES, 2 * rowset_bytes)
+        return min(2 * batch_bytes + _CELLS_BYTES, 3 * tablet_bytes) + rowset_count * reader_bytes
 
     def pick_timestamp(self, clock: HybridClock) -> int | None:
         """Return the timestamp to read at, which the tablet may have to wait for, or None for the latest rows."""

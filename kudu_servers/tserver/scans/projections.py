@@ -33,7 +33,9 @@ class AskedColumns:
             check_defaults(column, TabletError.INVALID_SCHEMA)
         if (flaw := _flaw_of(self.messages)) is not None:
             raise invalid(TabletError.INVALID_SCHEMA, flaw)
-        self.has_strings = any(types.BY_NUMBER.get(column.type, _BOOL).is_binary for column in self.messages)
+        kinds = [types.BY_NUMBER.get(column.type, _BOOL) for column in self.messages]
+        self.string_count = sum(kind.is_binary for kind in kinds)
+        self.fixed_bytes = sum(kind.width_bytes for kind in kinds)      # of a row
 
     def projection(self, layout: Any, *, ordered: bool, is_diff: bool) -> Projection:
         """Match the columns with the layout of the tablet's view. Raises TabletRefusal: MISMATCHED_SCHEMA."""

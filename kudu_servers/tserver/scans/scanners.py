@@ -8,6 +8,8 @@
      keeps a deleted block readable for as long as it is open.
  S5  A scanner whose client has disconnected expires early if a new scan finds no memory. So a client that was killed
      does not keep others out for --scanner_ttl_ms.
+ S6  A scanner's memory is measured after each batch, and again while it is idle: the blocks that it reads become its
+     own when the block cache evicts them.
 """
 from __future__ import annotations
 
@@ -188,11 +190,20 @@ class Scanners:
 
     def charge(self, scanner: ServerScanner, held_bytes: int) -> None:
         """Record how much memory the scanner holds now, in addition to its request."""
+        if scanner.ended:
+            return
+        self.charged_bytes += scanner.request_bytes + held_bytes - scanner.charged_bytes
+        scanner.charged_bytes = scanner.request_bytes + held_bytes
         if self._memory is not None and scanner.grant is not None:
-            self._memory.scan_started(scanner.grant)
-        if not scanner.ended:
-            self.charged_bytes += scanner.request_bytes + held_bytes - scanner.charged_bytes
-            scanner.charged_bytes = scanner.request_bytes + held_bytes
+            self._memory.scan_measured(scanner.grant, scanner.charged_bytes)
+
+    def measure(self, scanner: ServerScanner) -> None:
+        """Charge an idle scanner what it holds (S6). Does nothing while a worker uses its scan."""
+        ahead, scan = scanner.ahead, scanner.scan
+        if scan is None or scanner.idle_since is None or (ahead is not None and not ahead.done()):
+            return
+        rows = None if ahead is None or ahead.cancelled() or ahead.exception() else ahead.result().rows
+        self.charge(scanner, scan.held_bytes() + (0 if rows is None else rows.size_bytes))
 
     def start(self, scanner: ServerScanner, work: Callable[[], _Result]) -> asyncio.Future[_Result]:
         """Run work for the scanner in a worker thread. Raises TabletRefusal if it has ended (S1)."""
@@ -232,6 +243,8 @@ class Scanners:
         before = self._loop.time() - self._options.scanner_ttl_ms / 1000
         self._end_those(lambda scanner: scanner.idle_since is not None and scanner.idle_since <= before,
                         Outcome.EXPIRED)
+        for scanner in self._open.values():
+            self.measure(scanner)
         self._sweep = None
         if self._open:
             self._sweep_later()

@@ -98,7 +98,7 @@ class ScanService:
 
     @property
     def memory_bytes(self) -> int:
-        """The estimated memory use of all open scanners."""
+        """The memory that all open scanners hold."""
         return self._scanners.charged_bytes
 
     @property
@@ -333,12 +333,13 @@ class ScanService:
             self._scanners.end(scanner, Outcome.COMPLETE)
             return
         scanner.call_seq_id += 1
-        self._scanners.charge(scanner, scanner.scan.held_bytes + size_bytes)
+        self._scanners.charge(scanner, scanner.scan.held_bytes() + size_bytes)
         self._scanners.touch(scanner)
         if size_bytes >= _AHEAD_BYTES_MIN:
             self._note_large_scan()
         if size_bytes >= _AHEAD_BYTES_MIN and self._scanners.has_memory:        # C3
             scanner.ahead = self._scanners.start(scanner, self._reading(scanner, size_bytes))
+            scanner.ahead.add_done_callback(lambda _: self._scanners.measure(scanner))
 
     def _reading(self, scanner: ServerScanner, size_bytes: int, rows_min: int | None = None) -> Callable[[], Batch]:
         scanner.require_alive()

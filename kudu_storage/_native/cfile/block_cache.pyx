@@ -179,11 +179,9 @@ cdef class BlockCache:
         cdef CachedBlock* leaving = NULL
         cdef CachedBlock* oldest
         cdef CachedBlock** slot
-        if charge_with_needs(block) > self.capacity_bytes:
-            return
         pthread_mutex_lock(&self.mutex)
         slot = self._slot(block.file_id, block.offset)
-        if slot[0] == NULL:
+        if slot[0] == NULL and charge_with_needs(block) <= self.capacity_bytes:
             self.needed_bytes += add_dependent(block.needs, ALL)
             while self.probation.bytes + self.protected.bytes + self.needed_bytes + charge(block) > self.capacity_bytes:
                 oldest = self.probation.oldest if self.probation.oldest != NULL else self.protected.oldest
@@ -243,6 +241,13 @@ cdef class BlockCache:
     def forget(self, file_id):
         """Drop all blocks of a file, which was deleted or whose number will be used again."""
         self.drop_file(file_id)
+
+    def resize(self, size_t capacity_bytes):
+        """Change the capacity, but not to less than the blocks that it has need."""
+        pthread_mutex_lock(&self.mutex)
+        self.capacity_bytes = max(capacity_bytes, self.probation.bytes + self.protected.bytes + self.needed_bytes,
+                                  (self.protected.bytes + self.protected_needed_bytes + 3) // 4 * 5)
+        pthread_mutex_unlock(&self.mutex)
 
     def stats(self):
         """Counts since the start, and what is held now."""

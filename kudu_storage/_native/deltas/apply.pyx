@@ -17,7 +17,7 @@ from kudu_storage._native.deltas.change_list cimport (
     CHANGE_DELETE, CHANGE_REINSERT, CHANGE_UPDATE, DELTA_BAD_CELL, DELTA_FINE, DELTA_NULL_FORBIDDEN,
     DELTA_WRONG_WIDTH, ChangeCell, Delta, DeltaRun, change_next, change_open, raise_delta_fault,
 )
-from kudu_storage._native.deltas.memstore cimport DeltaMemStore
+from kudu_storage._native.deltas.memstore cimport DeltaMemStore, collect_needed
 from kudu_storage._native.rows.mvcc cimport SnapshotInfo, snapshot_applied
 from kudu_storage._native.base.bits cimport bit_is_set
 from kudu_storage._native.base.prefetch cimport prefetch
@@ -438,19 +438,36 @@ cdef int _add_run(DeltaApplier self, DeltaRun run, int64_t row_count, bint undo)
     return 0
 
 
-cdef int _add_memory(DeltaApplier self, DeltaMemStore memory, int64_t row_count) except -1:
-    cdef Slice part
-    cdef int status
-    self.memory_deltas.size = 0
-    with nogil:
-        status = memory.collect(<uint64_t> self.first_row, <uint64_t> (self.first_row + row_count), &self.memory_deltas)
+cdef Py_ssize_t _collect(DeltaApplier self, DeltaMemStore memory, int64_t row_count) except -1:
+    """Append the batch's deltas in a store to `memory_deltas`, and return how many that holds then."""
+    cdef uint64_t before = self.snapshot.info.all_before
+    cdef uint64_t since = before if self.since is None else self.since.info.all_before
+    cdef int status = 0
+    if memory is not None:
+        with nogil:
+            status = collect_needed(memory, <uint64_t> self.first_row, <uint64_t> (self.first_row + row_count), before,
+                                    since, &self.memory_deltas)
     if status < 0:
         raise MemoryError()
-    part.deltas = <const Delta*> self.memory_deltas.data
-    part.count = self.memory_deltas.size // sizeof(Delta)
-    part.redo = 1
-    if part.count:
+    return <Py_ssize_t> (self.memory_deltas.size // sizeof(Delta))
+
+
+cdef void _add_collected(DeltaApplier self, Py_ssize_t first, Py_ssize_t end) noexcept:
+    cdef Slice part
+    if first < end:
+        part.deltas = <const Delta*> self.memory_deltas.data + first
+        part.count = <size_t> (end - first)
+        part.redo = 1
         buffer_append(&self.slices, <const uint8_t*> &part, sizeof(Slice))
+
+
+cdef int _add_memory(DeltaApplier self, DeltaMemStore flushing, DeltaMemStore memory, int64_t row_count) except -1:
+    cdef Py_ssize_t middle, end
+    self.memory_deltas.size = 0
+    middle = _collect(self, flushing, row_count)
+    end = _collect(self, memory, row_count)     # it may move the buffer
+    _add_collected(self, 0, middle)
+    _add_collected(self, middle, end)
     return 0
 
 
@@ -508,13 +525,14 @@ cdef class DeltaApplier:
         return self.out_schema
 
     def prepare(self, int64_t first_row, int64_t row_count, list undos not None, list redos not None,
-                DeltaMemStore memory=None):
+                DeltaMemStore memory=None, DeltaMemStore flushing=None):
         """Take up rows [first_row, first_row + row_count).
 
         Args:
             undos: DeltaRuns of the UNDO files.
             redos: DeltaRuns of the REDO files, oldest file first.
             memory: the rowset's DeltaMemStore.
+            flushing: its older one, which is being flushed.
         Raises:
             BadFormat: a delta that does not fit its column.
         """
@@ -526,14 +544,13 @@ cdef class DeltaApplier:
         self.first_row = first_row
         self.row_count = 0
         self.shown_count = 0
-        self.keeps = [undos[:], redos[:], memory]
+        self.keeps = [undos[:], redos[:], memory, flushing]
         self.slices.size = 0
         for run in undos:
             _add_run(self, run, row_count, True)
         for run in redos:
             _add_run(self, run, row_count, False)
-        if memory is not None:
-            _add_memory(self, memory, row_count)
+        _add_memory(self, flushing, memory, row_count)
         if self.slices.failed:
             raise MemoryError()
         self.row_count = row_count

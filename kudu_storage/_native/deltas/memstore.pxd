@@ -61,3 +61,8 @@ cdef class DeltaMemStore:
     cdef StoreFacts facts(self) noexcept nogil
     # Appends the changes of rows [first, end) to `deltas` as Delta, in the order of a REDO file. 0, or -1: no memory.
     cdef int collect(self, uint64_t first, uint64_t end, ByteBuffer* deltas) noexcept nogil
+
+# Like collect(), for a read at the snapshot of all timestamps below `before`: of a long history, it leaves out the changes
+# that the snapshot lacks or that later ones overwrite. A row's first change from `since` on stays, for a diff scan.
+cdef int collect_needed(DeltaMemStore store, uint64_t first, uint64_t end, uint64_t before, uint64_t since,
+                        ByteBuffer* deltas) noexcept nogil

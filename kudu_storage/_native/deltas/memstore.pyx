@@ -12,12 +12,13 @@ from libc.string cimport memcpy, memset
 from kudu_storage._native.base.arena cimport arena_alloc, arena_at, arena_free, arena_init
 from kudu_storage._native.base.atomics cimport load_acquire, load_pointer, store_pointer, store_release
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free
+from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_append_fixed32, buffer_free
 from kudu_storage._native.base.prefetch cimport CACHE_LINE_BYTES, prefetch
 from kudu_storage._native.deltas.change_list cimport (
-    CHANGE_DELETE, DELTA_BAD_CELL, DELTA_FINE, ChangeCell, Delta, DeltaCells, DeltaFault, change_next, change_open,
-    raise_delta_fault,
+    CHANGE_DELETE, CHANGE_UPDATE, DELTA_BAD_CELL, DELTA_FINE, ChangeCell, Delta, DeltaCells, DeltaFault, change_next,
+    change_open, raise_delta_fault,
 )
+from kudu_storage._native.deltas.drained_cells cimport drain_if_full
 from kudu_storage._native.base.posix cimport (
     pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_unlock,
 )
@@ -26,6 +27,16 @@ from kudu_storage._native.deltas.change_list import decode_change
 from kudu_storage.errors import InvalidArgument
 
 _ROW_COUNT_MAX = 2**32 - 1              # ordinals are 32-bit
+
+cdef enum:
+    SHORT_CHAIN = 64                    # a read takes so many changes of a row without looking at them
+    COLUMN_IDS_NOTED = 1024             # a change of a column with a higher id is always taken
+
+# Chooses the changes of a long chain that a read needs, from the newest to the oldest.
+cdef struct Sieve:
+    uint64_t before
+    uint64_t since
+    uint8_t[COLUMN_IDS_NOTED + 1] is_set        # by column id; the last is for whether the row is live
 
 
 cdef inline const uint8_t* _change(const ChangeNode* node) noexcept nogil:
@@ -135,15 +146,7 @@ cdef class DeltaMemStore:
         return _change(<const ChangeNode*> arena_at(&self.arena, ref))[0] == CHANGE_DELETE
 
     cdef int collect(self, uint64_t first, uint64_t end, ByteBuffer* deltas) noexcept nogil:
-        cdef uint64_t page_end
-        cdef uint32_t* page
-        end = min(end, <uint64_t> self.row_count)
-        while first < end:
-            page, page_end = _page_of(self, first), min(end, ((first >> PAGE_SHIFT) + 1) << PAGE_SHIFT)
-            if page != NULL:
-                _collect_page(self, page, first, page_end, deltas)
-            first = page_end
-        return -1 if deltas.failed else 0
+        return _collect(self, first, end, NULL, deltas)
 
     # -- what Python calls -----------------------------------------------------------------------------------------
     def add(self, row, timestamp, bytes change not None, *, log_index=None):
@@ -174,23 +177,19 @@ cdef class DeltaMemStore:
         Returns the row to go on with, or None at the end. Changes that arrive meanwhile may be written or not.
         """
         cdef uint64_t row = first_row, end
-        cdef ByteBuffer deltas
-        cdef Delta* found
-        cdef size_t i
+        cdef ByteBuffer chain
+        cdef uint32_t* page
         cdef int status = 0
-        memset(&deltas, 0, sizeof(ByteBuffer))
-        with nogil:
-            while row < <uint64_t> self.row_count and cells.bytes.size < bytes_max and status == 0:
-                end = row + PAGE_ROWS
-                deltas.size = 0
-                status = self.collect(row, end, &deltas)
-                found = <Delta*> deltas.data
-                for i in range(deltas.size // sizeof(Delta)):
-                    if cells.append(found[i].row, found[i].timestamp, found[i].change, found[i].change_bytes) < 0:
-                        status = -1
-                        break
-                row = end
-            buffer_free(&deltas)
+        memset(&chain, 0, sizeof(ByteBuffer))
+        try:
+            with nogil:
+                while row < <uint64_t> self.row_count and cells.bytes.size < bytes_max and status == 0:
+                    page, end = _page_of(self, row), ((row >> PAGE_SHIFT) + 1) << PAGE_SHIFT
+                    if page != NULL:
+                        status = _write_page(self, page, row, end, cells, &chain)
+                    row = end
+        finally:
+            buffer_free(&chain)
         if status < 0:
             raise MemoryError()
         return row if row < <uint64_t> self.row_count else None
@@ -253,10 +252,12 @@ cdef class DeltaMemStore:
             buffer_free(&deltas)
 
 
-cdef void _collect_page(DeltaMemStore store, uint32_t* page, uint64_t first, uint64_t end, ByteBuffer* deltas) noexcept nogil:
-    """Changes lie in the order of their arrival, so those of all rows are prefetched before the first is read."""
-    cdef uint32_t[PAGE_ROWS] refs
-    cdef uint64_t[PAGE_ROWS] rows
+cdef inline size_t _find_chains(DeltaMemStore store, uint32_t* page, uint64_t first, uint64_t end, uint32_t* refs,
+                                uint64_t* rows) noexcept nogil:
+    """List the rows of a page that have changes, and return their number.
+
+    Changes lie in the order of their arrival, so those of all rows are prefetched before the first is read.
+    """
     cdef uint64_t row
     cdef size_t count = 0, i
     for row in range(first, end):       # without a branch, which could not be predicted
@@ -265,13 +266,80 @@ cdef void _collect_page(DeltaMemStore store, uint32_t* page, uint64_t first, uin
     for i in range(count):
         prefetch(arena_at(&store.arena, refs[i]))
         prefetch(arena_at(&store.arena, refs[i]) + CACHE_LINE_BYTES)
-    for i in range(count):
-        _collect_chain(store, rows[i], refs[i], deltas)
+    return count
 
 
-cdef void _collect_chain(DeltaMemStore store, uint64_t row, uint32_t ref, ByteBuffer* deltas) noexcept nogil:
+cdef int _write_page(DeltaMemStore store, uint32_t* page, uint64_t first, uint64_t end, DeltaCells cells,
+                     ByteBuffer* chain) except -2 nogil:
+    """0, or -1: no memory. A row may have millions of changes, so only their references are gathered, in `chain`."""
+    cdef uint32_t[PAGE_ROWS] refs
+    cdef uint64_t[PAGE_ROWS] rows
+    cdef uint32_t ref
+    cdef ChangeNode* node
+    cdef size_t i, left
+    for i in range(_find_chains(store, page, first, end, refs, rows)):
+        chain.size, ref = 0, refs[i]
+        while ref:
+            if buffer_append_fixed32(chain, ref):
+                return -1
+            ref = load_acquire(&(<ChangeNode*> arena_at(&store.arena, ref)).older)
+        left = chain.size // sizeof(uint32_t)
+        while left:
+            left -= 1
+            node = <ChangeNode*> arena_at(&store.arena, (<const uint32_t*> chain.data)[left])
+            if cells.append(<uint32_t> rows[i], node.timestamp, _change(node), node.change_bytes) < 0:
+                return -1
+            drain_if_full(cells)
+    return 0
+
+
+cdef int collect_needed(DeltaMemStore store, uint64_t first, uint64_t end, uint64_t before, uint64_t since,
+                        ByteBuffer* deltas) noexcept nogil:
+    cdef Sieve sieve
+    sieve.before, sieve.since = before, since
+    return _collect(store, first, end, &sieve, deltas)
+
+
+cdef int _collect(DeltaMemStore store, uint64_t first, uint64_t end, Sieve* sieve, ByteBuffer* deltas) noexcept nogil:
+    cdef uint32_t[PAGE_ROWS] refs
+    cdef uint64_t[PAGE_ROWS] rows
+    cdef uint64_t page_end
+    cdef uint32_t* page
+    cdef size_t i
+    end = min(end, <uint64_t> store.row_count)
+    while first < end:
+        page, page_end = _page_of(store, first), min(end, ((first >> PAGE_SHIFT) + 1) << PAGE_SHIFT)
+        if page != NULL:
+            for i in range(_find_chains(store, page, first, page_end, refs, rows)):
+                _collect_chain(store, rows[i], refs[i], sieve, deltas)
+        first = page_end
+    return -1 if deltas.failed else 0
+
+
+cdef bint _is_needed(DeltaMemStore store, const Delta* delta, uint32_t older, Sieve* sieve) noexcept nogil:
+    cdef Cursor change = cursor_of(delta.change, delta.change_bytes)
+    cdef ChangeCell cell
+    cdef uint8_t type = 0
+    cdef bint is_needed
+    if delta.timestamp >= sieve.before:
+        return False
+    is_needed = delta.timestamp >= sieve.since \
+        and (older == 0 or (<ChangeNode*> arena_at(&store.arena, older)).timestamp < sieve.since)
+    change_open(&change, &type)
+    if type != CHANGE_UPDATE:
+        is_needed |= not sieve.is_set[<size_t> COLUMN_IDS_NOTED]
+        sieve.is_set[<size_t> COLUMN_IDS_NOTED] = True
+    while change_next(&change, &cell) > 0:
+        if cell.column_id >= COLUMN_IDS_NOTED:
+            is_needed = True
+        elif not sieve.is_set[cell.column_id]:
+            is_needed = sieve.is_set[cell.column_id] = True
+    return is_needed
+
+
+cdef void _collect_chain(DeltaMemStore store, uint64_t row, uint32_t ref, Sieve* sieve, ByteBuffer* deltas) noexcept nogil:
     """Append a chain, oldest first."""
-    cdef size_t low = deltas.size // sizeof(Delta), high
+    cdef size_t low = deltas.size // sizeof(Delta), high, seen_count = 0
     cdef Delta delta
     cdef Delta* all_deltas
     cdef ChangeNode* node
@@ -281,8 +349,12 @@ cdef void _collect_chain(DeltaMemStore store, uint64_t row, uint32_t ref, ByteBu
         delta.row = <uint32_t> row
         delta.change_bytes = node.change_bytes
         delta.change = _change(node)
-        buffer_append(deltas, <const uint8_t*> &delta, sizeof(Delta))
         ref = load_acquire(&node.older)
+        seen_count += 1
+        if seen_count == SHORT_CHAIN and sieve != NULL:
+            memset(sieve.is_set, 0, sizeof(sieve.is_set))
+        if seen_count <= SHORT_CHAIN or sieve == NULL or _is_needed(store, &delta, ref, sieve):
+            buffer_append(deltas, <const uint8_t*> &delta, sizeof(Delta))
     if deltas.failed:
         return
     all_deltas = <Delta*> deltas.data

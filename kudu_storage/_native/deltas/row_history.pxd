@@ -9,6 +9,11 @@ from kudu_storage._native.base.byte_buffer cimport ByteBuffer
 from kudu_storage._native.deltas.change_list cimport DeltaCells
 from kudu_storage._native.rows.layout cimport RowLayout
 
+cdef enum:
+    # Deltas that were read from files are released after so many bytes, even in the middle of a row.
+    PASSED_BYTES_MAX = 256 << 10
+    DELTA_OVERHEAD_BYTES = 40       # what a decoded delta takes besides its change list
+
 cdef enum HistoryFault:
     HISTORY_FINE = 0
     HISTORY_DEAD_CHANGED = 1        # an UPDATE or DELETE of a dead row
@@ -30,6 +35,12 @@ cdef class RowHistory:
     cdef uint64_t deleted_at        # where dead
     cdef ByteBuffer changes         # the UNDOs' change lists, oldest first
     cdef ByteBuffer undos           # what they are, oldest first: Undo
+    # Those two hold only the newest UNDOs of a long history. The older ones are on disk, in chunks.
+    cdef object scratch             # a tablet.maintenance.scratch.Scratch, or None
+    cdef size_t chunk_bytes
+    cdef list spilled               # what `scratch` calls the chunks, oldest first
+    cdef size_t spilled_count       # of those, how many belong to the row in hand
+    cdef uint8_t* kept              # the cells' bytes after keep_cells()
 
     # Start a row: its cells are then to be set with begin_cell() for every column.
     cdef void begin(self) noexcept nogil
@@ -43,5 +54,16 @@ cdef class RowHistory:
     cdef HistoryFault deleted(self, uint64_t timestamp) noexcept nogil
     # The row died before the mark: no snapshot shows it any more.
     cdef bint is_ancient(self) noexcept nogil
-    # Write what is left behind for row `row`. 0, or -1: no memory.
-    cdef int write(self, uint32_t row, DeltaCells undo, DeltaCells redo) noexcept nogil
+    # Copy the cells, so that the caller may free what they point into. 0, or -1: no memory.
+    cdef int keep_cells(self) noexcept nogil
+    # Move the UNDOs in memory to the disk. None may be open.
+    cdef int spill(self) except -1 with gil
+    # Replace the UNDOs in memory by the newest chunk on disk, of which there must be one.
+    cdef int unspill(self) except -1 with gil
+    # Write what is left behind for row `row`. 0, or -1: no memory. May block on disk.
+    cdef int write(self, uint32_t row, DeltaCells undo, DeltaCells redo) except -2 nogil
+
+
+# Call it between two REDOs. May block on disk.
+cdef inline int spill_if_full(RowHistory history) except -1 nogil:
+    return history.spill() if history.changes.size + history.undos.size >= history.chunk_bytes else 0

@@ -2,14 +2,22 @@
 
 H1  Cells of the row and UNDOs written so far always lead back, newest UNDO first, to each state since begin().
 H2  A row that is dead keeps the cells it died with.
+H3  UNDOs are made oldest first and written newest first. With scratch space, at most a chunk of them is in memory.
 """
 from libc.stddef cimport size_t
-from libc.stdlib cimport calloc, free
+from libc.stdint cimport SIZE_MAX
+from libc.stdlib cimport calloc, free, malloc
+from libc.string cimport memcpy
 
 from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free
 from kudu_storage._native.deltas.change_list cimport (
     CHANGE_DELETE, CHANGE_REINSERT, CHANGE_UPDATE, change_put, change_start,
 )
+from kudu_storage._native.deltas.drained_cells cimport drain_if_full
+
+cdef enum:
+    IDLE_BYTES_MAX = 256 << 10      # of buffers between two rows: a merge has a history for each input
+
 
 cdef void _open(RowHistory self, uint64_t timestamp, uint8_t type) noexcept nogil:
     cdef Undo undo
@@ -34,10 +42,12 @@ cdef void _close(RowHistory self, bint keep_empty) noexcept nogil:
 
 cdef class RowHistory:
 
-    def __cinit__(self, RowLayout layout not None, uint64_t mark):
+    def __cinit__(self, RowLayout layout not None, uint64_t mark, scratch=None):
         cdef size_t columns = <size_t> layout.info.column_count + 1
         self.layout = layout
         self.mark = mark
+        self.scratch, self.spilled = scratch, []
+        self.chunk_bytes = SIZE_MAX if scratch is None else <size_t> max(1, scratch.chunk_bytes)
         self.cells = <const uint8_t**> calloc(columns, sizeof(uint8_t*))
         self.sizes = <uint32_t*> calloc(columns, sizeof(uint32_t))
         if self.cells == NULL or self.sizes == NULL:
@@ -46,6 +56,7 @@ cdef class RowHistory:
     def __dealloc__(self):
         free(self.cells)
         free(self.sizes)
+        free(self.kept)
         buffer_free(&self.changes)
         buffer_free(&self.undos)
 
@@ -53,6 +64,10 @@ cdef class RowHistory:
         self.dead = False
         self.changes.size = 0
         self.undos.size = 0
+        self.spilled_count = 0
+        if self.changes.capacity + self.undos.capacity > IDLE_BYTES_MAX:
+            buffer_free(&self.changes)
+            buffer_free(&self.undos)
 
     cdef void begin_cell(self, int32_t column, const uint8_t* data, uint32_t size) noexcept nogil:
         self.cells[column] = data
@@ -102,17 +117,57 @@ cdef class RowHistory:
     cdef bint is_ancient(self) noexcept nogil:
         return self.dead and self.deleted_at < self.mark
 
-    cdef int write(self, uint32_t row, DeltaCells undo, DeltaCells redo) noexcept nogil:
+    cdef int keep_cells(self) noexcept nogil:
+        cdef size_t size = 1
+        cdef int32_t i
+        cdef uint8_t* kept
+        for i in range(self.layout.info.column_count):
+            size += 0 if self.cells[i] == NULL else self.sizes[i]
+        kept = <uint8_t*> malloc(size)
+        if kept == NULL:
+            return -1
+        size = 0
+        for i in range(self.layout.info.column_count):
+            if self.cells[i] != NULL:
+                self.cells[i] = <const uint8_t*> memcpy(kept + size, self.cells[i], self.sizes[i])
+                size += self.sizes[i]
+        free(self.kept)
+        self.kept = kept
+        return 0
+
+    cdef int spill(self) except -1 with gil:
+        if self.changes.failed or self.undos.failed:
+            raise MemoryError()
+        chunk = self.scratch.put([self.undos.data[:self.undos.size], self.changes.data[:self.changes.size]])
+        self.spilled[self.spilled_count:] = [chunk]
+        self.spilled_count += 1
+        self.changes.size = self.undos.size = 0
+        return 0
+
+    cdef int unspill(self) except -1 with gil:
+        cdef bytes undos, changes
+        self.spilled_count -= 1
+        undos, changes = self.scratch.take(self.spilled[self.spilled_count])
+        self.changes.size = self.undos.size = 0
+        if buffer_append(&self.undos, undos, len(undos)) or buffer_append(&self.changes, changes, len(changes)):
+            raise MemoryError()
+        return 0
+
+    cdef int write(self, uint32_t row, DeltaCells undo, DeltaCells redo) except -2 nogil:
         cdef const Undo* undos = <const Undo*> self.undos.data
         cdef size_t i = self.undos.size // sizeof(Undo)
         cdef uint8_t delete = CHANGE_DELETE
         if self.changes.failed or self.undos.failed:
             return -1
-        while i:
+        while i or self.spilled_count:
+            if i == 0:
+                self.unspill()
+                undos, i = <const Undo*> self.undos.data, self.undos.size // sizeof(Undo)
             i -= 1
             if undo.append(row, undos[i].timestamp, self.changes.data + undos[i].start,
                            undos[i].end - undos[i].start) < 0:
                 return -1
+            drain_if_full(undo)
         if self.dead:
             return redo.append(row, self.deleted_at, &delete, 1)
         return 0

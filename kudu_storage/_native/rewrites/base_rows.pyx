@@ -19,7 +19,7 @@ from kudu_storage._native.rows.layout cimport ColumnLayout, column_of_id
 from kudu_storage.errors import BadFormat, InvalidArgument
 
 cdef enum:
-    ROWS_FIRST = 128
+    ROWS_FIRST = 4                  # their size is not known yet
     ROWS_MAX = 4096
     BATCH_BYTES = 1 << 20           # of one rowset's cells in memory, about
 

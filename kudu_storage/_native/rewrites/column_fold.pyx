@@ -18,7 +18,8 @@ from kudu_storage._native.deltas.change_list cimport (
     change_next, change_open, change_put, change_start, raise_delta_fault,
 )
 from kudu_storage._native.deltas.scan cimport DeltaMerge
-from kudu_storage._native.deltas.row_history cimport RowHistory
+from kudu_storage._native.deltas.drained_cells cimport drain_if_full
+from kudu_storage._native.deltas.row_history cimport DELTA_OVERHEAD_BYTES, PASSED_BYTES_MAX, RowHistory, spill_if_full
 from kudu_storage._native.rows.layout cimport RowLayout, column_of_id
 
 from kudu_storage.errors import InvalidArgument
@@ -32,6 +33,8 @@ cdef class ColumnFold:
         layout: the tablet's; changes of columns that it lacks are dropped.
         redo: all REDO files of the rowset.
         history_mark: what happened before this timestamp needs no UNDO.
+        scratch: takes the UNDOs of a row with a long history. With None they stay in memory.
+        has_reinserts: whether a REDO may be a REINSERT. Then all REDOs of a row are read before the first is folded.
     """
     cdef readonly BaseRows base
     cdef readonly RowLayout layout
@@ -40,15 +43,18 @@ cdef class ColumnFold:
     cdef ByteBuffer deltas              # of the row in hand: Delta
     cdef ByteBuffer rest
     cdef int64_t row
+    cdef bint has_reinserts
+    cdef size_t passed_bytes            # of REDOs, since they were last released
 
     def __cinit__(self, BaseRows base not None, RowLayout layout not None, DeltaMerge redo not None, *,
-                  uint64_t history_mark=0):
+                  uint64_t history_mark=0, scratch=None, bint has_reinserts=True):
         if redo.undo or base.layout.info.key_count:
             raise InvalidArgument("a major delta compaction cannot include key columns")
         self.base = base
         self.layout = layout
         self.redo = redo
-        self.history = RowHistory(base.layout, history_mark)
+        self.history = RowHistory(base.layout, history_mark, scratch)
+        self.has_reinserts = has_reinserts
 
     def __dealloc__(self):
         buffer_free(&self.deltas)
@@ -86,10 +92,24 @@ cdef class ColumnFold:
 cdef int _fold(ColumnFold self, const BlockBuffers* base, BlockBuffers* out, DeltaCells undo, DeltaCells redo,
                DeltaFault* fault) except -2 nogil:
     cdef int64_t i
-    cdef size_t n, binary_bytes = 0
-    cdef bint whole
+    cdef size_t binary_bytes = 0
     for i in range(base.row_count):
         begin_row(self.history, base, i)
+        if _fold_row(self, redo, fault) < 0:
+            return -1
+        if fault[0] != DELTA_FINE:
+            return 0
+        if self.history.write(<uint32_t> self.row, undo, redo) < 0 or emit_row(self.history, out, &binary_bytes) < 0:
+            return -1
+        self.row += 1
+    return 0
+
+
+cdef inline int _fold_row(ColumnFold self, DeltaCells redo, DeltaFault* fault) except -2 nogil:
+    """Fold the REDOs of the row in hand, a part at a time. 0, or -1: no memory."""
+    cdef size_t n
+    cdef bint whole
+    while True:
         whole = _take_deltas(self)
         if self.deltas.failed:
             return -1
@@ -98,20 +118,26 @@ cdef int _fold(ColumnFold self, const BlockBuffers* base, BlockBuffers* out, Del
                 return -1
             if fault[0] != DELTA_FINE:
                 return 0
-        if self.history.write(<uint32_t> self.row, undo, redo) < 0 or emit_row(self.history, out, &binary_bytes) < 0:
+            drain_if_full(redo)
+            spill_if_full(self.history)
+        if self.passed_bytes < PASSED_BYTES_MAX:
+            return 0
+        if self.history.keep_cells() < 0:
             return -1
-        self.row += 1
-    return 0
+        self.redo.release()
+        self.passed_bytes = 0
 
 
 cdef int _take_deltas(ColumnFold self) except -2 nogil:
-    """The REDOs of the row in hand. 1: one is a REINSERT."""
+    """The next REDOs of the row in hand. 1: one is a REINSERT."""
     cdef const Delta* found
     cdef int reinserted = 0
     self.deltas.size = 0
     self.redo.peek(&found)
-    while found != NULL and <int64_t> found.row <= self.row:
+    while found != NULL and <int64_t> found.row <= self.row \
+            and (self.has_reinserts or self.passed_bytes < PASSED_BYTES_MAX):
         buffer_append(&self.deltas, <const uint8_t*> found, sizeof(Delta))
+        self.passed_bytes += found.change_bytes + DELTA_OVERHEAD_BYTES
         if found.change_bytes > 0 and found.change[0] == CHANGE_REINSERT:
             reinserted = 1
         self.redo.step()

@@ -1,11 +1,13 @@
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.deltas.change_list import DeltaCells
+from kudu_storage._native.deltas.row_history import ScratchSpace
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 
 class FlushScan:
-    def __init__(self, rows: MemRowSet, layout: RowLayout, snapshot: Snapshot, *, history_mark: int = 0) -> None: ...
+    def __init__(self, rows: MemRowSet, layout: RowLayout, snapshot: Snapshot, *, history_mark: int = 0,
+                 scratch: ScratchSpace | None = None) -> None: ...
     @property
     def rows(self) -> MemRowSet: ...
     @property

@@ -25,7 +25,8 @@ from kudu_storage._native.memrowset.memrowset cimport (
     cursor_at_row, key_of, key_size_of, read_updated_cell, stored_cell, stored_row_of,
 )
 from kudu_storage._native.rows.mvcc cimport Snapshot, snapshot_applied
-from kudu_storage._native.deltas.row_history cimport HISTORY_FINE, HistoryFault, RowHistory
+from kudu_storage._native.deltas.drained_cells cimport drain_if_full
+from kudu_storage._native.deltas.row_history cimport HISTORY_FINE, HistoryFault, RowHistory, spill_if_full
 from kudu_storage._native.rows.layout cimport ColumnLayout, LayoutInfo, RowLayout, column_of_id
 
 from kudu_storage._native.deltas.change_list import CELL_SCHEMA
@@ -80,6 +81,7 @@ cdef class FlushScan:
         layout: the columns to write: the tablet's.
         snapshot: every insert into `rows` is applied in it.
         history_mark: what happened before this timestamp needs no UNDO.
+        scratch: takes the UNDOs of a row with a long history. With None they stay in memory.
     """
     cdef readonly MemRowSet rows
     cdef readonly RowLayout layout
@@ -90,13 +92,13 @@ cdef class FlushScan:
     cdef int32_t* base_columns          # [stored layout][output column] -> its column there, or -1
 
     def __cinit__(self, MemRowSet rows not None, RowLayout layout not None, Snapshot snapshot not None, *,
-                  uint64_t history_mark=0):
+                  uint64_t history_mark=0, scratch=None):
         cdef Py_ssize_t stored
         cdef int32_t i
         self.rows = rows
         self.layout = layout
         self.snapshot = snapshot
-        self.history = RowHistory(layout, history_mark)
+        self.history = RowHistory(layout, history_mark, scratch)
         rows.start_cursor(&self.cursor, None, None)
         for column in layout.schema:
             if rows.column_types.get(column.id, column.type) is not column.type:
@@ -134,8 +136,13 @@ cdef class FlushScan:
             block_release(block)
             block_release(keys)
             raise MemoryError()
-        with nogil:
-            status = _fill(self, block, keys, undo, redo, first_row, &live)
+        try:
+            with nogil:
+                status = _fill(self, block, keys, undo, redo, first_row, &live)
+        except BaseException:
+            block_release(block)
+            block_release(keys)
+            raise
         if status < 0 or block.row_count == 0:
             block_release(block)
             block_release(keys)
@@ -149,7 +156,7 @@ cdef class FlushScan:
 
 
 cdef int _fill(FlushScan self, BlockBuffers* block, BlockBuffers* keys, DeltaCells undo, DeltaCells redo,
-               uint32_t first_row, int64_t* live) noexcept nogil:
+               uint32_t first_row, int64_t* live) except -8 nogil:
     cdef int outcome
     cdef size_t binary_bytes = 0
     if block_init_column(keys, 0, KIND_BINARY, 0, False) < 0:
@@ -169,7 +176,7 @@ cdef int _fill(FlushScan self, BlockBuffers* block, BlockBuffers* keys, DeltaCel
     return 0
 
 
-cdef int _lead_forward(FlushScan self, RowHeader* row) noexcept nogil:
+cdef int _lead_forward(FlushScan self, RowHeader* row) except -8 nogil:
     """Lead the history to the snapshot: Outcome."""
     cdef size_t i
     cdef const VersionHeader* version
@@ -190,6 +197,7 @@ cdef int _lead_forward(FlushScan self, RowHeader* row) noexcept nogil:
         if not snapshot_applied(&self.snapshot.info, version.timestamp):
             break
         fault = _take_version(self, version)
+        spill_if_full(self.history)
     if fault != HISTORY_FINE:
         return ROW_BAD_HISTORY
     return ROW_LEFT_OUT if self.history.is_ancient() else ROW_KEPT
@@ -319,7 +327,7 @@ cdef class MissedChanges:
         return row
 
 
-cdef int _hand_over(MissedChanges self, RowHeader* row, uint32_t ordinal, DeltaCells redo) noexcept nogil:
+cdef int _hand_over(MissedChanges self, RowHeader* row, uint32_t ordinal, DeltaCells redo) except -8 nogil:
     cdef const VersionHeader* version
     cdef size_t i
     if _versions_of(self.rows, row, &self.versions) < 0:
@@ -340,6 +348,7 @@ cdef int _hand_over(MissedChanges self, RowHeader* row, uint32_t ordinal, DeltaC
             return ROW_NO_MEMORY
         if self.change.size > 0 and redo.append(ordinal, version.timestamp, self.change.data, self.change.size) < 0:
             return ROW_NO_MEMORY
+        drain_if_full(redo)
     return ROW_KEPT
 
 

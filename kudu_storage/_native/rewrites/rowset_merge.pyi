@@ -3,6 +3,7 @@ from collections.abc import Iterable
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.deltas.change_list import DeltaCells
 from kudu_storage._native.deltas.memstore import DeltaMemStore
+from kudu_storage._native.deltas.row_history import ScratchSpace
 from kudu_storage._native.deltas.scan import DeltaMerge
 from kudu_storage._native.rewrites.base_rows import BaseRows
 from kudu_storage._native.rows.layout import RowLayout
@@ -23,7 +24,7 @@ class RowSetSource:
 
 class RowSetMerge:
     def __init__(self, sources: Iterable[RowSetSource], layout: RowLayout, snapshot: Snapshot, *,
-                 history_mark: int = 0) -> None: ...
+                 history_mark: int = 0, scratch: ScratchSpace | None = None) -> None: ...
     @property
     def layout(self) -> RowLayout: ...
     @property

@@ -29,7 +29,10 @@ from kudu_storage._native.deltas.change_list cimport (
 from kudu_storage._native.deltas.memstore cimport DeltaMemStore
 from kudu_storage._native.deltas.scan cimport DeltaMerge, MemoryDeltas
 from kudu_storage._native.rows.mvcc cimport Snapshot, snapshot_applied
-from kudu_storage._native.deltas.row_history cimport HISTORY_FINE, RowHistory, Undo
+from kudu_storage._native.deltas.drained_cells cimport drain_if_full
+from kudu_storage._native.deltas.row_history cimport (
+    DELTA_OVERHEAD_BYTES, HISTORY_FINE, PASSED_BYTES_MAX, RowHistory, Undo, spill_if_full,
+)
 from kudu_storage._native.rows.layout cimport RowLayout, column_of_id
 from kudu_storage._native.rows.decoded_row cimport CELL_SET, RowScratch, encode_key
 
@@ -79,6 +82,7 @@ cdef class RowSetSource:
     cdef size_t left                    # UNDOs made from REDOs of the row in hand that are not written yet
     cdef bint ghost                     # its cells are to be written as a REINSERT
     cdef uint64_t inserted_at           # when the row in hand came to life last, as far as its UNDOs say
+    cdef size_t passed_bytes            # of deltas in files, since they were last released
 
     def __cinit__(self, BaseRows base not None, DeltaMerge undo not None, DeltaMerge redo not None,
                   DeltaMemStore memory=None):
@@ -121,6 +125,26 @@ cdef class RowSetSource:
     cdef void _release(self) noexcept nogil:
         self.undo.release()
         self.redo.release()
+        self.passed_bytes = 0
+
+
+cdef inline int _step(RowSetSource self, DeltaMerge deltas, const Delta* delta) except -8 nogil:
+    """Step over the delta in hand of `undo` or `redo`, after which it may be freed: FINE or NO_MEMORY."""
+    self.passed_bytes += delta.change_bytes + DELTA_OVERHEAD_BYTES
+    deltas.step()
+    if self.passed_bytes >= PASSED_BYTES_MAX:
+        if self.history.keep_cells() < 0:
+            return NO_MEMORY
+        self._release()
+    return FINE
+
+
+cdef inline int _unspill(RowSetSource self) except -1 nogil:
+    """Go on with the next chunk of the UNDOs made from REDOs, once those in memory are written."""
+    if self.left == 0 and self.history.spilled_count:
+        self.history.unspill()
+        self.left = self.history.undos.size // sizeof(Undo)
+    return 0
 
 
 cdef int _advance(RowSetSource self) except -8 nogil:
@@ -179,7 +203,9 @@ cdef int _lead(RowSetSource self, Snapshot snapshot, DeltaFault* fault) except -
             return BAD_HISTORY
         if fault[0] != DELTA_FINE:
             return BAD_DELTA
-        self.redo.step()
+        if _step(self, self.redo, &delta) != FINE:
+            return NO_MEMORY
+        spill_if_full(self.history)
         self.redo.peek(&found)
     self.recent.peek(&found)
     while found != NULL and <int64_t> found.row <= self.row:
@@ -189,6 +215,7 @@ cdef int _lead(RowSetSource self, Snapshot snapshot, DeltaFault* fault) except -
                 return BAD_HISTORY
             if fault[0] != DELTA_FINE:
                 return BAD_DELTA
+            spill_if_full(self.history)
         self.recent.step()
         self.recent.peek(&found)
     return FINE
@@ -201,6 +228,7 @@ cdef class RowSetMerge:
     Args:
         layout: the columns to write: the tablet's, and every source's.
         history_mark: as of which all snapshots must stay what they are.
+        scratch: takes the UNDOs of a row with a long history. With None they stay in memory.
     """
     cdef readonly RowLayout layout
     cdef readonly Snapshot snapshot
@@ -213,7 +241,8 @@ cdef class RowSetMerge:
     cdef bint started
     cdef ByteBuffer change
 
-    def __cinit__(self, sources, RowLayout layout not None, Snapshot snapshot not None, *, uint64_t history_mark=0):
+    def __cinit__(self, sources, RowLayout layout not None, Snapshot snapshot not None, *, uint64_t history_mark=0,
+                  scratch=None):
         cdef RowSetSource source
         cdef Py_ssize_t i
         self.sources = list(sources)
@@ -228,7 +257,7 @@ cdef class RowSetMerge:
             source = self.sources[i]
             if source.base.layout is not layout or source.row >= 0:
                 raise InvalidArgument("an input rowset has different columns, or was merged already")
-            source.history = RowHistory(layout, history_mark)
+            source.history = RowHistory(layout, history_mark, scratch)
             self.raw[i] = <void*> source
         self.count = <int32_t> len(self.sources)
 
@@ -405,6 +434,7 @@ cdef int _write_chain(RowSetMerge self, RowSetSource newest, int32_t count, Bloc
         (<RowSetSource> self.chain[i]).ghost = i > 0
         if (<RowSetSource> self.chain[i]).history.undos.failed or (<RowSetSource> self.chain[i]).history.changes.failed:
             return NO_MEMORY
+        _unspill(<RowSetSource> self.chain[i])
     if _write_undos(self, count, row, undo, kept) < 0:
         return NO_MEMORY
     if kept and (_emit_key(newest, keys) < 0 or emit_row(newest.history, block, binary_bytes) < 0):
@@ -440,6 +470,8 @@ cdef int _write_undos(RowSetMerge self, int32_t count, uint32_t row, DeltaCells 
             return 0
         if _take_undo(self, <RowSetSource> self.chain[first], row, undo, kept and best >= self.mark) < 0:
             return -1
+        drain_if_full(undo)
+        _unspill(<RowSetSource> self.chain[first])
 
 
 cdef int _copy_undos(RowSetMerge self, RowSetSource source, uint32_t row, DeltaCells undo, bint kept) except -8 nogil:
@@ -449,7 +481,9 @@ cdef int _copy_undos(RowSetMerge self, RowSetSource source, uint32_t row, DeltaC
     while found != NULL and <int64_t> found.row <= source.row:
         if kept and found.timestamp >= self.mark and _copy_change(self, row, found, undo) < 0:
             return -1
-        source.undo.step()
+        if _step(source, source.undo, found) != FINE:
+            return -1
+        drain_if_full(undo)
         source.undo.peek(&found)
     return 0
 
@@ -498,8 +532,7 @@ cdef int _take_undo(RowSetMerge self, RowSetSource source, uint32_t row, DeltaCe
             if kept else 0
     if kept:
         status = _copy_change(self, row, found, undo)
-    source.undo.step()
-    return status
+    return -1 if _step(source, source.undo, found) != FINE else status
 
 
 cdef int _write_ghost(RowSetMerge self, RowSetSource ghost, uint32_t row, DeltaCells undo) noexcept nogil:
@@ -640,6 +673,7 @@ cdef class MissedDeltas:
                 missed = &self.missed[self.at]
                 status = redo.append(missed.place - self.first_place, missed.delta.timestamp, missed.delta.change,
                                      missed.delta.change_bytes)
+                drain_if_full(redo)
                 self.at += 1
         if status < 0:
             raise MemoryError()

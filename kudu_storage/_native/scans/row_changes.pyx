@@ -20,6 +20,7 @@ from kudu_storage._native.deltas.change_list cimport (
     change_next, change_open, raise_delta_fault,
 )
 from kudu_storage._native.deltas.apply cimport Entry, order_entries
+from kudu_storage._native.deltas.memstore cimport collect_needed
 from kudu_storage._native.rows.mvcc cimport snapshot_applied
 from kudu_storage._native.rows.layout cimport column_of_id
 from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET
@@ -28,7 +29,10 @@ from kudu_storage._native.scans.unpacked_block cimport unpacked_offset
 from array import array
 
 from kudu_storage._native.cfile.reader import thread_has_allowance
+from kudu_storage.common.limits import DELTA_BLOCKS_HELD_MAX
 from kudu_storage.errors import InternalError
+
+cdef Py_ssize_t _leaves_max = DELTA_BLOCKS_HELD_MAX
 
 
 cdef void row_deltas_free(RowDeltas* found) noexcept nogil:
@@ -53,7 +57,9 @@ cdef int add_memory_deltas(RowDeltas* found, DeltaMemStore before, DeltaMemStore
                            const SnapshotInfo* snapshot) except -1:
     cdef const Delta* deltas
     cdef size_t i
-    if before is not None and before.collect(row, row + 1, &found.memory) or memory.collect(row, row + 1, &found.memory):
+    cdef uint64_t at = snapshot.all_before
+    if before is not None and collect_needed(before, row, row + 1, at, at, &found.memory) \
+            or collect_needed(memory, row, row + 1, at, at, &found.memory):
         raise MemoryError()
     deltas = <const Delta*> found.memory.data
     for i in range(found.memory.size // sizeof(Delta)):
@@ -201,6 +207,12 @@ cdef class DeltaFinder:
             else:
                 high = middle
         low = max(low - 1, 0)           # the block before may end with deltas of this row
+        if low + _leaves_max < count and rows[low + _leaves_max] <= row:       # too many to hold at once
+            if not waits:
+                raise BlockingIOError()
+            for leaf in self.file.needed_leaves(row, row + 1, snapshot.all_before):
+                self._add_leaf(leaf, row, snapshot, found, waits)
+            return 0
         while low < count and rows[low] <= row:
             self._add_leaf(<uint32_t> low, row, snapshot, found, waits)
             low += 1

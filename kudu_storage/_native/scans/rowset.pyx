@@ -430,7 +430,8 @@ cdef class RowSetReader:
                 applier.shown_count = _count_of(applier.shown, applier.row_count)
         return 0
 
-    def read(self, int64_t first, int64_t count, list undos not None, list redos not None, DeltaMemStore memory=None):
+    def read(self, int64_t first, int64_t count, list undos not None, list redos not None, DeltaMemStore memory=None,
+             DeltaMemStore flushing=None):
         """Rows [first, first + count) that are shown at the snapshot; None where none is.
 
         `undos`, `redos`: DeltaRuns that hold all deltas of these rows; see DeltaApplier.prepare. Raises as CFileReader
@@ -443,7 +444,7 @@ cdef class RowSetReader:
         if first < 0 or count < 0 or first + count > self.row_count:
             raise InvalidArgument(f"rows {first} to {first + count} are out of range for {self.row_count} rows")
         self.read_bytes = 0
-        applier.prepare(first, count, undos, redos, memory)
+        applier.prepare(first, count, undos, redos, memory, flushing)
         self._select()
         if applier.shown_count == 0:
             return None

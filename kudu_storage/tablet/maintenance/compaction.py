@@ -2,7 +2,8 @@
 
 Each function reads rowsets, writes new blocks into a transaction, and returns the RowSetEdit or SuperblockChange that
 TabletMetadata.commit makes durable with it. The caller holds the locks that docs/internals/tablet.md requires, and
-swaps the view afterwards. Python handles batches, never rows; memory use is a batch or two for each input.
+swaps the view afterwards. Python handles batches, never rows; memory use is a batch or two for each input, and
+with scratch space it does not depend on the length of a row's history.
 
 N1  Inputs are only read. After an error, dropping the transaction leaves everything as it was (internals/tablet.C7).
 
@@ -37,9 +38,12 @@ from kudu_storage.tablet.maintenance.rowset_writer import (
     WrittenDeltas,
     WrittenRowSet,
     column_writer,
+    finish_files,
     write_missed,
     write_rows,
 )
+from kudu_storage.tablet.maintenance.scratch import Scratch
+from kudu_storage.tablet.maintenance.work_sizes import USUAL_SIZES, WorkSizes
 from kudu_storage.tablet.stores.metadata import RowSetEdit, SuperblockChange
 
 
@@ -105,6 +109,10 @@ class RowSetFiles:
         return DeltaFileFacts(block_id, size, stats.min_timestamp, stats.max_timestamp, stats.delete_count,
                               stats.reinsert_count, stats.update_counts)
 
+    def may_reinsert(self, block_id: int) -> bool:
+        """Return whether a delta file may have a REINSERT."""
+        return STATS_KEY not in self.file(block_id).metadata or self.facts(block_id).reinsert_count > 0
+
     def close(self) -> None:
         """Release the blocks."""
         self._open.clear()
@@ -145,7 +153,8 @@ def compact_redos(rowset: RowSetFiles, block_ids: Sequence[int], transaction: Bl
 
 
 def compact_columns(rowset: RowSetFiles, layout: RowLayout, column_ids: Iterable[int], transaction: BlockTransaction, *,
-                    history_mark: int = 0) -> RowSetEdit:
+                    history_mark: int = 0, sizes: WorkSizes = USUAL_SIZES,
+                    scratch: Scratch | None = None) -> RowSetEdit:
     """Major delta compaction: fold some columns' REDOs into new base data and UNDOs. The rest becomes one REDO file.
 
     Raises InvalidArgument for key columns or ids that the layout lacks, and the errors of reading and writing.
@@ -156,8 +165,9 @@ def compact_columns(rowset: RowSetFiles, layout: RowLayout, column_ids: Iterable
         raise InvalidArgument(f"cannot run a major delta compaction on columns {sorted(wanted)}")
     folded = RowLayout(Schema(tuple(columns)))
     base = BaseRows(folded, [rowset.column(column.id) for column in columns], rowset.row_count)
-    fold = ColumnFold(base, layout, rowset.deltas(rowset.redo_ids, undo=False), history_mark=history_mark)
-    files = [column_writer(transaction, column, only_key=False) for column in columns]
+    fold = ColumnFold(base, layout, rowset.deltas(rowset.redo_ids, undo=False), history_mark=history_mark,
+                      scratch=scratch, has_reinserts=any(map(rowset.may_reinsert, rowset.redo_ids)))
+    files = [column_writer(transaction, column, only_key=False, sizes=sizes) for column in columns]
     undo, redo = DeltaWriter(transaction, undo=True), DeltaWriter(transaction, undo=False)
     while (block := fold.next(undo.cells, redo.cells)) is not None:
         for i, (_, writer) in enumerate(files):
@@ -165,12 +175,12 @@ def compact_columns(rowset: RowSetFiles, layout: RowLayout, column_ids: Iterable
         undo.flush()
         redo.flush()
         cancellation.check()
-    for _, writer in files:
-        writer.finish()
+    column_blocks = {column.id: written.id for column, (written, _) in zip(columns, files, strict=True)
+                     if column.id is not None}
+    finish_files(files)
     new_undo, new_redo = undo.finish(), redo.finish()
     return RowSetEdit(
-        column_blocks={column.id: block_id for column, (block_id, _) in zip(columns, files, strict=True)
-                       if column.id is not None},
+        column_blocks=column_blocks,
         remove_redos=rowset.redo_ids, add_redos=() if new_redo is None else (new_redo.block_id,),
         add_undo=None if new_undo is None else new_undo.block_id)
 
@@ -193,13 +203,13 @@ class RowSetCompaction:
     """
 
     def __init__(self, inputs: Sequence[MergeInput], layout: RowLayout, snapshot: Snapshot, *,
-                 history_mark: int = 0) -> None:
+                 history_mark: int = 0, scratch: Scratch | None = None) -> None:
         if not inputs:
             raise InvalidArgument("a rowset compaction needs at least one rowset")
         self._inputs = tuple(inputs)
         self._layout = layout
         self._merge = RowSetMerge([self._source(given) for given in inputs], layout, snapshot,
-                                  history_mark=history_mark)
+                                  history_mark=history_mark, scratch=scratch)
         self.rowsets: list[WrittenRowSet] = []
 
     def _source(self, given: MergeInput) -> RowSetSource:
@@ -209,12 +219,12 @@ class RowSetCompaction:
                             given.memory)
 
     def write(self, transaction: BlockTransaction, take_rowset_id: Callable[[], int], *,
-              target_bytes: int = TARGET_ROWSET_BYTES) -> list[WrittenRowSet]:
+              target_bytes: int = TARGET_ROWSET_BYTES, sizes: WorkSizes = USUAL_SIZES) -> list[WrittenRowSet]:
         """Write the rows at the snapshot as new rowsets. There are none if all rows were deleted before the history
         mark.
         """
         self.rowsets = write_rows(self._merge, self._layout.schema, transaction, take_rowset_id,
-                                  target_bytes=target_bytes)
+                                  target_bytes=target_bytes, sizes=sizes)
         return self.rowsets
 
     def write_missed(self, until: Snapshot, transaction: BlockTransaction) -> None:

@@ -14,11 +14,12 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.tablet.maintenance.rowset_layout import Placed, RowSetFacts, lay_out
+from kudu_storage.tablet.maintenance.work_sizes import WorkSizes
 
 # A merge worth less is not done: it would lower the average height by less than this.
 VALUE_MIN: Final = 0.01
@@ -48,8 +49,14 @@ class CompactionPolicy:
     def budget_units(self) -> int:
         return max(1, self.budget_bytes // self.unit_bytes)
 
+    def within(self, work: WorkSizes) -> CompactionPolicy:
+        """Return the policy for a tablet with these sizes. A rowset as large as it can write does not count as small.
+        """
+        return replace(self, target_rowset_bytes=min(self.target_rowset_bytes, work.rowset_bytes_max),
+                       input_count_max=min(filter(None, (self.input_count_max, work.input_count_max)), default=0))
+
     def units_of(self, rowset: RowSetFacts) -> int:
-        least = -(-self.budget_units // self.input_count_max) if self.input_count_max else 0
+        least = self.budget_units // (self.input_count_max + 1) + 1 if self.input_count_max else 0
         return max(1, least, rowset.data_bytes // self.unit_bytes)
 
 

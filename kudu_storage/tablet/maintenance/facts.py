@@ -12,6 +12,7 @@ from typing import Any
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.tablet.maintenance.delta_policy import RowSetDeltas
 from kudu_storage.tablet.maintenance.rowset_layout import RowSetFacts
+from kudu_storage.tablet.maintenance.work_sizes import USUAL_SIZES, WorkSizes
 
 
 def memrowset_name(memrowset_id: int) -> str:
@@ -72,6 +73,7 @@ class TabletFacts:
         priority, compaction_disabled: From the table's extra configuration.
         column_ids: The ids in the current schema, or None if unknown.
         orphaned_bytes: The size of replaced blocks that no scan reads any more.
+        work: What keeps its flushes and compactions within their memory.
     """
 
     tablet_id: str
@@ -85,6 +87,7 @@ class TabletFacts:
     compaction_disabled: bool = False
     column_ids: frozenset[int] | None = None
     orphaned_bytes: int = 0
+    work: WorkSizes = USUAL_SIZES
 
     @property
     def memory_bytes(self) -> int:

@@ -65,6 +65,8 @@ from kudu_storage.tablet.maintenance.orphans import OrphanedBlocks
 from kudu_storage.tablet.maintenance.rowset_facts import RowSetSizes
 from kudu_storage.tablet.maintenance.rowset_rewrite import NewBlocks, Rewrite
 from kudu_storage.tablet.maintenance.rowset_writer import TARGET_ROWSET_BYTES, flush_mem_rowset, write_missed
+from kudu_storage.tablet.maintenance.scratch import Scratch
+from kudu_storage.tablet.maintenance.work_sizes import WorkSizes, work_sizes
 from kudu_storage.tablet.stores.flushed import with_files, with_new_memory
 from kudu_storage.tablet.stores.metadata import RowSetEdit, SchemaChange, SuperblockChange, TabletMetadata, apply_change
 from kudu_storage.tablet.stores.ports import LogOwner
@@ -84,7 +86,8 @@ class Done:
 
 
 class Maintenance:
-    """The maintenance operations of one open tablet."""
+    """The maintenance operations of one open tablet. `work_bytes` bounds their memory (work_sizes.py), unless it is 0.
+    """
 
     def __init__(self, leader: LogOwner, metadata: TabletMetadata, blocks: BlockManager, cache: BlockCache, *,
                  target_rowset_bytes: int = TARGET_ROWSET_BYTES) -> None:
@@ -94,6 +97,8 @@ class Maintenance:
         self._blocks = blocks
         self._cache = cache
         self._target_bytes = target_rowset_bytes
+        self.work_bytes = 0
+        self._sized: tuple[Schema, int, WorkSizes] | None = None
         self._flushing = StepLock("a flush of the tablet", held_long=True)
         self._merging = StepLock("a compaction of the tablet", held_long=True)
         self._rowset_locks: dict[int, StepLock] = {}
@@ -172,10 +177,11 @@ class Maintenance:
         frozen, layout = view.memory[0], view.layout
         mark = self._rows.move_history_mark()
         snapshot = self._rows.latest()         # includes every insert into `frozen`
-        with self._new_blocks(lambda outputs: replace(outputs, of_memory=None)) as new_blocks:
+        with self._new_blocks(lambda outputs: replace(outputs, of_memory=None)) as new_blocks, \
+                contextlib.closing(Scratch(self._blocks)) as scratch:
             rewrite = self._begin(new_blocks, lambda transaction: flush_mem_rowset(
                 frozen.rows, layout, snapshot, transaction, self._metadata.take_rowset_id, history_mark=mark,
-                target_bytes=self._target_bytes))
+                target_bytes=self._target_bytes, sizes=self.work_sizes(), scratch=scratch))
             duplicated_from = self._rows.swap(
                 lambda view: replace(view, outputs=replace(view.outputs, of_memory=rewrite.outputs)))
             missed = MissedChanges(frozen.rows, layout, snapshot, duplicated_from, history_mark=mark)
@@ -334,8 +340,9 @@ class Maintenance:
             if not ids or not flushed.disk.redo_files:
                 return None
             layout, mark = self._rows.view.layout, self._rows.move_history_mark()
-            self._edit(flushed, lambda files, transaction: compact_columns(files, layout, ids, transaction,
-                                                                           history_mark=mark))
+            with contextlib.closing(Scratch(self._blocks)) as scratch:
+                self._edit(flushed, lambda files, transaction: compact_columns(
+                    files, layout, ids, transaction, history_mark=mark, sizes=self.work_sizes(), scratch=scratch))
             del flushed
         self.clean_up()
         return Done("major_delta", f"rowset {rowset_id}", (rowset_id,))
@@ -384,13 +391,15 @@ class Maintenance:
         layout = self._rows.view.layout
         mark = self._rows.move_history_mark()
         snapshot = self._rows.latest()         # includes all changes in the inputs' files
+        scratch = Scratch(self._blocks)
         compaction = RowSetCompaction([MergeInput(self._files(flushed), flushed.disk.memory) for flushed in inputs],
-                                      layout, snapshot, history_mark=mark)
+                                      layout, snapshot, history_mark=mark, scratch=scratch)
         no_outputs = OutputRowSets()
         self.orphans.protect(inputs)
-        with self._new_blocks(lambda outputs: replace(no_outputs, of_memory=outputs.of_memory)) as new_blocks:
+        with self._new_blocks(lambda outputs: replace(no_outputs, of_memory=outputs.of_memory)) as new_blocks, \
+                contextlib.closing(scratch):
             rewrite = self._begin(new_blocks, lambda transaction: compaction.write(
-                transaction, self._metadata.take_rowset_id, target_bytes=self._target_bytes))
+                transaction, self._metadata.take_rowset_id, target_bytes=self._target_bytes, sizes=self.work_sizes()))
             duplicated_from = self._rows.swap(
                 lambda view: replace(view, outputs=OutputRowSets(view.outputs.of_memory, rewrite.outputs, ids)))
             rewrite.finish(lambda transaction: compaction.write_missed(duplicated_from, transaction))
@@ -514,6 +523,13 @@ class Maintenance:
             "delta_store": {"id": flushed.store.dms_id, "changes": disk.memory.change_count,
                             "memory_bytes": disk.memory.memory_bytes},
         }
+
+    def work_sizes(self) -> WorkSizes:
+        """Return the sizes that keep an operation within `work_bytes`."""
+        schema, work_bytes, sized = self._rows.schema, self.work_bytes, self._sized
+        if sized is None or sized[0] is not schema or sized[1] != work_bytes:
+            sized = self._sized = schema, work_bytes, work_sizes(schema, work_bytes)
+        return sized[2]
 
     def deltas_of(self, flushed: FlushedRowSet) -> delta_policy.RowSetDeltas:
         """Return the statistics of a rowset's delta files. Raises the errors of opening blocks."""

@@ -126,7 +126,7 @@ def size_text(count: int) -> str:
 def _flush_memrowset(facts: TabletFacts, action: Action, policy: Policy) -> Plan:
     stores = [store for store in facts.stores if store.rowset_id is None]
     size = sum(store.memory_bytes for store in stores)
-    count = rowset_count_of(size, policy.compaction)
+    count = rowset_count_of(size, policy.compaction.within(facts.work))
     written = Item(f"{_count(count, 'rowset')}: columns, UNDO deltas, bloom filter, key index", size, "at most")
     return _without_stores(facts, action, stores, written)
 
@@ -176,7 +176,7 @@ def _merge(facts: TabletFacts, action: Action, policy: Policy) -> Plan:
         data_bytes = 0 if rowset is None else rowset.data_bytes
         read.append(Item(f"columns and deltas of rowset {rowset_id}", data_bytes))
         removed.append(Item(f"rowset {rowset_id}", disk_bytes_of(facts, rowset_id)))
-    count = rowset_count_of(sum(item.bytes for item in read), policy.compaction)
+    count = rowset_count_of(sum(item.bytes for item in read), policy.compaction.within(facts.work))
     written = Item(f"{_count(count, 'rowset')} without overlap", sum(item.bytes for item in removed), "about")
     plan = _without_stores(facts, action, [s for s in facts.stores if s.rowset_id in action.rowset_ids], written)
     return replace(plan, reads=tuple(read), removes=tuple(removed))

@@ -223,7 +223,7 @@ def _compactions(facts: TabletFacts, policy: Policy, withheld: Withheld, is_scan
     if "merge" in withheld.kinds or not policy.merges:
         return
     free = tuple(r for r in facts.rowsets if withheld.takes("merge", r.id))
-    merge = None if _merges_wait(facts, is_scanning) else _best_merge(free, policy.compaction)
+    merge = None if _merges_wait(facts, is_scanning) else _best_merge(free, policy.compaction.within(facts.work))
     if merge is not None and _ancient_share(facts, merge.rowset_ids) <= ANCIENT_SHARE_MAX:
         yield _option(facts, "merge", rowsets_text(merge.rowset_ids), rowset_ids=merge.rowset_ids, gain=merge.value)
     garbage, rowset_id = max(((garbage_bytes(d, facts.history_mark, facts.column_ids), d.rowset_id)

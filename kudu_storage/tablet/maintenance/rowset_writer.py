@@ -6,6 +6,7 @@ counts once the transaction is committed and a superblock lists it; kudu_storage
 K1  Rows enter a rowset in key order. It is finished after the first batch that exceeds its target size.
 K2  A new rowset gets its id when it is begun, not when it is recorded (internals/tablet.C4).
 K3  After any error the transaction must be dropped, and none of its rowsets counts.
+K4  A finished file holds no memory, and deltas go to their file while a batch is still being made.
 
 Python handles batches, never rows. May block on disk. Not thread-safe. May not touch: the log, the superblock.
 """
@@ -18,6 +19,7 @@ from typing import Final, Protocol
 from kudu_storage._native.cfile.writer import BloomWriter, CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.deltas.change_list import DeltaCells, DeltaStats
+from kudu_storage._native.deltas.drained_cells import DrainedCells
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rewrites.memrowset_flush import FlushScan
 from kudu_storage._native.rewrites.rowset_sink import StoreSink, append_rows, key_at
@@ -25,10 +27,12 @@ from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.limits import KIB
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.fs.blocks import BlockTransaction
+from kudu_storage.fs.blocks import BlockTransaction, WritableBlock
 from kudu_storage.protos import pb
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.tablet.maintenance import cancellation
+from kudu_storage.tablet.maintenance.scratch import Scratch
+from kudu_storage.tablet.maintenance.work_sizes import USUAL_SIZES, WorkSizes
 
 ROWSET: Final = "kudu.tablet.RowSetDataPB"
 STATS_KEY: Final = "deltafilestats"
@@ -84,91 +88,112 @@ class WrittenRowSet:
 
 
 # -- delta files -------------------------------------------------------------------------------------------------------
+class _LazyDeltaFile:
+    """A delta file that is created for its first cells."""
+
+    def __init__(self, transaction: BlockTransaction) -> None:
+        self._transaction = transaction
+        self.opened: tuple[WritableBlock, CFileWriter] | None = None
+
+    def append(self, cells: ColumnBlock) -> None:
+        if self.opened is None:
+            block = self._transaction.create_block()
+            self.opened = block, CFileWriter.for_deltas(StoreSink(block))
+        self.opened[1].append_block(cells)
+
+    def drain(self, cells: ColumnBlock) -> None:
+        self.append(cells)
+        cancellation.check()
+
+
 class DeltaWriter:
     """Writes one delta file, which is created only when there is a first delta."""
 
     def __init__(self, transaction: BlockTransaction, *, undo: bool) -> None:
-        self.cells = DeltaCells(undo=undo)
-        self._transaction = transaction
-        self._block_id = 0
-        self._writer: CFileWriter | None = None
+        self._file = _LazyDeltaFile(transaction)
+        self.cells = DrainedCells(undo=undo)
+        self.cells.drain_to(self._file.drain)
 
     def flush(self) -> None:
         """Write what `cells` holds."""
-        if not len(self.cells):
-            return
-        if self._writer is None:
-            block = self._transaction.create_block()
-            self._block_id = block.id
-            self._writer = CFileWriter.for_deltas(StoreSink(block))
-        self._writer.append_block(self.cells.take())
+        if len(self.cells):
+            self._file.append(self.cells.take())
 
     @property
     def size_bytes(self) -> int:
         """The approximate number of bytes written so far."""
-        return 0 if self._writer is None else self._writer.size_bytes
+        return 0 if self._file.opened is None else self._file.opened[1].size_bytes
 
     def finish(self) -> WrittenDeltas | None:
         """Finish the file. Returns None if no delta was added."""
         self.flush()
-        if self._writer is None:
+        if self._file.opened is None:
             return None
+        block, writer = self._file.opened
         message = pb.DeltaStatsPB()
         self.cells.stats.to_pb(message)
-        self._writer.add_metadata(STATS_KEY, message.SerializeToString())
-        return WrittenDeltas(self._block_id, self._writer.finish(), self.cells.stats)
+        writer.add_metadata(STATS_KEY, message.SerializeToString())
+        return WrittenDeltas(block.id, finish_files([(block, writer)]), self.cells.stats)
+
+
+def finish_files(files: list[tuple[WritableBlock, CFileWriter]]) -> int:
+    """Finish files and remove them from the list, each before the next needs memory (K4). Returns their total size."""
+    size_bytes = 0
+    while files:
+        block, writer = files.pop(0)
+        size_bytes += writer.finish()
+        block.finish()
+    return size_bytes
 
 
 # -- base data ---------------------------------------------------------------------------------------------------------
-# The sizes for a column that sets no block size. Kudu has 256 KiB for all three, but a read of one row must fetch and
-# verify a whole block of each column, and an insert a block of keys for each false positive of a bloom filter.
-_BLOCK_BYTES: Final = 64 * KIB
+# Kudu has 256 KiB, but an insert must fetch and verify a block of keys for each false positive of a bloom filter.
 _KEY_BLOCK_BYTES: Final = 32 * KIB
-_DICTIONARY_BYTES: Final = 256 * KIB
 # Kudu's filters have 4 KiB. To find one of those in the cache costs a large write as much as to probe it.
 _BLOOM_BYTES: Final = 16 * KIB
 
 
-def column_writer(transaction: BlockTransaction, column: ColumnSchema, *, only_key: bool) -> tuple[int, CFileWriter]:
-    """Start a column's file in a new block, and return (block id, writer). `only_key` means that it is the entire key.
-    """
+def column_writer(transaction: BlockTransaction, column: ColumnSchema, *, only_key: bool,
+                  sizes: WorkSizes) -> tuple[WritableBlock, CFileWriter]:
+    """Start a column's file in a new block. `only_key` means that it is the entire key."""
     block, chosen_bytes = transaction.create_block(), max(0, column.cfile_block_size)
-    return block.id, CFileWriter(
+    return block, CFileWriter(
         StoreSink(block), column.type, nullable=column.nullable, encoding=column.encoding,
         compression=column.compression, value_index=only_key, key_metadata=only_key,
-        block_bytes=chosen_bytes or (_KEY_BLOCK_BYTES if only_key else _BLOCK_BYTES),
-        dictionary_bytes=chosen_bytes or _DICTIONARY_BYTES)
+        block_bytes=chosen_bytes or (_KEY_BLOCK_BYTES if only_key else sizes.block_bytes),
+        dictionary_bytes=chosen_bytes or sizes.dictionary_bytes)
 
 
 class RowSetWriter:
-    """Writes one rowset. `schema` is the tablet's, with column ids."""
+    """Writes one rowset. `schema` is the tablet's, with column ids. `undo` and `redo` may have deltas already."""
 
-    def __init__(self, transaction: BlockTransaction, schema: Schema, rowset_id: int) -> None:
+    def __init__(self, transaction: BlockTransaction, schema: Schema, rowset_id: int, undo: DeltaWriter,
+                 redo: DeltaWriter, sizes: WorkSizes) -> None:
         self._message = pb.RowSetDataPB(id=rowset_id, last_durable_dms_id=-1)
-        self._columns: list[CFileWriter] = []
+        self._columns: list[tuple[WritableBlock, CFileWriter]] = []
         for column in schema:
-            block_id, writer = column_writer(transaction, column,
-                                             only_key=column.is_key and schema.key_column_count == 1)
+            block, writer = column_writer(transaction, column, sizes=sizes,
+                                          only_key=column.is_key and schema.key_column_count == 1)
             stored = self._message.columns.add(column_id=column.id)
-            stored.block.id = block_id
-            self._columns.append(writer)
+            stored.block.id = block.id
+            self._columns.append((block, writer))
         block = transaction.create_block()
-        self._message.bloom_block.id = block.id
+        self._message.bloom_block.id, self._key_blocks = block.id, [block]
         self._bloom = BloomWriter(StoreSink(block), block_bytes=_BLOOM_BYTES)
         self._keys: CFileWriter | None = None
         if schema.key_column_count > 1:
             block = transaction.create_block()
             self._message.adhoc_index_block.id = block.id
             self._keys = CFileWriter.for_key_index(StoreSink(block))
-        self.undo = DeltaWriter(transaction, undo=True)
-        self.redo = DeltaWriter(transaction, undo=False)
+            self._key_blocks.append(block)
+        self.undo, self.redo = undo, redo
         self.row_count = 0
         self._live = 0
         self._max_key = b""
 
     def append(self, rows: ColumnBlock, keys: ColumnBlock, live: int) -> None:
         """Append rows with their encoded keys. Their deltas are in `undo.cells` and `redo.cells`."""
-        append_rows(self._columns, rows, self._bloom, keys)
+        append_rows([writer for _, writer in self._columns], rows, self._bloom, keys)
         if self._keys is not None:
             self._keys.append_block(keys)
         if not self.row_count:
@@ -182,15 +207,17 @@ class RowSetWriter:
     @property
     def size_bytes(self) -> int:
         """The bytes of base data and deltas written so far, excluding unfinished blocks."""
-        return sum(writer.size_bytes for writer in self._columns) + self.undo.size_bytes + self.redo.size_bytes
+        return sum(writer.size_bytes for _, writer in self._columns) + self.undo.size_bytes + self.redo.size_bytes
 
     def finish(self) -> WrittenRowSet:
         """Finish all files."""
         if not self.row_count:
             raise InvalidArgument("a rowset must have at least one row")
-        size = sum(writer.finish() for writer in self._columns) + self._bloom.finish()
+        size = finish_files(self._columns) + self._bloom.finish()
         if self._keys is not None:
             size += self._keys.finish()
+        for block in self._key_blocks:
+            block.finish()
         self._message.max_encoded_key = self._max_key
         self._message.live_row_count = self._live
         undo, redo = self.undo.finish(), self.redo.finish()
@@ -205,7 +232,7 @@ class RowSetWriter:
 
 # -- runs of rows ------------------------------------------------------------------------------------------------------
 def write_rows(feed: RowFeed, schema: Schema, transaction: BlockTransaction, take_rowset_id: Callable[[], int], *,
-               target_bytes: int = TARGET_ROWSET_BYTES, batch_rows: int = 4096) -> list[WrittenRowSet]:
+               target_bytes: int = TARGET_ROWSET_BYTES, sizes: WorkSizes = USUAL_SIZES) -> list[WrittenRowSet]:
     """Write all rows of `feed` as rowsets of about `target_bytes` each (K1). If no row is left, there are none.
 
     Args:
@@ -215,21 +242,18 @@ def write_rows(feed: RowFeed, schema: Schema, transaction: BlockTransaction, tak
     """
     written: list[WrittenRowSet] = []
     writer: RowSetWriter | None = None
-    # The deltas of the first batch come before it is known whether there is a rowset: their cells wait here.
     while True:
-        if writer is None:
-            undo, redo = DeltaCells(undo=True), DeltaCells(undo=False)
-        else:
-            undo, redo = writer.undo.cells, writer.redo.cells
-        batch = feed.next(undo, redo, first_row=0 if writer is None else writer.row_count, rows_max=batch_rows)
+        if writer is None:      # the deltas of the first batch come before it is known whether there is a rowset
+            undo, redo = DeltaWriter(transaction, undo=True), DeltaWriter(transaction, undo=False)
+        batch = feed.next(undo.cells, redo.cells, first_row=0 if writer is None else writer.row_count,
+                          rows_max=sizes.batch_rows)
         if batch is None:
             break
         if writer is None:
-            writer = RowSetWriter(transaction, schema, take_rowset_id())
-            writer.undo.cells, writer.redo.cells = undo, redo
+            writer = RowSetWriter(transaction, schema, take_rowset_id(), undo, redo, sizes)
         writer.append(*batch)
         cancellation.check()
-        if writer.size_bytes >= target_bytes:
+        if writer.size_bytes >= min(target_bytes, sizes.rowset_bytes_max):
             written.append(writer.finish())
             writer = None
     if writer is not None:
@@ -239,14 +263,15 @@ def write_rows(feed: RowFeed, schema: Schema, transaction: BlockTransaction, tak
 
 def flush_mem_rowset(rows: MemRowSet, layout: RowLayout, snapshot: Snapshot, transaction: BlockTransaction,
                      take_rowset_id: Callable[[], int], *, history_mark: int = 0,
-                     target_bytes: int = TARGET_ROWSET_BYTES) -> list[WrittenRowSet]:
+                     target_bytes: int = TARGET_ROWSET_BYTES, sizes: WorkSizes = USUAL_SIZES,
+                     scratch: Scratch | None = None) -> list[WrittenRowSet]:
     """Write a MemRowSet at a snapshot as rowsets. It must accept no more inserts, and the snapshot must include them
     all.
 
     Raises as `write_rows` does.
     """
-    scan = FlushScan(rows, layout, snapshot, history_mark=history_mark)
-    return write_rows(scan, layout.schema, transaction, take_rowset_id, target_bytes=target_bytes)
+    scan = FlushScan(rows, layout, snapshot, history_mark=history_mark, scratch=scratch)
+    return write_rows(scan, layout.schema, transaction, take_rowset_id, target_bytes=target_bytes, sizes=sizes)
 
 
 def write_missed(feed: MissedFeed, rowsets: list[WrittenRowSet], transaction: BlockTransaction) -> None:

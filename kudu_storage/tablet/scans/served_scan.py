@@ -18,6 +18,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import chain
 from typing import Any, Final, Literal, NamedTuple
 
 from kudu_storage._native.cfile.reader import set_thread_allowance, set_thread_caching, thread_reads
@@ -27,6 +28,7 @@ from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder
 from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.scans.held_memory import allocated_bytes
 from kudu_storage._native.scans.point_reader import BlockReader
 from kudu_storage.common.limits import KIB
 from kudu_storage.schema.keys import encode_key_cell
@@ -43,14 +45,13 @@ from kudu_storage.tablet.scans.wire_blocks import (
     RowwiseResponse,
     RowwiseResponses,
 )
+from kudu_storage.tablet.stores.disk_rowset import Holdings
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
 
 Form = Literal["rowwise", "padded", "columnar", "checksum"]
 # No column of a table has this name: masters refuse names with a zero byte.
 DELETED: Final = "\0deleted"
-# Memory that a scan holds between batches for each column of a rowset: one decoded block of Kudu's default size.
-_CURSOR_BYTES: Final = 256 * KIB
 _CELL_BYTES_MAX: Final = 17     # that a cell adds to a response beyond its value: a slice and its NULL bit
 # A scan that may not wait, and has at most so many keys, reads this many bytes of blocks if the kernel has them cached.
 # That takes less time than handing it to a thread.
@@ -219,8 +220,6 @@ def _key_of(projection: Projection, block: ColumnBlock, row: int) -> bytes:
 class _KeyScan:
     """Stands in for a TabletScan when a scan has a list of keys (V3)."""
 
-    stores_at_once = 1
-
     def __init__(self, reader: BlockReader, point: ReadPoint, keys: list[bytes]) -> None:
         self.schema, self._reader, self._point, self._keys = reader.schema, reader, point, keys
 
@@ -237,14 +236,15 @@ class _KeyScan:
             yield block
 
 
-def _scan_of(point: ReadPoint, projection: Projection, selection: Selection, may_cache: bool) -> TabletScan | _KeyScan:
+def _scan_of(point: ReadPoint, projection: Projection, selection: Selection, may_cache: bool,
+             holdings: Holdings) -> TabletScan | _KeyScan:
     view = point.view
     if selection.keys is not None and may_cache and (reader := _reader(view.layout, projection, True)) is not None:
         return _KeyScan(reader, point, selection.keys)
     return TabletScan(view.rowsets, view.memrowsets, projection.schema, point.snapshot, columns=projection.names,
                       predicates=selection.predicates, ordered=bool(projection.key_places), limit=selection.limit,
                       lower=selection.lower, upper=selection.upper, since=point.since,
-                      deleted_column=None if point.since is None else DELETED, pulses=True)
+                      deleted_column=None if point.since is None else DELETED, pulses=True, holdings=holdings)
 
 
 class ServedScan:
@@ -256,20 +256,19 @@ class ServedScan:
         self._projection, self._selection, self._form = projection, selection, form
         self._cache_blocks = cache_blocks
         self._responses: RowwiseResponses | ColumnarResponses | Checksums | None = None  # until it is planned (V4)
-        self._stores_at_once = 0
-        self._cursor_bytes = len(projection.names) * _CURSOR_BYTES if point.view.flushed else 0
+        self._holdings: Holdings = {}
 
-    @property
     def held_bytes(self) -> int:
-        """An estimate of the memory that it holds between two batches, without the stores themselves."""
-        return 0 if self._responses is None \
-            else self._stores_at_once * (self._cursor_bytes + self._responses.block_bytes)
+        """Measure the memory that it holds between two batches, without the stores and the block cache's blocks."""
+        if self._responses is None:
+            return 0
+        return allocated_bytes(chain(self._responses.blocks_held, *self._holdings.values()))
 
     def open_files(self) -> None:
         """Make the scan independent of its tablet, which may then be closed and deleted. The space of its files is
         returned when the scan ends. May run beside next(), and raises as that does."""
         if (point := self._point) is not None:
-            _scan_of(point, self._projection, self._selection, self._cache_blocks).open_files()
+            _scan_of(point, self._projection, self._selection, self._cache_blocks, {}).open_files()
 
     def at_once(self, size_bytes: int) -> Batch | None:
         """Return the scan's only batch if that needs no file, or else None. Raises as next() does."""
@@ -305,8 +304,8 @@ class ServedScan:
 
     def _planned(self) -> RowwiseResponses | ColumnarResponses | Checksums:
         assert self._point is not None
-        scan = _scan_of(self._point, self._projection, self._selection, self._cache_blocks)
-        self._stores_at_once, places = scan.stores_at_once, self._projection.places
+        scan = _scan_of(self._point, self._projection, self._selection, self._cache_blocks, self._holdings)
+        places = self._projection.places
         blocks: Blocks = scan
         if (rowsets := self._point.view.rowsets) and not isinstance(scan, _KeyScan):
             blocks = CacheBudget(scan, rowsets[0].cache_capacity_bytes)

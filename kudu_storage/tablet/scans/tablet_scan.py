@@ -30,13 +30,16 @@ from kudu_storage.schema.schema import ColumnSchema, Schema, with_deleted_column
 from kudu_storage.table.predicates import Predicate, key_points, key_range, only_key
 from kudu_storage.tablet.scans.read_ahead import ReadAhead, Source, in_any_order, in_order
 from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses
-from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet
+from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet, Holdings
 
 # A thread's share of a rowset in an unordered scan.
 PIECE_ROWS = 1 << 17
 # Cells of fixed width in a batch; and the most rows of one, where nothing else bounds it, or predicates may leave few.
 _BATCH_BYTES = 1 << 19
 _BATCH_ROWS_MAX = 8 * BATCH_ROWS
+# Cells of fixed width in a batch that a server holds between two RPCs; and the rows that the decoders take at a time.
+_HELD_BATCH_BYTES = 2 << 20
+_ROWS_STEP = 1024
 # Keys of an in-list that are looked up one by one; more of them are a range and a test.
 POINTS_MAX = 256
 # Looking up one key in a MemRowSet takes as long as reading so many of its rows.
@@ -56,6 +59,7 @@ class StoreScan:
         since, deleted_column: The parameters of a diff scan.
         pulses: Whether a batch with no matching row yields an empty block.
         limit: The most rows wanted from all stores together.
+        holdings: Where the stores list what they hold, if the scan's memory is measured.
     """
 
     layout: RowLayout
@@ -70,6 +74,7 @@ class StoreScan:
     deleted_column: str | None = None
     pulses: bool = False
     limit: int | None = None
+    holdings: Holdings | None = None
 
     def row_ranges(self, rowset: DiskRowSet) -> list[tuple[int, int]]:
         """The rows whose keys could match."""
@@ -93,7 +98,7 @@ class StoreScan:
         if rows:
             yield from rowset.batches(self.layout, self.snapshot, rows, batch_rows=self.batch_rows, since=self.since,
                                       deleted_column=self.deleted_column, tests=self.tests, kept=self.kept,
-                                      pulses=self.pulses)
+                                      pulses=self.pulses, holdings=self.holdings)
 
     def pieces(self, rowset: DiskRowSet) -> list[Source]:
         """Split a rowset into several scans."""
@@ -111,8 +116,13 @@ class StoreScan:
         if self.points is not None and len(self.points) * _LOOKUP_ROWS < rows.row_count:
             ranges, batch_rows = [(key, key + b"\0") for key in self._points_in_range()], 1
         for lower, upper in ranges:
-            yield from RowScan([rows], self.layout, [self.snapshot], batch_rows, lower=lower, upper=upper,
-                               since=self.since, deleted_column=self.deleted_column)
+            for block in RowScan([rows], self.layout, [self.snapshot], batch_rows, lower=lower, upper=upper,
+                                 since=self.since, deleted_column=self.deleted_column):
+                if self.holdings is not None:
+                    self.holdings[rows] = (block,)
+                yield block
+        if self.holdings is not None:
+            self.holdings.pop(rows, None)
 
     def memory(self, rows: MemRowSet) -> Iterator[ColumnBlock]:
         scan = self._unfiltered(rows)
@@ -291,6 +301,7 @@ class TabletScan:
         since: For a diff scan, the snapshot after which rows must have changed. They are returned as of `snapshot`.
         deleted_column: For a diff scan, the name of a BOOL column that marks deleted rows, which are then included.
         pulses: Yield empty blocks, of any columns, while no row matches, so that the caller can keep a time budget.
+        holdings: For a scan with one thread whose memory is measured. Its batches are also limited in bytes.
 
     Attributes:
         schema: The schema of the returned rows.
@@ -304,7 +315,7 @@ class TabletScan:
                  *, columns: Sequence[str] | None = None, predicates: Sequence[Predicate] = (), ordered: bool = False,
                  threads: int = 1, limit: int | None = None, batch_rows: int | None = None, lower: bytes | None = None,
                  upper: bytes | None = None, since: Snapshot | None = None, deleted_column: str | None = None,
-                 pulses: bool = False) -> None:
+                 pulses: bool = False, holdings: Holdings | None = None) -> None:
         self._threads = threads
         self._limit = limit
         keys = key_range(schema, predicates)
@@ -330,13 +341,10 @@ class TabletScan:
                                      [*range(self._columns), *([len(read)] if deleted_column is not None else [])])
             tests, kept = None, len(read)
         batch_rows = batch_rows or (_batch_rows(read, bool(keys.rest), threads, limit) if only is None else 1)
+        if holdings is not None:
+            batch_rows = min(batch_rows, _held_rows_max(read))
         self._scan = StoreScan(shape.read, snapshot, kept, tests, lower, upper, points, batch_rows, since,
-                               deleted_column, pulses, None if keys.rest or self._merged else limit)
-
-    @property
-    def stores_at_once(self) -> int:
-        """The most stores of which the scan holds a block at the same time."""
-        return len(self._memory) + max_height(self._rowsets) if self._merged else 1
+                               deleted_column, pulses, None if keys.rest or self._merged else limit, holdings)
 
     def open_files(self) -> None:
         """Open all the scan's files now, so that it can continue after their blocks are deleted."""
@@ -389,6 +397,11 @@ def _batch_rows(read: Schema, tested: bool, threads: int, limit: int | None) -> 
         return 2 * BATCH_ROWS if threads > 1 else BATCH_ROWS
     width = sum(column.type.width_bytes for column in read)
     return max(BATCH_ROWS, min(_BATCH_ROWS_MAX, _BATCH_BYTES // max(width, 1)))
+
+
+def _held_rows_max(read: Schema) -> int:
+    width = sum(column.type.width_bytes for column in read)
+    return max(1, _HELD_BATCH_BYTES // max(width, 1) // _ROWS_STEP) * _ROWS_STEP
 
 
 def _tests(read: Schema, predicates: Sequence[Predicate]) -> ColumnTests | None:

@@ -114,9 +114,9 @@ class BlockCursor:
         self._row = 0
 
     @property
-    def block_bytes(self) -> int:
-        """The size of the cells in the current block."""
-        return 0 if self._block is None else self._block.cell_bytes
+    def blocks_held(self) -> list[ColumnBlock | None]:
+        """The blocks that it keeps in memory."""
+        return [self._block]
 
     def has_more(self, deadline: float = math.inf) -> bool:
         """Read ahead, and return whether rows are left. After the deadline it returns True if some may be."""
@@ -161,6 +161,10 @@ class _Responses(BlockCursor, Generic[_Response]):
         super().__init__(scan)
         self._encoder = encoder
         self.last_row: tuple[ColumnBlock, int] | None = None
+
+    @property
+    def blocks_held(self) -> list[ColumnBlock | None]:
+        return [self._block, self.last_row[0] if self.last_row else None]
 
     def next(self, batch_size_bytes: int = BATCH_BYTES, *, rows_max: int | None = None, rows_min: int = 1,
              deadline: float = math.inf) -> _Response:

@@ -34,6 +34,7 @@ class MemoryBudget:
         """Forget all use, and keep the budget."""
         self.tablet_bytes = 0       # the sum of what the tablets have reported
         self.largest_bytes = 0      # of one tablet, since the last poll
+        self.writer_bytes = 0       # the most that a flush needs, at the last poll
         self.used_bytes = 0         # at the last count
         self.peak_bytes = 0
         self.facts: MemoryFacts | None = None       # of the last count

@@ -63,6 +63,7 @@ class RegisteredTablet:
     facts_failure: Failure | None = None
     memory_bytes: int = 0
     log_bytes: int = 0
+    writer_bytes: int = 0           # that its flush needs
     due: float = 0.0                # when it is to be asked again (scheduler.S9)
     has_reported: bool = False      # its weight, since it was last asked
 

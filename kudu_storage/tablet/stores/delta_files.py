@@ -3,14 +3,17 @@
 D1  The runs returned for rows [first, end) hold all deltas of those rows, in file order.
 D2  A file is skipped only if its footer's statistics show that none of its deltas can affect the snapshot. Decoded
     deltas are validated against those statistics.
+D3  A read holds few blocks of a file, however long a row's history is. A batch ends before it needs more, and a read of
+    one row leaves out the blocks whose changes later ones overwrite.
 
 Threads share a DeltaFile; each scan has its own DeltaWindow. May not touch: blocks, superblocks.
 """
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
+from typing import NamedTuple
 
 from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
@@ -18,10 +21,20 @@ from kudu_storage._native.deltas.change_list import DeltaRun, DeltaStats, decode
 from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.rowset import read_delta_leaf
+from kudu_storage.common.limits import DELTA_BLOCKS_HELD_MAX
 from kudu_storage.errors import BadFormat, CorruptionError
 from kudu_storage.protos import pb
 
 STATS_KEY = "deltafilestats"
+_LIVENESS = -1      # stands beside column ids for what a DELETE or REINSERT sets
+
+
+class _Effect(NamedTuple):
+    """The timestamps of a block's deltas, and the ids of the columns that they set."""
+
+    lowest: int
+    highest: int
+    column_ids: tuple[int, ...]
 
 
 class DeltaFile:
@@ -44,6 +57,7 @@ class DeltaFile:
         self.row_count = row_count
         self.stats = _stats_of(reader)
         self._leaf_rows: list[int] | None = None
+        self._leaf_effects: dict[int, _Effect] = {}     # of the blocks inside long histories
 
     @property
     def delta_count(self) -> int:
@@ -69,6 +83,39 @@ class DeltaFile:
         rows = self.leaf_rows()
         begin = max(bisect_left(rows, first) - 1, 0)        # the block before may end with deltas of `first`
         return range(begin, max(bisect_left(rows, end), begin))
+
+    def batch_end(self, first: int, end: int) -> int:
+        """Return where a batch of rows [first, end) must end to need few blocks (D3). It has at least one row."""
+        leaves = self.leaves_of(first, end)
+        if len(leaves) <= DELTA_BLOCKS_HELD_MAX:
+            return end
+        return max(first + 1, self.leaf_rows()[leaves[DELTA_BLOCKS_HELD_MAX]])
+
+    def needed_leaves(self, first: int, end: int, before: int, since: int | None = None) -> Sequence[int]:
+        """Return the blocks that determine rows [first, end) at the snapshot of all timestamps below `before` (D3).
+
+        For a diff scan, they also hold the first and the last delta from `since` on. Raises as decode().
+        """
+        leaves = self.leaves_of(first, end)
+        if len(leaves) <= DELTA_BLOCKS_HELD_MAX or end - first > 1:
+            return leaves
+        # The outermost blocks may have other rows too. With the second, the row's first delta is among these.
+        needed, setters, changed = {leaves[0], leaves[1], leaves[-1]}, {}, []
+        for leaf in leaves[2:-1]:
+            lowest, highest, column_ids = self._leaf_effects.get(leaf) or self._load_effect(leaf)
+            if lowest < before <= highest:
+                needed.add(leaf)
+            elif (highest < before) != self.undo:       # all its deltas are applied
+                setters.update(dict.fromkeys(column_ids, leaf))
+            if since is not None and lowest < before and highest >= since:
+                changed.append(leaf)
+        return sorted(needed.union(setters.values(), changed[:1], changed[-1:]))
+
+    def _load_effect(self, leaf: int) -> _Effect:
+        stats = self.decode(ColumnCursor(self.reader), leaf).stats
+        column_ids = (*stats.update_counts, *([_LIVENESS] if stats.delete_count or stats.reinsert_count else []))
+        effect = self._leaf_effects[leaf] = _Effect(stats.min_timestamp, stats.max_timestamp, column_ids)
+        return effect
 
     def leaf_rows(self) -> list[int]:
         """The row of the first delta in each block."""
@@ -105,15 +152,29 @@ class DeltaWindow:
     """A scan's position in one delta file. It keeps the decoded blocks of the current batch. Not thread-safe."""
 
     def __init__(self, file: DeltaFile) -> None:
-        self._file = file
+        self.file = file
         self._cursor = ColumnCursor(file.reader)
         self._runs: dict[int, DeltaRun] = {}
 
     def runs(self, first: int, end: int) -> list[DeltaRun]:
         """Return the decoded blocks that hold all deltas of rows [first, end) (D1). Raises CorruptionError."""
-        wanted = self._file.leaves_of(first, end)
-        self._runs = {leaf: self._runs.get(leaf) or self._file.decode(self._cursor, leaf) for leaf in wanted}
+        return self._decoded(self.file.leaves_of(first, end))
+
+    def needed_runs(self, first: int, end: int, snapshot: Snapshot, since: Snapshot | None = None) -> list[DeltaRun]:
+        """Like runs(), without those that a read at the snapshot does not need (D3)."""
+        return self._decoded(self.file.needed_leaves(first, end, snapshot.all_before,
+                                                     None if since is None else since.all_before))
+
+    def _decoded(self, wanted: Sequence[int]) -> list[DeltaRun]:
+        self._runs = {leaf: self._runs.get(leaf) or self.file.decode(self._cursor, leaf) for leaf in wanted}
         return list(self._runs.values())
+
+
+def batch_end(windows: Sequence[DeltaWindow], first: int, end: int) -> int:
+    """Return where a batch of rows [first, end) must end to need few blocks of each file (D3)."""
+    for window in windows:
+        end = window.file.batch_end(first, end)
+    return end
 
 
 def is_between(deltas: DeltaStats | DeltaMemStore | None, since: Snapshot, snapshot: Snapshot) -> bool:

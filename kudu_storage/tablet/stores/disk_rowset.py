@@ -10,13 +10,13 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.predicates import ColumnTests
 from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.deltas.change_list import DeltaCells, DeltaRun
+from kudu_storage._native.deltas.change_list import DeltaRun
 from kudu_storage._native.deltas.changed_rows import ChangedRows
 from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.rows.layout import RowLayout
@@ -31,7 +31,7 @@ from kudu_storage.errors import BadFormat, CorruptionError, KuduStorageError
 from kudu_storage.fs.block_references import rowset_blocks
 from kudu_storage.fs.blocks.block_ids import NO_BLOCK, block_name
 from kudu_storage.schema.schema import Schema
-from kudu_storage.tablet.stores.delta_files import DeltaFile, is_between
+from kudu_storage.tablet.stores.delta_files import DeltaFile, batch_end, is_between
 
 if TYPE_CHECKING:
     from kudu_storage._native.cfile.block_cache import BlockCache
@@ -44,6 +44,8 @@ _BATCH_BYTES = MIB
 _MIN_KEY, _MAX_KEY = "min_key", "max_key"
 # Stands for a batch of which no row was left, in scans whose caller has a time budget.
 PULSE = ColumnBlock.from_tuples(Schema(()), ())
+# What each store of a scan holds between two batches, so that its memory can be measured.
+Holdings: TypeAlias = dict[object, Sequence[ColumnBlock | DeltaRun | RowSetReader | None]]
 
 
 class DiskRowSet:
@@ -80,7 +82,6 @@ class DiskRowSet:
         self.redo_files = tuple(self._open_delta(d.block.id, undo=False) for d in message.redo_deltas)
         self.memory = DeltaMemStore(self.row_count) if memory is None else memory
         self.flushing = flushing
-        self._flushing_runs: list[DeltaRun] | None = None
         self._stored_rows: StoredRows | None = None     # for the layout that was asked for last
         self._finders: list[DeltaFinder] | None = None
         self._forget_unnamed()
@@ -188,20 +189,6 @@ class DiskRowSet:
                 total += block.length
         return total
 
-    def _memory_runs(self) -> list[DeltaRun]:
-        """Return the DeltaMemStore that is being flushed as delta runs, like those of a delta file."""
-        if self.flushing is None or not self.flushing.change_count:
-            return []
-        if self._flushing_runs is None:
-            cells = DeltaCells(undo=False)
-            runs: list[DeltaRun] = []
-            row: int | None = 0
-            while row is not None:
-                row = self.flushing.write_to(cells, row)
-                runs.append(DeltaRun.decode(cells.take(), undo=False, rows=self.row_count))
-            self._flushing_runs = runs
-        return self._flushing_runs
-
     # -- keys ----------------------------------------------------------------------------------------------------------
     def finder(self, *, with_bloom: bool = True) -> KeyFinder:
         """Return an object for key lookups, to be used by one thread."""
@@ -263,12 +250,15 @@ class DiskRowSet:
     def batches(self, layout: RowLayout, snapshot: Snapshot, ranges: Sequence[tuple[int, int]], *,
                 batch_rows: int = BATCH_ROWS, since: Snapshot | None = None, deleted_column: str | None = None,
                 tests: ColumnTests | None = None, kept: int | None = None,
-                pulses: bool = False) -> Iterator[ColumnBlock]:
-        """Like scan(), for several row ranges in sequence. With `pulses`, a batch without rows yields PULSE."""
+                pulses: bool = False, holdings: Holdings | None = None) -> Iterator[ColumnBlock]:
+        """Like scan(), for several row ranges in sequence. With `pulses`, a batch without rows yields PULSE.
+
+        `holdings` has an entry for this rowset from the first batch until the last has been consumed.
+        """
         applier = DeltaApplier(layout, snapshot, since=since, deleted_column=deleted_column)
         undos = [f.window() for f in self.undo_files if f.matters(snapshot, since)]
         redos = [f.window() for f in self.redo_files if f.matters(snapshot, since)]
-        in_flush = self._memory_runs()
+        windows = undos + redos
         reader = RowSetReader(applier, [self.column(c.id) for c in layout.schema], self.row_count, tests, kept)
         step = min(batch_rows, _FEW_ROWS) if any(c.type.is_binary for c in layout.schema) else batch_rows
         for first, end in ranges:
@@ -276,9 +266,11 @@ class DiskRowSet:
             while at < end:
                 count = min(step, end - at)
                 try:
-                    block = reader.read(at, count, [run for w in undos for run in w.runs(at, at + count)],
-                                        [*(run for w in redos for run in w.runs(at, at + count)), *in_flush],
-                                        self.memory if self.memory.change_count else None)
+                    count = batch_end(windows, at, at + count) - at
+                    undo_runs = [run for w in undos for run in w.needed_runs(at, at + count, snapshot, since)]
+                    redo_runs = [run for w in redos for run in w.needed_runs(at, at + count, snapshot, since)]
+                    block = reader.read(at, count, undo_runs, redo_runs,
+                                        self.memory if self.memory.change_count else None, self.flushing)
                 except (CorruptionError, MemoryError) as error:
                     if count > _FEW_ROWS and layout.schema:     # cells of another size than before, or corruption
                         step = _FEW_ROWS
@@ -288,10 +280,14 @@ class DiskRowSet:
                     raise
                 at += count
                 step = _next_step(count, reader.read_bytes, batch_rows)
+                if holdings is not None:
+                    holdings[self] = (reader, block, *undo_runs, *redo_runs)
                 if block is not None:
                     yield block
                 elif pulses:
                     yield PULSE
+        if holdings is not None:
+            holdings.pop(self, None)
 
     @property
     def cache_capacity_bytes(self) -> int:

@@ -15,6 +15,7 @@ from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.stores.delta_files import batch_end
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet
 from kudu_storage.tablet.stores.view import FlushedRowSet
 
@@ -28,12 +29,14 @@ def live_parts(rowset: DiskRowSet) -> Iterator[tuple[int, bytes]]:
     """Yield (first row, a byte for each row) in chunks; 1 means live in the files' latest state. Raises the errors of
     reading.
     """
-    applier = DeltaApplier(RowLayout(Schema(())), Snapshot.everything())
+    latest, first = Snapshot.everything(), 0
+    applier = DeltaApplier(RowLayout(Schema(())), latest)
     redos = [file.window() for file in rowset.redo_files]
-    for first in range(0, rowset.row_count, BATCH_ROWS):
-        count = min(BATCH_ROWS, rowset.row_count - first)
-        applier.prepare(first, count, [], [run for w in redos for run in w.runs(first, first + count)])
+    while first < rowset.row_count:
+        end = batch_end(redos, first, min(first + BATCH_ROWS, rowset.row_count))
+        applier.prepare(first, end - first, [], [run for w in redos for run in w.needed_runs(first, end, latest)])
         yield first, applier.selection()
+        first = end
 
 
 def note_deaths(rowset: DiskRowSet, live: LiveRows) -> None:

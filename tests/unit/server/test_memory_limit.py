@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -14,8 +15,11 @@ from kudu_servers.base.common_flags import COMMON_FLAGS
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.process_memory import Usage
 from kudu_servers.tablet_replica.memory_gate import HOLD_S
+from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage.common.limits import MIB
 from kudu_storage.process import machine_memory
+from kudu_storage.tablet.maintenance.policies import Policy
+from kudu_storage.tablet.maintenance.work_sizes import WorkSizes
 from kudu_storage.tablet.scheduler import Scheduler
 
 LIMIT = 1000 * MIB
@@ -204,5 +208,67 @@ def test_a_scan_with_a_huge_estimate_leaves_free_memory_to_others():
             await asyncio.sleep(0.5)
             assert server.gate.scan_bytes == 0 and await second is None
             assert await server.gate.admit_scan(200 * MIB, 0) is not None
+
+    run(main())
+
+
+def test_a_scan_counts_with_what_it_is_measured_to_hold():
+    async def main():
+        async with started() as server:
+            grants = [await server.gate.admit_scan(240 * MIB, 0) for _ in range(3)]
+            assert grants.pop() is None
+            for grant in grants:
+                server.gate.scan_measured(grant, 10 * MIB)
+            grants.append(await server.gate.admit_scan(240 * MIB, 0))
+            server.gate.scan_measured(grants[0], 240 * MIB)
+            assert all(grants) and await server.gate.admit_scan(100 * MIB, 0) is None
+
+    run(main())
+
+
+def test_paused_scans_that_found_free_memory_leave_small_scans_their_minimum():
+    async def main():
+        async with started() as server:
+            for _ in range(20):
+                server.gate.scan_measured(await server.gate.admit_scan(10 * MIB, 0), 10 * MIB)
+            server.other_bytes = 2 * LIMIT
+            assert await server.gate.admit_scan(LIMIT // 16, 1) and not await server.gate.admit_scan(MIB, 1)
+            tiny = [await server.gate.admit_scan(MIB // 2, 0) for _ in range(100)]
+            assert sum(grant is not None for grant in tiny) == LIMIT // 32 // (MIB // 2)
+
+    run(main())
+
+
+def test_rows_leave_room_for_a_flush_that_needs_more_than_the_margin():
+    async def main():
+        async with started() as server:
+            budgets = []
+            for writer_bytes in 0, 30 * MIB, 135 * MIB:
+                server.tablet = FakeTablet(replace(tablet(rows_in_memory()), work=WorkSizes(writer_bytes=writer_bytes)))
+                server.scheduler.policy = Policy(enabled=False)
+                server.scheduler.register(server.tablet)
+                server.scheduler.run_one()
+                server.scheduler.run_one()
+                budgets.append((server.scheduler.memory_budget_bytes - server.scheduler.used_bytes) // MIB)
+            assert [budgets[0] - budget for budget in budgets] == [0, 0, 100]
+
+    run(main())
+
+
+def test_a_scan_gets_what_the_block_cache_has_not_filled_and_the_cache_then_stays_smaller():
+    async def main():
+        async with started() as server:
+            cache = BlockCache(CACHE)
+            server.limit.govern_tablets(SimpleNamespace(cache=cache, log_caches=SimpleNamespace(),
+                                                        options=SimpleNamespace(log_cache_bytes=0)))
+            server.other_bytes = TARGET - CACHE
+            for _ in range(2):      # the minimum has room for one
+                server.gate.scan_started(await server.gate.admit_scan(35 * MIB, 1))
+                server.other_bytes += 35 * MIB
+            assert await server.gate.admit_scan(35 * MIB, 1) is None
+            for other_bytes, capacity_bytes in (server.other_bytes, CACHE // 4), (50 * MIB, CACHE):
+                server.other_bytes = other_bytes
+                server.limit._limit_block_cache(True)
+                assert cache.stats()["capacity_bytes"] == capacity_bytes
 
     run(main())

@@ -39,6 +39,9 @@ class WeighingBlock:
         self.weigh()
         self.block.append(data)
 
+    def finish(self) -> None:
+        self.block.finish()
+
 
 @dataclass
 class WeighingTransaction:

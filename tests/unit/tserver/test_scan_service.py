@@ -359,12 +359,13 @@ def test_a_scanner_expires_unless_it_is_kept_alive(tablet: Tablet) -> None:
 @pytest.mark.parametrize("limit", ["scanner_max_count", "scanner_memory_limit_mb"])
 def test_at_a_limit_new_scans_are_refused_and_open_ones_free_capacity(tablet: Tablet, limit: str) -> None:
     async def main() -> None:
-        async with serving(tablet, **{limit: 1}) as (_, caller):
-            request = scan_of(tablet, 0, **BY_KEY)
-            opened = await caller.ask("Scan", request)
+        async with serving(tablet, **{limit: 1}) as (served, caller):
+            request, opened = scan_of(tablet, 0, **BY_KEY), []
+            while not opened or (limit == "scanner_memory_limit_mb" and served.service.memory_bytes < 1 << 20):
+                opened.append(await caller.ask("Scan", request))
             with pytest.raises(ServerTooBusy, match=f"--{limit}"):
                 await caller.ask("Scan", request)
-            assert (await caller.scan(request, opened)).rows == (await caller.scan(request)).rows == ALL
+            assert (await caller.scan(request, opened[-1])).rows == (await caller.scan(request)).rows == ALL
 
     asyncio.run(main())
     with pytest.raises(InvalidArgument, match=f"--{limit}"):
@@ -373,9 +374,9 @@ def test_at_a_limit_new_scans_are_refused_and_open_ones_free_capacity(tablet: Ta
 
 def test_without_memory_a_scan_is_refused_until_a_disconnected_client_has_lost_its_scanner(tablet, monkeypatch):
     monkeypatch.setattr(scanners, "RECONNECT_S", 0)
-    monkeypatch.setattr(new_scan_module, "_COLUMN_BYTES", 1 << 25)
+    monkeypatch.setattr(new_scan_module, "_DECODER_BYTES", 1 << 25)
     gate = MemoryGate(Scheduler())
-    gate.process = SimpleNamespace(limit_bytes=1 << 28, free_bytes=lambda: 0)
+    gate.process = SimpleNamespace(limit_bytes=1 << 28, free_bytes=lambda: 0, lendable_bytes=lambda: 0)
 
     async def main() -> None:
         async with serving(tablet, memory=gate, scanner_max_wait_ms=20) as (served, caller):
