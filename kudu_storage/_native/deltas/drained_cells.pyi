@@ -5,4 +5,4 @@ from kudu_storage._native.deltas.change_list import DeltaCells
 
 class DrainedCells(DeltaCells):
     def drain_to(self, write: Callable[[ColumnBlock], object]) -> None:
-        """Have whoever appends pass each MiB of cells to `write`, and raise its errors."""
+        """Make a flush or compaction pass each MiB of cells to `write`, and raise its errors."""
