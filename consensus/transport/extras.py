@@ -28,6 +28,7 @@ FOUNDERS_MAX: Final = 64
 _LACKS_SPACE_FIELD: Final = 2001
 _LACKS_SPACE: Final = b"\x88\x7d\x01"
 VITALS_FIELD: Final = 2002          # bytes, in a heartbeat (vitals.py)
+_CERTIFICATE_FIELD: Final = 2003    # CertificatePB, in a heartbeat
 # In a heartbeat's response, the leader master announces the addresses of tablet servers (master/leader/addresses.py).
 _CURSOR_FIELD: Final = 2010         # bytes, in the request and in the response
 _ANNOUNCED_FIELD: Final = 2011      # repeated TSInfoPB
@@ -52,6 +53,22 @@ def mark_lacking_space(heartbeat: pb.TSHeartbeatRequestPB) -> None:
 def lacks_space(heartbeat: pb.TSHeartbeatRequestPB) -> bool:
     """Whether the sender of a TSHeartbeatRequestPB has called `mark_lacking_space`."""
     return any(field.field_number == _LACKS_SPACE_FIELD for field in unknown_fields(heartbeat))
+
+
+def put_certificate(heartbeat: pb.TSHeartbeatRequestPB, certificate: pb.CertificatePB | None) -> None:
+    """Tell the master which of this server's certificates expires first, for its first page."""
+    if certificate is not None:
+        put_bytes(heartbeat, _CERTIFICATE_FIELD, certificate.SerializeToString())
+
+
+def certificate_of(heartbeat: pb.TSHeartbeatRequestPB) -> pb.CertificatePB | None:
+    """Return what `put_certificate` has added, or None if there is nothing or it is malformed."""
+    data = next(iter(bytes_of(heartbeat, _CERTIFICATE_FIELD)), b"")
+    try:
+        found = pb.CertificatePB.FromString(data)
+    except DecodeError:
+        return None
+    return found if found.IsInitialized() else None
 
 
 def put_cursor(message: pb.TSHeartbeatRequestPB | pb.TSHeartbeatResponsePB, cursor: bytes) -> None:

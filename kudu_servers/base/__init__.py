@@ -6,6 +6,7 @@
     directories   formatting, checking and locking a server's directories
     space         monitoring of free disk space
     generic       Kudu's GenericService
+    health        the service that `cluster doctor` asks
     web, traces   the web server's port, and RPC traces
     server        all of these, with a hybrid clock, the maintenance manager and an RPC endpoint
     lifecycle     starting and stopping a server

@@ -26,6 +26,7 @@ from kudu_servers.base.directories import open_directories
 from kudu_servers.base.fault_flags import negotiation_faults
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.generic import GenericService, clock_service
+from kudu_servers.base.health import HealthService
 from kudu_servers.base.memory import MemoryLimit
 from kudu_servers.base.security_flags import mentions_tls, security_options, unenforced_access_flags
 from kudu_servers.base.space import SpaceMonitor
@@ -156,6 +157,9 @@ class ServerBase:
         self.serve(GenericService(self.status, flags, self.clock, self.scheduler).service(), Callers.SUPERUSERS,
                    GetStatus=Callers.USERS, ServerClock=Callers.USERS)
         self.serve(clock_service(), Callers.SERVERS)
+        health = HealthService(self.endpoint.peers, self.space, self.tenant.directories, self.keyring.expiries)
+        self._opened.callback(health.close)
+        self.serve(health.service(), Callers.SERVERS)
 
     def share(self, options: TabletOptions) -> Shared:
         """Create what the server's tablets share, within the memory limit. Call it once, after open()."""
@@ -197,7 +201,7 @@ class ServerBase:
             await asyncio.to_thread(replace_file, self.flags["server_dump_info_path"], self._info(), durable=False)
 
     def _open_web(self) -> None:
-        self.web.open()
+        self.web.open(self.keyring.expiries)
         self.web.advertised = self.web.advertised or _callable(self.web.bound)
 
     async def close(self) -> None:

@@ -7,18 +7,22 @@ The thread has its own event loop, so neither HTTP nor TLS delays Raft.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import importlib.util
 import logging
 import socket
 import threading
 from collections.abc import Callable
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from consensus.transport.addresses import join_address
 from kudu_servers.base.common_flags import addresses_of
 from kudu_servers.base.flags import Flags
-from kudu_storage.errors import ConnectionLost, InvalidArgument, MissingExtra
+from kudu_servers.security.expiries import Expiries
+from kudu_storage.errors import BadFrame, ConnectionLost, InvalidArgument, MissingExtra
 from kudu_storage.former_names import logger_name
+from kudu_storage.rpc.negotiation.certificates import certificates_of
 
 if TYPE_CHECKING:
     import ssl
@@ -62,7 +66,7 @@ class WebPort:
     def url(self) -> str | None:
         return f"http{'s' if self.is_https else ''}://{join_address(*self.advertised[0])}/" if self.advertised else None
 
-    def open(self) -> None:
+    def open(self, expiries: Expiries) -> None:
         """Bind the port. Blocks. Raises ConnectionLost for the port, or InvalidArgument for the certificate."""
         if not self._flags["webserver_enabled"]:
             return
@@ -71,7 +75,11 @@ class WebPort:
         except MissingExtra as error:
             _log.log(logging.WARNING if self._flags["webserver_port"] > 0 else logging.INFO, "%s", error)
             return
-        self._tls = _tls_context(self._flags) if self.is_https else None
+        if self.is_https:
+            self._tls = _tls_context(self._flags)
+            with contextlib.suppress(InvalidArgument, BadFrame, OSError):       # OpenSSL reads further formats
+                chain = certificates_of(Path(self._flags["webserver_certificate_file"]).read_bytes())
+                expiries.add("webserver_certificate_file", chain, is_required=False)
         try:
             self._socket = socket.create_server((self._host, self._port),
                                                 family=socket.AF_INET6 if ":" in self._host else socket.AF_INET)

@@ -83,7 +83,9 @@ class MasterPages:
         """Return the summary counts of the cluster, and a row of counts for each table."""
         catalog = self._catalog_if_leading()
         tables = None if catalog is None else self._tables(catalog)
-        return cluster_counts(self._servers.tablet_servers(catalog), tables), tables or []
+        servers = self._servers
+        counts = cluster_counts(servers.tablet_servers(catalog), servers.unregistered_count(catalog), tables)
+        return counts, tables or []
 
     def _measure(self, query: Query) -> Iterator[Entity | KuduEntity]:
         yield from self._process.entities()

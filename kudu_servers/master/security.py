@@ -93,6 +93,7 @@ class ClusterKeys:
         if authority is None and (stored := (await catalog.read(Entry.CERT_AUTHORITY)).get(_CA_ID)) is not None:
             authority = await asyncio.to_thread(CertificateAuthority, stored.private_key, stored.certificate,
                                                 self._ca_password)
+            self._keyring.note_cluster_ca(authority.certificate)
         for entry in (await catalog.read(Entry.TSK)).values():
             number = entry.tsk.key_seq_num
             keys[number] = self._keys.get(number) or await asyncio.to_thread(SigningKey, entry.tsk, self._key_password)

@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 
 from consensus.transport.addresses import join_address, split_address
 from consensus.transport.codes import AppStatus
-from consensus.transport.extras import cursor_of, lacks_space
+from consensus.transport.extras import certificate_of, cursor_of, lacks_space
 from consensus.transport.vitals import vitals_of
 from kudu_servers.base.access import Callers
 from kudu_servers.base.generic import printable
@@ -152,6 +152,7 @@ class MasterService:
         if server is not None:
             server.heard(request.peer)
             server.lacks_space, server.vitals = lacks_space(message), vitals_of(message)
+            server.certificate = certificate_of(message)
         leader = (await self._settled(request)).leader
         response.master_instance.CopyFrom(self._instance)
         response.needs_reregister, response.leader_master = server is None, leader is not None and leader.leads

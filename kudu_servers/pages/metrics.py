@@ -41,6 +41,7 @@ HELP: Final = {
         "capacity_bytes": "Size of the directory's disk, in bytes.",
         "failed": "1 if the data directory has failed, otherwise 0.",
     },
+    "certificate": {"expiry_time_seconds": "Time at which the certificate expires, in seconds since the Unix epoch."},
     "block_cache": {
         "used_bytes": "Memory used by the block cache, in bytes.",
         "hits_total": "Number of block cache lookups that hit.",
@@ -89,7 +90,7 @@ HELP: Final = {
     "master": {
         "leads": "1 if this master is the leader, otherwise 0. Only the leader reports table and tablet metrics.",
         "live_tablet_servers": "Number of registered tablet servers that are sending heartbeats.",
-        "dead_tablet_servers": "Number of registered tablet servers that are presumed dead.",
+        "dead_tablet_servers": "Number of tablet servers that are presumed dead, or have replicas but are unknown.",
         "tables": "Number of tables, including soft-deleted ones.",
         **_TABLET_COUNTS,
     },

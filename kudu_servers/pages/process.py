@@ -17,6 +17,7 @@ from kudu_servers.base.process_memory import resident_bytes
 from kudu_servers.base.server import VERSION
 from kudu_servers.pages.metrics import Entity, summary
 from kudu_servers.pages.site import Page, Query, Row, Sections, Site, paced
+from kudu_storage.common.certificate_expiry import expiry_warning
 from kudu_storage.common.durations import Durations
 from kudu_storage.fs.files.space import disk_space
 from kudu_storage.protos import enum_name
@@ -50,6 +51,11 @@ class ProcessPages:
                 "memory_bytes": resident_bytes(), "log_folder": str(base.roots.wal_root),
                 "data_folders": [str(directory.path) for directory in base.tenant.directories]}
 
+    def certificate_warnings(self) -> list[str]:
+        warnings = (expiry_warning(one.name, one.expires_at, time.time())
+                    for one in self._base.keyring.expiries.by_source.values())
+        return list(filter(None, warnings))
+
     def entities(self) -> Iterator[Entity]:
         scheduler = self._base.scheduler
         pending = self._site.ask_each(self._connections, attrgetter("pending_calls"))
@@ -62,6 +68,8 @@ class ProcessPages:
         yield _disk_entity(self._base.roots.wal_root, "wal", {})
         for directory in self._base.tenant.directories:
             yield _disk_entity(directory.path, "data", {"failed": directory.failure is not None})
+        for source, certificate in self._base.keyring.expiries.by_source.items():
+            yield Entity("certificate", {"source": source}, {"expiry_time_seconds": certificate.expires_at})
         for labels, durations, refused in self._site.ask(self._methods):
             yield Entity("rpc", labels, {"seconds": durations, "refused_total": refused})
         for kind, total in scheduler.stats()["totals"].items():

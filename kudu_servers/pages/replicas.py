@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from operator import itemgetter
 
 from consensus.raft.configuration import Config
@@ -68,14 +68,16 @@ class ReplicaPages:
         return self._sized(seen)
 
     # -- all of them ---------------------------------------------------------------------------------------------------
-    def overview(self) -> Sections:
+    def overview(self, warnings: Sequence[str]) -> Sections:
+        """`warnings` concern the whole server, and come before the trouble of its replicas."""
         found = self.all()
         states = Counter(seen.state.lower() for seen in found)
         return {"replicas": {"all": len(found), "running": 0, "failed": 0, **states,
                              "leading": sum(seen.leader == self._site.base.uuid for seen in found),
                              "rows": sum(seen.sizes[1] for seen in found),
                              "on_disk_bytes": sum(seen.sizes[0] for seen in found)},
-                "trouble": [{**seen.names, "error": text} for seen in paced(found) for text in _troubles(seen)]}
+                "trouble": [*({"tablet_id": None, "table_name": None, "error": text} for text in warnings),
+                            *({**seen.names, "error": text} for seen in paced(found) for text in _troubles(seen))]}
 
     def _tablets(self, _: Query) -> Sections:
         return {"replicas": sorted(map(_replica_row, paced(self.all())), key=itemgetter("table_name", "tablet_id"))}

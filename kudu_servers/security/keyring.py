@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from kudu_servers.security.expiries import CLUSTER_CA, Expiries, issuers_of
 from kudu_servers.security.options import SecurityOptions
 from kudu_servers.security.secrets import read_file
 from kudu_storage.errors import BadFormat, Unsupported
@@ -42,6 +43,7 @@ class Keyring:
         identity: The service user, from open() on.
         tokens: The token verifier, or None without keys.
         certificate: The server's certificate, or None without keys or if encryption is disabled.
+        expiries: When the certificates expire that nothing renews.
     """
 
     def __init__(self, options: SecurityOptions) -> None:
@@ -60,6 +62,7 @@ class Keyring:
         self.identity = Identity(this_user(), "plain")
         self.tokens: TokenVerifier | None = None
         self.certificate: OwnCertificate | None = None
+        self.expiries = Expiries()
         self._credentials = Credentials()
         self._making = threading.Lock()
         self._trouble = ""
@@ -106,6 +109,10 @@ class Keyring:
                 certificate = OwnCertificate(self.options, self.identity)
                 self.terms.tls, self.terms.check_certificate = certificate.tls, identity_in
                 self.certificate = certificate
+                if chain := certificate.external_chain:
+                    self.expiries.add("rpc_certificate_file", chain, is_required=True)
+                    if issuers := issuers_of(chain, certificate.external_cas):
+                        self.expiries.add("rpc_ca_certificate_file", issuers, is_required=True)
             self.tokens = TokenVerifier()
 
     def calling(self, options: ConnectionOptions) -> ConnectionOptions:
@@ -130,6 +137,11 @@ class Keyring:
         if self.certificate is not None and self.request:
             self.certificate.adopt(signed, cas)
             self._present(self.certificate)
+
+    def note_cluster_ca(self, certificate: bytes) -> None:
+        """Record when the masters' CA expires, unless this server has no use for it."""
+        if self._speaks_tls and not self.options.rpc_certificate_file:
+            self.expiries.add(CLUSTER_CA, [certificate], is_required=self.terms.require_authentication)
 
     def drop_expired_certificate(self) -> None:
         """If the signed certificate has expired, authenticate as at the start until a master signs a new one."""

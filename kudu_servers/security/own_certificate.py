@@ -33,12 +33,14 @@ class OwnCertificate:
     Attributes:
         tls: The TLS settings for incoming connections.
         calling: The context for outgoing connections, or None until a master has signed the certificate.
+        external_chain: The certificates of --rpc_certificate_file, in DER.
         external_cas: The certificates of --rpc_ca_certificate_file, in DER.
     """
 
     def __init__(self, options: SecurityOptions, identity: Identity) -> None:
         self._options = options
         self.calling: ssl.SSLContext | None = None
+        self.external_chain: tuple[bytes, ...] = ()
         self.external_cas: tuple[bytes, ...] = ()
         self._request, self._renew_at, self._expires_at = b"", math.inf, math.inf
         try:
@@ -64,6 +66,7 @@ class OwnCertificate:
                                   private=not options.allow_world_readable_credentials)
         self._password = password_from("rpc_private_key_password_cmd", options.rpc_private_key_password_cmd)
         chain = _certificates_in("rpc_certificate_file", options.rpc_certificate_file)
+        self.external_chain = tuple(each.public_bytes(keys.DER) for each in chain)
         self.external_cas = tuple(each.public_bytes(keys.DER) for each in
                                   _certificates_in("rpc_ca_certificate_file", options.rpc_ca_certificate_file))
         if options.keytab_file:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from consensus.transport.addresses import join_address
 from consensus.transport.codes import AppStatus
-from consensus.transport.extras import mark_lacking_space, put_cursor
+from consensus.transport.extras import mark_lacking_space, put_certificate, put_cursor
 from consensus.transport.vitals import put_vitals
 from kudu_servers.base.server import ServerBase
 from kudu_servers.tserver.clock_check import ClockCheck
@@ -138,6 +138,7 @@ class Heartbeater:
         if self._base.space.shortage is not None:
             mark_lacking_space(request)
         put_vitals(request, self._vitals.latest)
+        put_certificate(request, self._base.keyring.expiries.first)
         changed, self._changed = self._changed, set()
         self._reports.fill_heartbeat(request, None if is_full else changed)
         self._sequence = request.tablet_report.sequence_number = (self._sequence + 1) % (1 << 31)

@@ -45,7 +45,7 @@ class TabletServerPages:
     def _overview(self, _: Query) -> Sections:
         return {"server": {**self._process.identity(), "quiescing": self._manager.host.quiescing},
                 "masters": self._site.ask_each(lambda: self._heartbeaters, Heartbeater.standing),
-                **self._replicas.overview()}
+                **self._replicas.overview(self._process.certificate_warnings())}
 
     def _scanners(self, _: Query) -> Sections:
         clock = self._site.base.loop.time

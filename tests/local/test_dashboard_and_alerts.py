@@ -42,6 +42,7 @@ CASES = {
     "KuduLogGrowing": ("kudu_tablet_log_anchored_bytes", "1000000000x40", "5000000000x40"),
     "KuduSlowWrites": ('kudu_rpc_seconds_bucket{method="Write", le="1"}', "0+100x40", "0+90x40", {
         f'kudu_rpc_seconds_bucket{{method="Write", le="{bound}"}}': "0+100x40" for bound in ("2", "+Inf")}),
+    "KuduCertificateExpiring": ("kudu_certificate_expiry_time_seconds", "2600000x40", "2590000x40"),
 }
 
 
@@ -71,6 +72,28 @@ def test_each_alert_fires_for_its_fault_and_not_before(tmp_path):
         case(alert, {name: values, **dict(*others)}, values is bad)
         for alert, (name, good, bad, *others) in CASES.items() for values in (good, bad)]}))
     promtool("check", "rules", tmp_path / "rules.yml")
+    promtool("test", "rules", tmp_path / "tests.yml")
+
+
+@pytest.mark.parametrize(("alert", "name"), [
+    ("KuduTabletServerDead", "kudu_master_dead_tablet_servers"), ("KuduTabletsUnavailable", "kudu_table_unavailable"),
+    ("KuduTabletsUnderReplicated", "kudu_table_under_replicated")])
+def test_an_alert_outlasts_the_restart_or_failover_of_a_master_and_ends_with_its_cause(tmp_path, alert, name):
+    def case(*masters):
+        series = [{"series": f'{metric}{{job="kudu", instance="{number}"}}', "values": values}
+                  for number, master in enumerate(masters) for metric, values in
+                  zip(("up", "kudu_server_start_time_seconds", "kudu_master_leads", name), master, strict=True)]
+        return {"interval": "1m", "input_series": series, "promql_expr_test": [
+            {"expr": f'count(ALERTS{{alertname="{alert}", alertstate="firing"}})', "eval_time": f"{minute}m",
+             "exp_samples": [{"labels": "{}", "value": 1}] * (minute < 41)} for minute in range(20, 44)]}
+
+    # The master is down for ten minutes. A new leader knows of no problem at first. The cause ends after minute 40.
+    restarted = ("1x20 0x9 1x20", "0x20 stale _x9 1850x20", "1x20 stale _x9 1x20", "1x20 stale _x9 0 1x8 0x10")
+    lost = ("1x20 0x30", "0x20 stale", "1x20 stale", "1x20 stale")
+    elected = ("1x50", "0x50", "0x21 1x28", "_x22 0 1x17 0x10")
+    (tmp_path / "rules.yml").write_text(succeeds("monitoring", "alerts"))
+    (tmp_path / "tests.yml").write_text(json.dumps({"rule_files": ["rules.yml"],
+                                                    "tests": [case(restarted), case(lost, elected)]}))
     promtool("test", "rules", tmp_path / "tests.yml")
 
 
@@ -125,7 +148,8 @@ def test_each_query_has_data_and_alerts_fire_when_a_server_is_killed(tmp_path):
     program("prometheus")
     alert_inputs = {name for case in CASES.values() for name in (case[0], *dict(*case[3:]))}
     outstanding = dashboard_queries() + sorted(name.partition("{")[0] for name in alert_inputs)
-    with LocalCluster(3, web=True, master_flags={"tserver_unresponsive_timeout_ms": 3000},
+    with LocalCluster(3, web=True, flags={"rpc_encryption": "required"},        # so that there is a certificate
+                      master_flags={"tserver_unresponsive_timeout_ms": 3000},
                       tserver_flags={"heartbeat_interval_ms": 200, "flush_threshold_secs": 0, "flush_threshold_mb": 0}
                       ) as cluster, cluster.connect() as client:
         table, session = create_table(client, "visits", {"id": "int64 key"}), client.new_session("sync", 60_000)

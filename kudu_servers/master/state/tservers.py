@@ -68,6 +68,7 @@ class TServer:
         self.is_displaced = False       # S2
         self.lacks_space = False        # by its last heartbeat
         self.vitals: Vitals | None = None       # likewise; Kudu's tablet servers send none
+        self.certificate: pb.CertificatePB | None = None        # likewise; the one that expires first
         self._heard_at = time.monotonic()
         self._last_gap_s = self._interval_s = 0.0
         self._connection: Peer | None = None

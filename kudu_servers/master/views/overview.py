@@ -11,6 +11,7 @@ from itertools import chain
 from operator import itemgetter
 from typing import Final
 
+from consensus.transport.addresses import join_address
 from consensus.transport.vitals import Lag
 from kudu_servers.base.generic import printable
 from kudu_servers.master.leader.catalog import Catalog, Table
@@ -45,7 +46,9 @@ class Overview:
         rows = {table: table_row(table, tablets) for table, tablets in paced(tables.items())}
         lags = self._lags(servers, catalog)
         findings = [*_master_findings(masters, replica, now), *trouble.of_tablet_servers(servers, now),
-                    *_catalog_findings(tables, rows, servers, now), *_lag_findings(lags, servers, now)]
+                    *_catalog_findings(tables, rows, servers, now), *_lag_findings(lags, servers, now),
+                    *trouble.of_certificates("master", join_address(*site.base.advertised[0]),
+                                             site.base.keyring.expiries.by_source.values(), now, "masters")]
         if replica is not None and replica.state == "FAILED":
             findings.insert(0, {**trouble.finding("catalog replica", replica.names["table_name"], "UNAVAILABLE",
                                                   replica.text, None, "tablets"), **replica.names})
@@ -60,7 +63,8 @@ class Overview:
             "health": {**health, "leader_address": leader_address, "leader_url": leader_url, "checked_at": now},
             "trouble": findings,
             "cluster": {"cluster_id": manager.cluster_id,
-                        **cluster_counts(servers, None if catalog is None else list(rows.values())),
+                        **cluster_counts(servers, self._servers.unregistered_count(catalog),
+                                         None if catalog is None else list(rows.values())),
                         **_totals(servers, list(rows.values()), lags)},
             "tablet_servers": [seen.row for seen in servers], "lag": lags, "masters": masters,
             "server": self._process.identity()}
@@ -93,11 +97,14 @@ class Overview:
         return sorted(rows, key=itemgetter("lag_seconds"), reverse=True)
 
 
-def cluster_counts(servers: Sequence[SeenServer], tables: Sequence[Row] | None) -> Row:
-    """Return the counts that the first page and the metrics share. `tables` is None on a follower."""
+def cluster_counts(servers: Sequence[SeenServer], unregistered_count: int, tables: Sequence[Row] | None) -> Row:
+    """Return the counts that the first page and the metrics share. `tables` is None on a follower.
+
+    A master forgets dead servers when it restarts, so those that have replicas and are not registered count as dead.
+    """
     dead_count = sum(seen.row["state"] == "DEAD" for seen in servers)
     counts = {"leads": tables is not None, "live_tablet_servers": len(servers) - dead_count,
-              "dead_tablet_servers": dead_count}
+              "dead_tablet_servers": dead_count + unregistered_count}
     if tables is None:
         return counts
     return {**counts, "tables": len(tables),

@@ -54,6 +54,13 @@ class ServerViews:
         seen = sorted(self._site.ask_each(tservers.by_uuid.values, see), key=lambda one: one.row["address"])
         return sorted(seen, key=lambda one: one.error is None)
 
+    def unregistered_count(self, catalog: Catalog | None) -> int:
+        """Count the servers that have replicas, but have not registered with this master."""
+        if catalog is None:
+            return 0
+        known = self._manager.tservers.by_uuid
+        return self._site.ask(lambda: len(catalog.load.get(None, Counter()).keys() - known.keys()))
+
     def masters(self) -> dict[str, pb.ServerEntryPB]:
         """Return what the masters report of themselves, by address. One that hangs costs an RPC timeout."""
         async def ask_all() -> dict[str, pb.ServerEntryPB]:

@@ -13,7 +13,9 @@ from kudu_servers.base.generic import printable
 from kudu_servers.master.views.servers import SeenServer, address_text
 from kudu_servers.master.views.tables import SeenTablet
 from kudu_servers.pages.site import Row
+from kudu_storage.common.certificate_expiry import expiry_warning
 from kudu_storage.common.majority import majority_size
+from kudu_storage.protos import pb
 
 WARNING: Final = "WARNING"
 _NAMES_MAX: Final = 3
@@ -35,6 +37,18 @@ def of_tablet_servers(servers: Sequence[SeenServer], now: float) -> Iterator[Row
         elif server.lacks_space:
             yield finding("tablet server", row["address"], WARNING,
                           "Its disk is nearly full, so it rejects writes and new replicas.", None, link)
+        if error is None and server.certificate is not None:
+            yield from of_certificates("tablet server", row["address"], [server.certificate], now, link)
+
+
+def of_certificates(kind: str, address: str, certificates: Iterable[pb.CertificatePB], now: float,
+                    link: str) -> Iterator[Row]:
+    """A server whose RPC certificate has expired still sends heartbeats, but clients refuse to talk to it."""
+    for one in certificates:
+        if warning := expiry_warning(printable(one.name[:80]), one.expires_at, now):
+            is_fatal = one.is_required and now >= one.expires_at
+            yield finding(kind, address, "UNAVAILABLE" if is_fatal else WARNING, f"{warning[0].upper()}{warning[1:]}.",
+                          max(one.expires_at, 0) if is_fatal else None, link)
 
 
 def of_unregistered(addresses: Mapping[bytes, str]) -> Iterator[Row]:

@@ -3,6 +3,13 @@
 groups:
   - name: kudu-storage
     rules:
+      # Only the leader master reports the health of the cluster, and a new one needs a moment to learn it. While this
+      # series exists, the alerts that have fired keep firing. They have no label that names a master, for the same reason.
+      - record: job:kudu_master_unsettled
+        expr: >-
+          count by (job) (up{job=~"kudu.*"}) unless on (job) (
+            min_over_time(kudu_master_leads[2m]) == 1 and on (job, instance) time() - kudu_server_start_time_seconds > 120
+            and on (job, instance) up == 1)
       - alert: KuduServerDown
         expr: up{job=~"kudu.*"} == 0
         for: 1m
@@ -19,7 +26,9 @@ groups:
           summary: "{{ $labels.instance }} has restarted {{ $value }} times in 30 minutes."
           description: "The end of its log says why it exits. If it does not, look for the kernel's OOM killer."
       - alert: KuduNoLeaderMaster
-        expr: max by (job) (kudu_master_leads) == 0
+        expr: >-
+          max by (job) (kudu_master_leads) == 0
+          or max by (job) (ALERTS{alertname="KuduNoLeaderMaster", alertstate="firing"}) and on (job) up unless on (job) kudu_master_leads
         for: 1m
         labels:
           severity: critical
@@ -27,28 +36,34 @@ groups:
           summary: "No master is the leader."
           description: "Clients cannot open tables, and lost replicas are not replaced. A majority of the masters must be running."
       - alert: KuduTabletServerDead
-        expr: kudu_master_dead_tablet_servers > 0 and on (job, instance) kudu_master_leads == 1
+        expr: >-
+          max by (job) (kudu_master_dead_tablet_servers > 0 and on (job, instance) kudu_master_leads == 1)
+          or max by (job) (ALERTS{alertname="KuduTabletServerDead", alertstate="firing"}) and on (job) job:kudu_master_unsettled
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "The leader master has lost {{ $value }} of its tablet servers."
-          description: "Its page /tablet-servers names them. Start them again, or unregister those that will not return."
+          summary: "The leader master has lost tablet servers."
+          description: "Its first page names them. Start them again, or decommission those that will not return."
       - alert: KuduTabletsUnavailable
-        expr: kudu_table_unavailable > 0
+        expr: >-
+          max by (job, table_id, table_name) (kudu_table_unavailable) > 0
+          or max by (job, table_id, table_name) (ALERTS{alertname="KuduTabletsUnavailable", alertstate="firing"}) and on (job) job:kudu_master_unsettled
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} tablets of table {{ $labels.table_name }} are unavailable."
-          description: "They have no leader or no majority, so writes to them fail. Run `kudu-storage cluster ksck`."
+          summary: "Tablets of table {{ $labels.table_name }} are unavailable."
+          description: "They have no leader or no majority, so writes to them fail. Run `kudu-storage cluster doctor`."
       - alert: KuduTabletsUnderReplicated
-        expr: kudu_table_under_replicated > 0
+        expr: >-
+          max by (job, table_id, table_name) (kudu_table_under_replicated) > 0
+          or max by (job, table_id, table_name) (ALERTS{alertname="KuduTabletsUnderReplicated", alertstate="firing"}) and on (job) job:kudu_master_unsettled
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} tablets of table {{ $labels.table_name }} are under-replicated."
+          summary: "Tablets of table {{ $labels.table_name }} are under-replicated."
           description: "The master has not replaced their lost replicas. It needs a live tablet server that has no replica of the tablet."
       - alert: KuduReplicaFailed
         expr: sum by (job, instance) (kudu_tablet_failed) > 0
@@ -128,3 +143,10 @@ groups:
         annotations:
           summary: "1% of the writes to {{ $labels.instance }} take over {{ $value | humanizeDuration }}."
           description: "Its page /rpcz has traces of slow writes, and kudu_stage_seconds shows which stage is slow."
+      - alert: KuduCertificateExpiring
+        expr: kudu_certificate_expiry_time_seconds - time() < 30 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate {{ $labels.source }} of {{ $labels.instance }} expires within 30 days, or has expired."
+          description: "Clients that check it then cannot connect. Replace its file, and restart the server."

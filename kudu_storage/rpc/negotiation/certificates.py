@@ -1,16 +1,18 @@
-"""Decodes PEM certificates, and computes their TLS channel bindings (RFC 5929). Pure."""
+"""Decodes PEM certificates, reads their validity, and computes their TLS channel bindings (RFC 5929). Pure."""
 from __future__ import annotations
 
 import binascii
 import hashlib
 import re
-from typing import Final
+from datetime import datetime
+from typing import Final, NamedTuple
 
 from kudu_storage.errors import BadFrame, InvalidArgument
 
 _PEM: Final = re.compile(rb"-----BEGIN (?:X509 )?CERTIFICATE-----(.*?)-----END ", re.DOTALL)
 _SEQUENCE: Final = 0x30
 _OBJECT_ID: Final = 0x06
+_INTEGER, _VERSION, _UTC_TIME, _GENERALIZED_TIME = 0x02, 0xA0, 0x17, 0x18
 _RSA: Final = bytes.fromhex("2a864886f70d0101")      # 1.2.840.113549.1.1
 _ECDSA: Final = bytes.fromhex("2a8648ce3d04")        # 1.2.840.10045.4
 # The hash of a certificate's signature, by its algorithm. For MD5 and SHA-1 RFC 5929 wants SHA-256.
@@ -21,6 +23,14 @@ _HASHES: Final = {
     _ECDSA + b"\x03\x01": "sha224", _ECDSA + b"\x03\x02": "sha256",
     _ECDSA + b"\x03\x03": "sha384", _ECDSA + b"\x03\x04": "sha512",
 }
+
+
+class Validity(NamedTuple):
+    """A certificate's names in DER, and the Unix time at which it expires."""
+
+    issuer: bytes
+    subject: bytes
+    expires_at: int
 
 
 def certificates_of(pem: str | bytes) -> tuple[bytes, ...]:
@@ -49,6 +59,31 @@ def end_point_binding(certificate: bytes) -> bytes:
         raise BadFrame("cannot compute TLS channel bindings: the certificate's signature algorithm "
                        f"{certificate[first:last].hex()} is not supported")
     return hashlib.new(name, certificate).digest()
+
+
+def validity_of(certificate: bytes) -> Validity:
+    """Read the leading fields of a DER certificate (RFC 5280, section 4.1). Raises BadFrame."""
+    at, end = _element(certificate, *_element(certificate, 0, len(certificate), _SEQUENCE), _SEQUENCE)
+    fields = []
+    for tag in (_VERSION, _INTEGER, *[_SEQUENCE] * 4):
+        if tag != _VERSION or certificate[at:at + 1] == bytes([_VERSION]):      # version 1 has no such field
+            start, at = _element(certificate, at, end, tag)
+            fields.append(certificate[start:at])
+    issuer, period, subject = fields[-3:]
+    _, not_after = _time(period, _time(period, 0)[0])
+    return Validity(issuer, subject, not_after)
+
+
+def _time(data: bytes, at: int) -> tuple[int, int]:
+    """Return the end of the DER time at `at`, and its value as a Unix time."""
+    has_century = data[at:at + 1] == bytes([_GENERALIZED_TIME])
+    start, end = _element(data, at, len(data), _GENERALIZED_TIME if has_century else _UTC_TIME)
+    century = b"" if has_century else b"19" if data[start:start + 1] >= b"5" else b"20"
+    try:
+        text = (century + data[start:end]).decode("ascii")
+        return end, int(datetime.fromisoformat(f"{text[:8]}T{text[8:]}").timestamp())
+    except (ValueError, OverflowError):
+        raise BadFrame("the certificate's period of validity is malformed") from None
 
 
 def _element(data: bytes, at: int, end: int, tag: int) -> tuple[int, int]:

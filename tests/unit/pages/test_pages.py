@@ -321,6 +321,7 @@ async def test_pages_are_served_by_https_alone_with_a_certificate(tmp_path):
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         tls.load_verify_locations(cadata=authority.pem)
         assert str(key) not in await text_at(server.pages_url + "varz", tls=tls)
+        assert 'source="webserver_certificate_file"' in await text_at(server.pages_url + "metrics_prometheus", tls=tls)
         with pytest.raises(OSError):
             await fetch(server.pages_url.replace("https", "http"))
         tls.maximum_version = ssl.TLSVersion.TLSv1_2

@@ -1,0 +1,69 @@
+"""The certificates of a server that nothing renews, and the log lines that warn before they expire.
+
+A server reads its certificates once, so their files may already hold newer ones. Any thread may add one.
+"""
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from kudu_storage.common.certificate_expiry import expiry_warning
+from kudu_storage.former_names import logger_name
+from kudu_storage.protos import pb
+from kudu_storage.rpc.negotiation.certificates import Validity, validity_of
+
+CLUSTER_CA: Final = "ipki_ca"
+_REPEAT_S: Final = 86_400
+_log = logging.getLogger(logger_name(__name__))
+
+
+class Expiries:
+    """Attributes:
+        by_source: The certificates by the flag that names their file, or CLUSTER_CA. It is replaced, never modified.
+    """
+
+    def __init__(self) -> None:
+        self.by_source: dict[str, pb.CertificatePB] = {}
+        self._logged: dict[str, tuple[float, bool]] = {}        # when, and whether it had expired
+
+    def add(self, source: str, chain: Sequence[bytes], *, is_required: bool) -> None:
+        """Record the first expiry in a chain of DER certificates. Raises BadFrame."""
+        is_cluster_ca = source == CLUSTER_CA
+        self.by_source = {**self.by_source, source: pb.CertificatePB(
+            name="the certificate of the cluster's CA" if is_cluster_ca else f"the certificate in --{source}",
+            expires_at=min(validity_of(certificate).expires_at for certificate in chain), is_required=is_required,
+            is_cluster_ca=is_cluster_ca)}
+        self.log_warnings()
+
+    @property
+    def first(self) -> pb.CertificatePB | None:
+        """The certificate in a file that expires first."""
+        return min((one for one in self.by_source.values() if not one.is_cluster_ca), default=None,
+                   key=lambda one: one.expires_at)
+
+    def log_warnings(self) -> None:
+        """Log each certificate that expires soon once a day, and once more when it has expired."""
+        now = time.time()
+        for source, certificate in self.by_source.items():
+            warning = expiry_warning(certificate.name, certificate.expires_at, now)
+            has_expired = now >= certificate.expires_at
+            logged_at, had_expired = self._logged.get(source, (-_REPEAT_S, False))
+            if warning is not None and (abs(now - logged_at) >= _REPEAT_S or has_expired != had_expired):
+                self._logged[source] = now, has_expired
+                _log.log(logging.ERROR if has_expired and certificate.is_required else logging.WARNING, "%s%s", warning,
+                         "" if certificate.is_cluster_ca else "; try: replace the file, and restart this server")
+
+
+def issuers_of(chain: Sequence[bytes], authorities: Sequence[bytes]) -> list[bytes]:
+    """Return the CAs on which a chain depends. A bundle may also hold unrelated ones, and older copies of these."""
+    latest: dict[bytes, tuple[Validity, bytes]] = {}
+    for validity, der in sorted(((validity_of(der), der) for der in authorities), key=lambda one: one[0].expires_at):
+        latest[validity.subject] = validity, der
+    found, wanted = [], [validity_of(der).issuer for der in chain]
+    while wanted:
+        if (issuer := latest.pop(wanted.pop(), None)) is not None:
+            found.append(issuer[1])
+            wanted.append(issuer[0].issuer)
+    return found
