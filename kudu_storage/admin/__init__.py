@@ -5,9 +5,10 @@
     table_copy, load            copying a table's definition; the load generator
     alterations, membership     altering a table; changing a tablet's leader and replicas
     single_server               RPCs to one server
-    remote_replicas, doctor/    repairing the replicas of one server; the causes of ksck's findings
+    remote_replicas, doctor/    repairing the replicas of one server; the causes of a cluster's problems
     survey, health, checksums   ksck: collecting the servers' state, checking it (pure), and checksum scans
     tablet_health, rebalancing/ the rule of a tablet's health; the planner of moves (pure; the master uses both)
+    locations                   tablets that depend on one location (pure)
     json_values, json_predicates, table_description, column_types, patterns
                                 parsers of arguments (pure)
 """

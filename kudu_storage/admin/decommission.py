@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage.admin.health import Report, ServerHealth, SurveyedServer, TabletHealth
+from kudu_storage.admin.locations import can_spread, crowded_location
 from kudu_storage.admin.rebalancer import Rebalancer, RebalanceSettings, check_servers, inspect
 from kudu_storage.admin.rebalancing.replicas import Goals
 from kudu_storage.admin.server_states import registrations, set_maintenance_mode, unregister
@@ -43,6 +44,9 @@ class Decommission:
         is_up = server.health is ServerHealth.HEALTHY
         self._say(f"Tablet server {server.uuid} ({server.address}) {'is running' if is_up else 'is down'} and has "
                   f"{len(hosted)} replicas to move.")
+        if crowded_count := _crowded_count(report, server.uuid, settings.goals):
+            self._say(f"Warning: the other servers are in too few locations for {crowded_count} of its tablets. Each "
+                      "of them will have a majority of its replicas in one location, and will not survive its loss.")
         if dry_run:
             return
         await set_maintenance_mode(self._cluster, server.uuid, True, self._timeout_s)
@@ -110,6 +114,16 @@ def _goals(report: Report, uuid: str) -> Goals:
              if server.health is not ServerHealth.HEALTHY or server.uuid in report.survey.states}
     return Goals(ignored=unfit, drained={uuid}, fixes_placement=False, balances_across_locations=False,
                  balances_within_locations=False)
+
+
+def _crowded_count(report: Report, uuid: str, goals: Goals) -> int:
+    """Count the server's tablets that survive the loss of any location now, and cannot without this server."""
+    locations = {server.uuid: server.location for server in report.survey.tablet_servers.values()}
+    hosted = [tablet.master_members.voters for tablet in report.tablets if uuid in tablet.master_members.voters]
+    return sum(len(voters) > 2 and len(set(locations.values())) > 1 and crowded_location(voters, locations) is None
+               and not can_spread(len(voters), [location for other, location in locations.items()
+                                                if other != uuid and (other in voters or other not in goals.ignored)])
+               for voters in hosted)
 
 
 def _check(report: Report, uuid: str, settings: RebalanceSettings) -> list[int]:

@@ -78,6 +78,7 @@ class SurveyedServer:
     version: str | None = None
     health: ServerHealth = ServerHealth.HEALTHY
     trouble: Trouble | None = None
+    error_kind: str = ""        # the `kind` of the RpcError behind the trouble
     flags: dict[str, list[Flag]] = field(default_factory=dict)              # by category
     consensus: dict[str, pb.ConsensusStatePB] = field(default_factory=dict)     # by tablet
     # These fields apply only to tablet servers.
@@ -86,6 +87,10 @@ class SurveyedServer:
     quiescing: Quiescing | None = None
     # The least and the most by which its hybrid clock can be ahead of the surveying process's monotonic clock.
     clock_offset_us: tuple[int, int] | None = None
+
+    @property
+    def is_quiescing(self) -> bool:
+        return self.quiescing is not None and self.quiescing.is_quiescing
 
 
 @dataclass(slots=True)
@@ -98,6 +103,8 @@ class SurveyedTable:
     tablets: list[PlacedTablet]
     columns: Sequence[pb.ColumnSchemaPB] = ()
     authz_token: pb.SignedTokenPB | None = None
+    partition_schema: pb.PartitionSchemaPB | None = None
+    is_soft_deleted: bool = False
 
 
 @dataclass(slots=True)

@@ -71,10 +71,11 @@ class RemoteReplicas:
             TABLET_SERVER, "ListTablets", pb.ListTabletsRequestPB(need_schema_info=True))
         return list(listed.status_and_schema)
 
-    async def last_op_id(self, uuid: str, tablet_id: str) -> OpId:
-        """Return the last OpId in a replica's log."""
+    async def last_op_id(self, uuid: str, tablet_id: str, *, committed: bool = False) -> OpId:
+        """Return the last OpId in a replica's log, or the last that is committed."""
         response: pb.GetLastOpIdResponsePB = await self.server.call(CONSENSUS, "GetLastOpId", pb.GetLastOpIdRequestPB(
-            dest_uuid=uuid.encode(), tablet_id=tablet_id.encode(), opid_type="RECEIVED_OPID"))
+            dest_uuid=uuid.encode(), tablet_id=tablet_id.encode(),
+            opid_type="COMMITTED_OPID" if committed else "RECEIVED_OPID"))
         return OpId(response.opid.term, response.opid.index)
 
     async def _status(self, tablet_id: str) -> pb.TabletStatusPB | None:

@@ -94,10 +94,12 @@ class SingleServer:
         response: pb.ListTabletsResponsePB = await self.call(TABLET_SERVER, "ListTablets", request)
         return [one.tablet_status for one in response.status_and_schema]
 
-    async def consensus(self, uuid: str, tablet_ids: Sequence[str] = ()) -> pb.GetConsensusStateResponsePB:
+    async def consensus(self, uuid: str, tablet_ids: Sequence[str] = (), *,
+                        with_health: bool = False) -> pb.GetConsensusStateResponsePB:
         """Return the consensus state of these tablets, or of all tablets on the server."""
         request = pb.GetConsensusStateRequestPB(
-            dest_uuid=uuid.encode(), tablet_ids=[tablet.encode() for tablet in tablet_ids])
+            dest_uuid=uuid.encode(), tablet_ids=[tablet.encode() for tablet in tablet_ids],
+            report_health="INCLUDE_HEALTH_REPORT" if with_health else None)
         response: pb.GetConsensusStateResponsePB = await self.call(CONSENSUS, "GetConsensusState", request)
         return response
 

@@ -188,10 +188,11 @@ class _Asking:
         masters, settings = self._cluster.masters, self._settings
         deadline = Deadline(settings.timeout_s)
         # Listing the live tables again finds one that was recalled between the first two lists.
-        all_names = {table.id: table.name for soft in ((False, True, False) if settings.with_soft_deleted else (False,))
-                     for table in await self._cluster.catalog.tables(deadline, soft_deleted=soft)}
-        listed = [(name, table_id) for table_id, name in all_names.items() if settings.takes_table(name)]
-        found.has_more = len(listed) < len(all_names)
+        all_tables = {table.id: (table.name, table.id, soft)
+                      for soft in ((False, True, False) if settings.with_soft_deleted else (False,))
+                      for table in await self._cluster.catalog.tables(deadline, soft_deleted=soft)}
+        listed = [table for table in all_tables.values() if settings.takes_table(table[0])]
+        found.has_more = len(listed) < len(all_tables)
         response: pb.ListTabletServersResponsePB = await masters.call(
             "ListTabletServers", pb.ListTabletServersRequestPB(include_states=True), deadline)
         found.states = dict(sorted(
@@ -204,7 +205,8 @@ class _Asking:
                                   self.tablet_server)
         found.tablet_servers = {server.uuid: server for server in sorted(servers, key=lambda server: server.uuid)}
 
-    async def table(self, name: str, table_id: str | None = None) -> SurveyedTable | None:
+    async def table(self, name: str, table_id: str | None = None,
+                    is_soft_deleted: bool = False) -> SurveyedTable | None:
         """Return a table with its tablets, or None if it does not exist any more. Its ID finds it after a rename."""
         masters, deadline = self._cluster.masters, Deadline(self._settings.timeout_s)
         request = pb.GetTableSchemaRequestPB(
@@ -217,7 +219,8 @@ class _Asking:
         wanted = [tablet for tablet in tablets if self._settings.takes_tablet(tablet.id)]
         self._has_more_tablets |= len(wanted) < len(tablets)
         return SurveyedTable(response.table_id.decode(), name, response.num_replicas, wanted, response.schema.columns,
-                             response.authz_token if response.HasField("authz_token") else None)
+                             response.authz_token if response.HasField("authz_token") else None,
+                             response.partition_schema, is_soft_deleted)
 
 
 async def _within(what: str, asked: Awaitable[_Result]) -> _Result:
@@ -249,5 +252,5 @@ async def _clock_offset_us(server: SingleServer) -> tuple[int, int] | None:
 
 
 def _note_trouble(found: SurveyedServer, error: ClusterError) -> None:
-    found.trouble = trouble_of(error)
+    found.trouble, found.error_kind = trouble_of(error), getattr(error.__cause__, "kind", "")
     found.health = ServerHealth.UNAUTHORIZED if is_unauthorized(error) else ServerHealth.UNAVAILABLE

@@ -1,6 +1,7 @@
-"""Explains the errors and warnings of ksck. Pure.
+"""Explains the errors and warnings of ksck, and the problems that ksck does not look for. Pure.
 
- D1  There is a finding that is not a warning exactly if ksck reports an error.
+ D1  There is a finding that is not a warning if ksck reports an error, if clients cannot write or read a tablet, or if
+     a voter or a master could not take over. A check that could not be made is a warning.
  D2  Tablets that have one cause share one finding.
  D3  A step that can lose data says so, and follows one that does not.
 """
@@ -8,33 +9,63 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from typing import Final
 
+from kudu_storage.admin.doctor.catalog import catalog_findings
 from kudu_storage.admin.doctor.findings import Evidence, Finding, Step, counted, listed
 from kudu_storage.admin.doctor.masters import master_findings
+from kudu_storage.admin.doctor.redundancy import redundancy_findings
+from kudu_storage.admin.doctor.servers import server_findings, unchecked_findings
 from kudu_storage.admin.doctor.tablets import tablet_findings
 from kudu_storage.admin.health import TIME_SOURCE, UNUSUAL, Report, ServerHealth, compare_clocks
 from kudu_storage.client.cluster import statuses
+from kudu_storage.errors import ServerNotTrusted, TlsRequired, TokenRefused
 
 _AS_SUPERUSER = Step("Run this command as a user in the servers' --superuser_acl, for example after kinit.")
+# Connections that fail for another reason than the user's identity, by the kind of their error.
+_NEGOTIATIONS: Final = {
+    ServerNotTrusted.kind: ("clients do not trust the certificate of", [
+        Step("If it has expired, replace its file, and restart that server."),
+        Step("If it is not valid yet, correct the clock of that machine or of this one."),
+        Step("If another CA has signed it, that server belongs to another cluster, or the masters have lost their "
+             "catalog and made a new CA. Start them with the right directories.")]),
+    TokenRefused.kind: ("the leader master's tokens are rejected by", [
+        Step("A server gets the signing keys with its heartbeats, so this heals within seconds of a start. If it "
+             "lasts, check that server's clock and its log."),
+        Step("If the masters have lost their catalog, they have new keys. Start them with the right directories, or "
+             "after a rebuild restart the tablet servers.")]),
+    TlsRequired.kind: ("this client cannot agree on encryption with", [
+        Step("Give all servers the same --rpc_encryption, and check --encryption_policy of this command.")])}
 
 
-def diagnose(evidence: Evidence) -> list[Finding]:
-    """Return the findings: errors in the order in which to repair them, then warnings."""
+def diagnose(evidence: Evidence, *, check_locations: bool = True) -> list[Finding]:
+    """Return the findings: errors in the order in which to repair them, then warnings.
+
+    Without `check_locations`, a majority in one location is only a warning.
+    """
     report = evidence.report
-    errors = list(_rights(report)) or [*master_findings(evidence), *tablet_findings(evidence), *_clocks(report)]
-    return [*errors, *_flags(report), *_versions(report)]
+    found = list(_access(report)) or [*master_findings(evidence), *catalog_findings(evidence),
+                                      *tablet_findings(evidence), *_clocks(report),
+                                      *redundancy_findings(evidence, check_locations)]
+    found += [*server_findings(evidence), *_flags(report), *_versions(report), *unchecked_findings(evidence)]
+    return sorted(found, key=lambda finding: finding.is_warning)
 
 
-def _rights(report: Report) -> Iterator[Finding]:
+def _access(report: Report) -> Iterator[Finding]:
     """A server that denies access looks like one that is down, so any other diagnosis could do harm."""
     survey = report.survey
-    denying = [server.address for server in (*survey.masters, *survey.tablet_servers.values())
+    denying = [server for server in (*survey.masters, *survey.tablet_servers.values())
                if server.health is ServerHealth.UNAUTHORIZED
                or (server.trouble is not None and server.trouble.code == statuses.NOT_AUTHORIZED)]
-    if denying:
-        yield Finding(f"The cluster cannot be examined, because this user is not authorized on {listed(denying)}.",
+    for kind, (cause, steps) in _NEGOTIATIONS.items():
+        if failed := [server for server in denying if server.error_kind == kind]:
+            yield Finding(f"The cluster cannot be examined, because {cause} {listed(one.address for one in failed)}: "
+                          f"{failed[0].trouble and failed[0].trouble.message}.", steps)
+    if failed := [server for server in denying if server.error_kind not in _NEGOTIATIONS]:
+        yield Finding("The cluster cannot be examined, because this user is not authorized on "
+                      f"{listed(one.address for one in failed)}: {failed[0].trouble and failed[0].trouble.message}.",
                       [_AS_SUPERUSER])
-    elif survey.stopped_by is not None and survey.stopped_by.code == statuses.NOT_AUTHORIZED:
+    if not denying and survey.stopped_by is not None and survey.stopped_by.code == statuses.NOT_AUTHORIZED:
         yield Finding(f"The cluster cannot be examined: {survey.stopped_by}.", [_AS_SUPERUSER])
 
 

@@ -1,51 +1,225 @@
-"""Collects the doctor's evidence: the survey of ksck, and the few facts that a repair needs beyond it."""
+"""Collects the doctor's evidence: the survey of ksck, what ksck does not ask, and the facts that a repair needs."""
 from __future__ import annotations
 
 import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from kudu_storage.admin.doctor.findings import Evidence
+from kudu_storage.admin.doctor.catalog import missing_tablet_count
+from kudu_storage.admin.doctor.findings import Evidence, Probe
+from kudu_storage.admin.doctor.probes import RETRY_S, probe_tablets
 from kudu_storage.admin.health import SurveyedServer, judge
-from kudu_storage.admin.remote_replicas import RemoteReplicas
+from kudu_storage.admin.remote_replicas import RemoteReplicas, data_state_of
 from kudu_storage.admin.single_server import CATALOG
 from kudu_storage.admin.survey import SurveySettings, survey
 from kudu_storage.client.cluster.addresses import parse_addresses
-from kudu_storage.errors import ClusterError
+from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.servers import MASTER
+from kudu_storage.errors import ClusterError, KuduNotFound, RemoteError
+from kudu_storage.protos import pb
+from kudu_storage.rpc.core.codes import RpcCode
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
 
+_HEALTH: Final = "kudu_storage.HealthService"
 _FAILED_AFTER: Final = "follower_unavailable_considered_failed_sec"
+_RAFT_INTERVAL: Final = "raft_heartbeat_interval_ms"
+_INTERVAL: Final = "heartbeat_interval_ms"
+_DEAD_AFTER: Final = "tserver_unresponsive_timeout_ms"
 _DIRECTORIES: Final = ("fs_wal_dir", "fs_data_dirs", "fs_metadata_dir")
+_PATIENCE_S_MIN: Final = 10.0
+_PATIENCE_HEARTBEATS: Final = 4
+_SILENCE_MS_MIN: Final = 3000
+_MISSED_HEARTBEATS: Final = 3
+_TABLET_IDS_AT_ONCE: Final = 1000
 
 
 async def examine(cluster: Cluster, timeout_s: float) -> Evidence:
-    """Ask all servers, concurrently. What a server fails to report is left out."""
-    evidence = Evidence(judge(await survey(cluster, SurveySettings(timeout_s))))
-    found = evidence.report.survey
-    wanted: dict[str, list[str]] = {uuid: [] for uuid, server in found.tablet_servers.items() if server.trouble is None}
-    for tablet in evidence.report.tablets:
-        for replica in () if tablet.has_majority else tablet.replicas:
-            if replica.is_running and replica.uuid in wanted:
-                wanted[replica.uuid].append(tablet.id)
+    """Ask all servers, concurrently. What a concurrent move, election or DDL can cause counts only if seen twice."""
+    first = await _Examination(cluster, timeout_s).run()
+    changed = {one.tablet.id for one in first.failed_probes if one.kind is Probe.CHANGED}
+    if first.report.errors:
+        evidence, changed = first, set()
+    elif changed or first.missing_tablet_counts:
+        await asyncio.sleep(2 * RETRY_S)
+        evidence = await _Examination(cluster, timeout_s).run()
+    else:
+        return first
+    evidence.failed_probes = [one for one in evidence.failed_probes
+                              if one.kind is not Probe.CHANGED or one.tablet.id in changed]
+    return evidence
 
-    async def ask(server: SurveyedServer, tablet_ids: list[str], flag_names: tuple[str, ...]) -> dict[str, str]:
-        replicas = RemoteReplicas(cluster.servers, parse_addresses(server.address)[0], timeout_s)
+
+class _Examination:
+    def __init__(self, cluster: Cluster, timeout_s: float) -> None:
+        self._cluster, self._timeout_s = cluster, timeout_s
+        self._flags: dict[str, dict[str, str]] = defaultdict(dict)      # by server
+
+    async def run(self) -> Evidence:
+        found = await survey(self._cluster, SurveySettings(self._timeout_s, with_soft_deleted=True))
+        evidence = self._evidence = Evidence(judge(found), examined_at=time.time(),
+                                             patience_s=min(self._timeout_s, _PATIENCE_S_MIN))
+        masters = self._masters = [master for master in found.masters if master.trouble is None]
+        tservers = self._tservers = [server for server in found.tablet_servers.values() if server.trouble is None]
+        if found.stopped_by is not None:
+            for master in masters:
+                await self._ask(master, [CATALOG], _DIRECTORIES)
+                evidence.master_directories[master.uuid] = self._flags[master.uuid]
+            await asyncio.gather(*(self._check_server(master, []) for master in masters))
+            return evidence
+        await self._ask_all()
+        peers: dict[str, set[str]] = defaultdict(set)
+        for voters in {tablet.master_members.voters for tablet in evidence.report.tablets} | \
+                {members.voters for members in evidence.report.master_members.values()}:
+            for uuid in voters:
+                peers[uuid] |= voters - {uuid}
+        up = {server.uuid for server in (*masters, *tservers)}
+        evidence.missing_tablet_counts = {table.name: count for table in found.tables
+                                          if (count := missing_tablet_count(table))}
+        await asyncio.gather(
+            probe_tablets(self._cluster, evidence), self._check_followers(), self._compare_catalog(),
+            *map(self._check_heartbeats, masters),
+            *(self._check_server(server, peers[server.uuid] & up) for server in (*masters, *tservers)))
+        return evidence
+
+    def _replicas(self, server: SurveyedServer) -> RemoteReplicas:
+        return RemoteReplicas(self._cluster.servers, parse_addresses(server.address)[0], self._timeout_s)
+
+    async def _until(self, what: str, server: SurveyedServer, is_well: Callable[[], Awaitable[bool]]) -> None:
+        """Repeat a check until it passes or the patience ends. If its RPCs fail, record that `what` was not checked."""
+        deadline = Deadline(self._evidence.patience_s)
+        try:
+            while not await is_well() and deadline.left_s > RETRY_S:
+                await asyncio.sleep(RETRY_S)
+        except ClusterError as error:
+            self._evidence.unchecked[what, server.address] = error.detail
+
+    # -- flags and logs ------------------------------------------------------------------------------------------------
+    async def _ask_all(self) -> None:
+        evidence = self._evidence
+        wanted: dict[str, list[str]] = defaultdict(list)
+        for tablet in evidence.report.tablets:
+            for replica in () if tablet.has_majority else tablet.replicas:
+                if replica.is_running:
+                    wanted[replica.uuid].append(tablet.id)
+        await asyncio.gather(
+            *(self._ask(one, wanted[one.uuid], (_FAILED_AFTER, _RAFT_INTERVAL, _INTERVAL)) for one in self._tservers),
+            *(self._ask(one, [], (_RAFT_INTERVAL, _DEAD_AFTER)) for one in self._masters))
+        for flags in self._flags.values():
+            evidence.failed_after_s = int(flags.get(_FAILED_AFTER, evidence.failed_after_s))
+        heartbeat_ms = max((int(flags.get(_RAFT_INTERVAL, 0)) for flags in self._flags.values()), default=0)
+        evidence.patience_s = min(self._timeout_s, max(_PATIENCE_S_MIN, _PATIENCE_HEARTBEATS * heartbeat_ms / 1000))
+
+    async def _ask(self, server: SurveyedServer, tablet_ids: list[str], flag_names: tuple[str, ...]) -> None:
+        replicas = self._replicas(server)
         for tablet_id in tablet_ids:
             try:
-                evidence.last_op_ids[tablet_id, server.uuid] = await replicas.last_op_id(server.uuid, tablet_id)
+                self._evidence.last_op_ids[tablet_id, server.uuid] = await replicas.last_op_id(server.uuid, tablet_id)
             except ClusterError as error:
                 if isinstance(error, TimeoutError):     # each further tablet would cost another timeout
-                    return {}
+                    return
         with suppress(ClusterError):
-            return {flag.name: flag.value for flag in await replicas.server.flags(names=flag_names)}
-        return {}
+            self._flags[server.uuid] = {flag.name: flag.value for flag in await replicas.server.flags(names=flag_names)}
 
-    for flags in await asyncio.gather(*(ask(found.tablet_servers[uuid], tablet_ids, (_FAILED_AFTER,))
-                                        for uuid, tablet_ids in wanted.items())):
-        evidence.failed_after_s = int(flags.get(_FAILED_AFTER, evidence.failed_after_s))
-    for master in found.masters:
-        if found.stopped_by is not None and master.trouble is None:
-            evidence.master_directories[master.uuid] = await ask(master, [CATALOG], _DIRECTORIES)
-    return evidence
+    # -- servers and their connections ---------------------------------------------------------------------------------
+    async def _check_server(self, server: SurveyedServer, peers: Collection[str]) -> None:
+        evidence, single = self._evidence, self._replicas(server).server
+        request = pb.CheckHealthRequestPB(peer_uuids=sorted(peers), peer_timeout_ms=round(500 * evidence.patience_s))
+
+        async def reaches_peers() -> bool:
+            try:
+                evidence.health[server.uuid] = await single.call(_HEALTH, "CheckHealth", request)
+            except ClusterError as error:
+                cause = error.__cause__
+                if not isinstance(cause, RemoteError) or cause.code != RpcCode.ERROR_NO_SUCH_SERVICE:
+                    raise
+                evidence.without_health_service.append(server.address)
+                return True
+            return not evidence.health[server.uuid].peer_errors
+
+        await self._until("disks, certificates and connections", server, reaches_peers)
+
+    async def _check_heartbeats(self, master: SurveyedServer) -> None:
+        single, dead_ms = self._replicas(master).server, int(self._flags[master.uuid].get(_DEAD_AFTER, 60_000))
+
+        def limit_ms(uuid: str) -> int:
+            return min(dead_ms, max(_SILENCE_MS_MIN, _MISSED_HEARTBEATS * int(self._flags[uuid].get(_INTERVAL, 1000))))
+
+        async def hears_all() -> bool:
+            listed: pb.ListTabletServersResponsePB = await single.call(MASTER, "ListTabletServers")
+            silent_ms = {one.instance_id.permanent_uuid.decode(): one.millis_since_heartbeat for one in listed.servers}
+            unheard = self._evidence.unheard[master.uuid] = [
+                one.uuid for one in self._tservers if not 0 <= silent_ms.get(one.uuid, -1) < limit_ms(one.uuid)]
+            return not unheard
+
+        await self._until("heartbeats", master, hears_all)
+
+    async def _check_followers(self) -> None:
+        """The catalog cannot be scanned, so its leader's view of the followers and their logs stand in for a probe."""
+        leader = self._evidence.leader_master
+        followers = [master for master in self._masters if master is not leader]
+        if leader is None or len(voters := self._evidence.report.master_members[leader.uuid].voters) < 2:
+            return
+        committed_index = None
+
+        async def all_follow() -> bool:
+            nonlocal committed_index
+            replicas = self._replicas(leader)
+            if committed_index is None:
+                committed_index = (await replicas.last_op_id(leader.uuid, CATALOG, committed=True)).index
+            states = await replicas.server.consensus(leader.uuid, with_health=True)
+            lagging = {peer.permanent_uuid.decode() for one in states.tablets
+                       for peer in one.cstate.committed_config.peers if peer.member_type == peer.VOTER
+                       and peer.HasField("health_report")
+                       and peer.health_report.overall_health != peer.health_report.HEALTHY}
+            if len(self._masters) < len(self._evidence.report.survey.masters):      # those that are down have findings
+                lagging.intersection_update(one.uuid for one in followers)
+            lagging.update([one.uuid for one in followers if one.uuid in voters and
+                            (await self._replicas(one).last_op_id(one.uuid, CATALOG)).index < committed_index])
+            self._evidence.lagging_masters = sorted(lagging)
+            return not self._evidence.lagging_masters
+
+        await self._until("followers", leader, all_follow)
+
+    # -- the catalog ---------------------------------------------------------------------------------------------------
+    async def _compare_catalog(self) -> None:
+        """Tablet servers are asked first, so what a concurrent DDL adds there is in the catalog when that is asked."""
+        evidence, versions = self._evidence, dict[str, int]()
+        listed = {tablet.id: tablet.table_id for tablet in evidence.report.tablets}
+
+        async def read_versions(server: SurveyedServer) -> bool:
+            for entry in await self._replicas(server).with_schemas():
+                if (table_id := listed.get(entry.tablet_status.tablet_id)) is not None:
+                    versions[table_id] = max(versions.get(table_id, 0), entry.schema_version)
+            return True
+
+        async def compare() -> bool:
+            await self._find_unknown(sorted({
+                status.tablet_id for server in self._tservers for status in server.replicas.values()
+                if status.tablet_id not in listed and data_state_of(status) == "TABLET_DATA_READY"}))
+            for table in evidence.report.survey.tables:
+                if versions.get(table.id) and not table.is_soft_deleted:
+                    request = pb.IsAlterTableDoneRequestPB(table={"table_id": table.id.encode()})
+                    with suppress(KuduNotFound):
+                        response = await self._cluster.masters.call("IsAlterTableDone", request,
+                                                                    Deadline(self._timeout_s))
+                        if response.schema_version < versions[table.id]:
+                            evidence.outdated_tables.add(table.name)
+            return True
+
+        await asyncio.gather(*(self._until("schemas", one, partial(read_versions, one)) for one in self._tservers))
+        await self._until("catalog", evidence.leader_master or evidence.report.survey.masters[0], compare)
+
+    async def _find_unknown(self, tablet_ids: list[str]) -> None:
+        """A master remembers deleted tablets. Only the error's text tells them from those that it has never had."""
+        for first in range(0, len(tablet_ids), _TABLET_IDS_AT_ONCE):
+            request = pb.GetTabletLocationsRequestPB(
+                tablet_ids=[one.encode() for one in tablet_ids[first:first + _TABLET_IDS_AT_ONCE]])
+            response = await self._cluster.masters.call("GetTabletLocations", request, Deadline(self._timeout_s))
+            self._evidence.unknown_tablets.update(error.tablet_id.decode() for error in response.errors
+                                                  if error.status.message.startswith("Unknown tablet"))

@@ -1,17 +1,41 @@
 """What the doctor knows about a cluster, and what it concludes. Pure."""
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import IntEnum, auto
+from functools import cached_property
 from typing import Final, NamedTuple
 
-from kudu_storage.admin.health import Report, TabletReport
+from kudu_storage.admin.health import Report, SurveyedServer, SurveyedTable, TabletReport
 from kudu_storage.common.opid import OpId
+from kudu_storage.protos import pb
 
 _NAMES_SHOWN: Final = 5
+FAILED_PROBES_MAX: Final = 8        # of one kind on one server (doctor/probes.P3)
 
 
-@dataclass(slots=True)
+class Probe(IntEnum):
+    """What was tried on a replica."""
+
+    WRITE = auto()      # on the leader
+    SCAN = auto()       # on the leader
+    FOLLOW = auto()     # a scan on a follower
+    CHANGED = auto()    # any of these, on a replica that is no longer what the survey has found
+
+
+class FailedProbe(NamedTuple):
+    """`uuid` is the server that was asked, and `leader` that of the tablet's leader."""
+
+    kind: Probe
+    tablet: TabletReport
+    uuid: str
+    leader: str
+    error: str
+
+
+@dataclass
 class Evidence:
     """The report of ksck, and what else was asked of the servers.
 
@@ -19,12 +43,69 @@ class Evidence:
         last_op_ids: Where the logs of tablets without a majority end, by tablet ID and server UUID.
         master_directories: Each master's --fs_* flags by its UUID, if the masters have no leader.
         failed_after_s: The tablet servers' --follower_unavailable_considered_failed_sec.
+        examined_at: The Unix time of the survey.
+        patience_s: For how long a check that fails is repeated.
+        health: What the servers report of themselves, by UUID.
+        unheard: For each master, the tablet servers that respond but send it no heartbeats. All are UUIDs.
+        lagging_masters: The UUIDs of the followers that do not keep up with the leader master.
+        unknown_tablets: The IDs of tablets that have a replica, and that the catalog has no record of.
+        outdated_tables: The names of tables whose replicas have a newer schema than the catalog.
+        missing_tablet_counts: By table name, the number of hash buckets that have no tablet.
+        without_health_service: The addresses of servers that cannot report `health`.
+        unchecked: The errors of checks that could not be made, by their subject and the server's address.
+        unprobed_tables: The names of tables that this user may not write or scan.
     """
 
     report: Report
     last_op_ids: dict[tuple[str, str], OpId] = field(default_factory=dict)
     master_directories: dict[str, Mapping[str, str]] = field(default_factory=dict)
     failed_after_s: int = 300
+    examined_at: float = 0.0
+    patience_s: float = 0.0
+    failed_probes: list[FailedProbe] = field(default_factory=list)
+    health: dict[str, pb.CheckHealthResponsePB] = field(default_factory=dict)
+    unheard: dict[str, list[str]] = field(default_factory=dict)
+    lagging_masters: list[str] = field(default_factory=list)
+    unknown_tablets: set[str] = field(default_factory=set)
+    outdated_tables: set[str] = field(default_factory=set)
+    missing_tablet_counts: dict[str, int] = field(default_factory=dict)
+    without_health_service: list[str] = field(default_factory=list)
+    unchecked: dict[tuple[str, str], str] = field(default_factory=dict)
+    unprobed_tables: set[str] = field(default_factory=set)
+
+    @cached_property
+    def servers(self) -> dict[str, SurveyedServer]:
+        """The masters and tablet servers by UUID."""
+        return {master.uuid: master for master in self.report.survey.masters} | self.report.survey.tablet_servers
+
+    @cached_property
+    def tables(self) -> dict[str, SurveyedTable]:
+        """All tables by ID."""
+        return {table.id: table for table in (*self.report.survey.system_tables, *self.report.survey.tables)}
+
+    @cached_property
+    def leader_master(self) -> SurveyedServer | None:
+        """The master that leads by its own account, in the latest term."""
+        terms = {uuid: one.term or 0 for uuid, one in self.report.master_members.items() if one.leader == uuid}
+        return self.servers[max(terms, key=terms.__getitem__)] if terms else None
+
+    @cached_property
+    def _by_voter(self) -> Mapping[str, Sequence[TabletReport]]:
+        found: dict[str, list[TabletReport]] = defaultdict(list)
+        for tablet in self.report.tablets:
+            for uuid in tablet.master_members.voters:
+                found[uuid].append(tablet)
+        return found
+
+    def voted_on(self, uuid: str) -> Sequence[TabletReport]:
+        """Return the tablets that have a voter on this server."""
+        return self._by_voter.get(uuid, ())
+
+    def named(self, uuid: str) -> str:
+        """Return a server's name, for the beginning of a sentence."""
+        address = self.servers[uuid].address
+        return f"Tablet server {uuid} ({address})" if uuid in self.report.survey.tablet_servers else \
+            f"The master at {address}"
 
     @property
     def masters(self) -> str:
@@ -69,6 +150,11 @@ def listed(names: Iterable[str]) -> str:
     if len(found) > _NAMES_SHOWN:
         found[_NAMES_SHOWN:] = [f"{len(found) - _NAMES_SHOWN:,} more"]
     return " and ".join(filter(None, (", ".join(found[:-1]), *found[-1:])))
+
+
+def tables_named(names: Collection[str]) -> str:
+    quoted = {f'"{name}"' for name in names}
+    return f"table{'s' * (len(quoted) > 1)} {listed(quoted)}"
 
 
 def counted(count: int, noun: str) -> str:

@@ -19,14 +19,15 @@ def master_findings(evidence: Evidence) -> Iterator[Finding]:
         yield from (_down(evidence, master, len(unnamed)) for master in down)
         if not down and evidence.report.masters_disagree:
             yield _disagreement(evidence, up, voters)
+        elif not down and unnamed:
+            yield _not_all_named(evidence, voters)._replace(is_warning=True)
     elif not up:
         yield Finding(f"No master responds at {evidence.masters}: {down[0].trouble}.", [
             Step("Check the addresses, and start the masters again with their directories. That loses nothing."),
             Step("If all their directories are lost for good, run `kudu-storage master unsafe_rebuild --fs_wal_dir=DIR "
                  "TSERVER...` with all tablet servers. Tables then lose their owners, comments and settings.")])
     elif len(unnamed) > len(down):
-        yield Finding(f"The cluster has {len(voters)} masters, but only {evidence.masters} were given.",
-                      [Step("Name all of them:", [Command("cluster doctor", [",".join(voters.values())])])])
+        yield _not_all_named(evidence, voters)
     elif 2 * len(unnamed) >= len(voters) > 0:
         yield _lost_majority(evidence, down, [master for master in up if master.uuid in voters])
     else:
@@ -44,6 +45,11 @@ def _voters(masters: Sequence[SurveyedServer]) -> dict[str, str]:
     return {peer.permanent_uuid.decode(): str(Address(peer.last_known_addr.host, peer.last_known_addr.port))
             if peer.HasField("last_known_addr") else master.address
             for peer in state.committed_config.peers if peer.member_type == peer.VOTER}
+
+
+def _not_all_named(evidence: Evidence, voters: dict[str, str]) -> Finding:
+    return Finding(f"The cluster has {len(voters)} masters, but only {evidence.masters} were given.",
+                   [Step("Name all of them:", [Command("cluster doctor", [",".join(voters.values())])])])
 
 
 def _down(evidence: Evidence, master: SurveyedServer, absent_voter_count: int) -> Finding:

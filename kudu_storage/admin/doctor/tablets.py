@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, auto
 
-from kudu_storage.admin.doctor.findings import Command, Evidence, Finding, Step, counted, listed
+from kudu_storage.admin.doctor.findings import Command, Evidence, Finding, Step, counted, listed, tables_named
 from kudu_storage.admin.health import ReplicaReport, ServerHealth, TabletHealth, TabletReport
 from kudu_storage.common.majority import is_majority
 from kudu_storage.protos import enum_name
@@ -58,7 +58,12 @@ def tablet_findings(evidence: Evidence) -> Iterator[Finding]:
             for cause in doctor.causes(tablet):
                 filed[cause].append(tablet)
     for (word, uuids), tablets in filed.items():
-        yield word(uuids, tablets)._replace(tablets=tablets)
+        finding = word(uuids, tablets)
+        if deleted := {one.table_name for one in tablets if evidence.tables[one.table_id].is_soft_deleted}:
+            finding = finding._replace(steps=[*finding.steps, Step(
+                f"ksck leaves out the soft-deleted {tables_named(deleted)}. If you will not recall such a table, "
+                "delete it once more, which purges it.")])
+        yield finding._replace(tablets=tablets)
 
 
 class _Doctor:
@@ -70,7 +75,7 @@ class _Doctor:
         self._evidence, self._masters = evidence, evidence.masters
         self._servers, self._in_maintenance = survey.tablet_servers, survey.states.keys()
         self._live = {uuid for uuid, server in self._servers.items() if server.trouble is None}
-        self._factors = {table.name: table.num_replicas for table in tables}
+        self._full = {uuid for uuid, health in evidence.health.items() if health.space_shortage}
         self._addresses = {replica.uuid: str(replica.address) for table in tables for tablet in table.tablets
                            for replica in tablet.replicas} | {uuid: one.address for uuid, one in self._servers.items()}
 
@@ -95,11 +100,11 @@ class _Doctor:
                   if not replica.is_running and (replica.is_voter or _condition(replica) is _Condition.COPYING)]
         has_leader = any(replica.members is not None and replica.members.leader == replica.uuid
                          for replica in tablet.replicas)
-        if not has_leader and all(map(self._is_quiescing, running)):
+        if not has_leader and all(self._servers[uuid].is_quiescing for uuid in running):
             return [(self.quiescing, ()), *causes]
         if causes:
             return causes
-        if len(running) < self._factors[tablet.table_name]:
+        if len(running) < self._evidence.tables[tablet.table_id].num_replicas:
             return [(self.too_few, ())]
         return [(self.disagreement if has_leader else self.no_leader, ())]
 
@@ -107,10 +112,6 @@ class _Doctor:
         return {_Condition.UNREACHABLE: self.server_down, _Condition.BOOTSTRAPPING: self.bootstrapping,
                 _Condition.COPYING: self.copying, _Condition.FAILED: self.failed,
                 _Condition.MISSING: self.missing}[_condition(replica)], (replica.uuid,)
-
-    def _is_quiescing(self, uuid: str) -> bool:
-        quiescing = self._servers[uuid].quiescing
-        return quiescing is not None and quiescing.is_quiescing
 
     def _named(self, uuids: Sequence[str]) -> str:
         return f"tablet server{'s' * (len(uuids) > 1)} " + listed(f"{uuid} ({self._addresses[uuid]})" for uuid in uuids)
@@ -143,13 +144,13 @@ class _Doctor:
         healing_count, blocking, cramped = 0, set[str](), set[str]()
         for tablet in tablets:
             holders = {replica.uuid for replica in tablet.replicas if replica.is_voter}
-            spares = self._live - holders
+            spares = self._live - self._full - holders
             if spares - self._in_maintenance:
                 healing_count += 1
             elif spares:
                 blocking |= spares
             else:
-                cramped.add(tablet.table_name)
+                cramped.add(tablet.table_id)
         if healing_count:
             yield Step(f"The master re-replicates {counted(healing_count, 'tablet')} by itself {when}.")
         if blocking:
@@ -159,9 +160,13 @@ class _Doctor:
             factor = len(self._live) - 1 + len(self._live) % 2      # the largest odd number that fits
             yield Step("No other tablet server can take a new replica. Start another one, and the master re-replicates "
                        f"to it {when}.")
-            yield Step("If there will be no other server, lower the replication factor. The tables then survive fewer "
-                       "failures.", [Command("table set_replication_factor", [self._masters, name, str(factor)])
-                                     for name in sorted(cramped) if factor < self._factors[name]])
+            names = [table.name for table in map(self._evidence.tables.__getitem__, cramped)
+                     if factor < table.num_replicas and not table.is_soft_deleted]      # those cannot be altered
+            if names:
+                yield Step("If there will be no other server, lower the replication factor. The tables then survive "
+                           "fewer failures.",
+                           [Command("table set_replication_factor", [self._masters, name, str(factor)])
+                            for name in sorted(names)])
 
     # -- tablets without a majority ------------------------------------------------------------------------------------
     def _recovery(self, uuids: _Uuids, tablets: _Tablets) -> Iterator[Step]:
@@ -212,7 +217,9 @@ class _Doctor:
 
     def unreported(self, _uuids: _Uuids, _tablets: _Tablets) -> Finding:
         return Finding("No tablet server has reported a replica since the masters' catalog was rebuilt.",
-                       [Step("Start or restart all tablet servers. This heals with their first heartbeats.")])
+                       [Step("Start or restart all tablet servers. This heals with their first heartbeats."),
+                        Step("If the servers of those tablets are lost for good, give each an empty successor with "
+                             "`kudu-storage tablet unsafe_replace_tablet MASTERS TABLET`. All its rows are lost.")])
 
     # -- single replicas -----------------------------------------------------------------------------------------------
     def bootstrapping(self, uuids: _Uuids, tablets: _Tablets) -> Finding:

@@ -1,4 +1,4 @@
-"""`kudu-storage cluster doctor`: prints the findings of client/administration/doctor, with commands to paste."""
+"""`kudu-storage cluster doctor`: prints the findings of admin/doctor, with commands to paste."""
 from __future__ import annotations
 
 import shlex
@@ -24,16 +24,20 @@ _WIDTH: Final = 120
 
 @click.command("doctor", cls=OnlineCommand)
 @with_masters
+@click.option("--check_locations/--nocheck_locations", default=True,
+              help="Count a tablet with a majority of its voters in one location as an error, and not as a warning.")
 @with_connection
-def doctor(masters: tuple[Address, ...], connection: Connection) -> None:
-    """Explain each problem that ksck finds, and print the commands that repair it. This command changes nothing.
+def doctor(masters: tuple[Address, ...], connection: Connection, check_locations: bool) -> None:
+    """Explain each problem of a cluster, and print the commands that repair it. This command changes nothing.
 
-    The exit code is 0 if the cluster is healthy, even with warnings, and 1 otherwise.
+    A cluster is healthy if ksck finds no error, clients can write and read every tablet, and all replicas and masters
+    keep up with their leaders. The exit code is then 0, even with warnings, and 1 otherwise.
     """
     from kudu_storage.admin.doctor.diagnosis import diagnose
     from kudu_storage.admin.doctor.examination import examine
 
-    findings = diagnose(connection.run(masters, lambda cluster: examine(cluster, connection.timeout_s)))
+    evidence = connection.run(masters, lambda cluster: examine(cluster, connection.timeout_s))
+    findings = diagnose(evidence, check_locations=check_locations)
     ByteExactOutput().write(findings_text(findings, list(_security_flags(click.get_current_context()))))
     sys.exit(0 if all(finding.is_warning for finding in findings) else 1)
 
@@ -48,15 +52,15 @@ def _security_flags(context: click.Context) -> Iterator[str]:
 
 def findings_text(findings: Sequence[Finding], connection_flags: Sequence[str] = ()) -> str:
     """Format the findings. Each command is one line, and no other line is indented as far."""
-    from kudu_storage.admin.doctor.findings import counted, listed
+    from kudu_storage.admin.doctor.findings import counted, listed, tables_named
 
     lines = []
     for finding in findings:
         lines += _wrapped(finding.cause, "Warning: " if finding.is_warning else "Error: ")
         if tablets := finding.tablets:
-            tables = {f'"{tablet.table_name}"' for tablet in tablets}
-            lines += _wrapped(f"This affects {counted(len(tablets), 'tablet')} of table{'s' * (len(tables) > 1)} "
-                              f"{listed(tables)}: {listed(tablet.id for tablet in tablets)}.", "  ")
+            tables = tables_named({tablet.table_name for tablet in tablets})
+            lines += _wrapped(f"This affects {counted(len(tablets), 'tablet')} of {tables}: "
+                              f"{listed(tablet.id for tablet in tablets)}.", "  ")
         for step in finding.steps:
             lines += _wrapped(step.text, "  - ")
             lines += [f"      {command_line(command, connection_flags)}" for command in step.commands]

@@ -7,6 +7,8 @@ from dataclasses import replace
 
 import pytest
 
+from kudu_storage.admin.decommission import _crowded_count
+from kudu_storage.admin.doctor.catalog import missing_tablet_count
 from kudu_storage.admin.doctor.diagnosis import diagnose
 from kudu_storage.admin.doctor.findings import Command, Evidence
 from kudu_storage.admin.health import (
@@ -22,6 +24,7 @@ from kudu_storage.admin.health import (
     judge,
 )
 from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
+from kudu_storage.admin.rebalancing.replicas import Goals
 from kudu_storage.cli.online.doctor import command_line, findings_text
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
@@ -163,6 +166,54 @@ def test_each_error_has_its_advice(made, expected):
 def test_an_unauthorized_user_gets_no_finding_of_lost_servers():
     made = Made().down("abc", ServerHealth.UNAUTHORIZED)
     assert "--superuser_acl" in made.said() and made.commands() == []
+
+
+@pytest.mark.parametrize(("kind", "expected"), [
+    ("server_not_trusted", "do not trust the certificate of b:1: why"), ("token_refused", "tokens are rejected by b:1"),
+    ("tls_required", "agree on encryption")])
+def test_the_user_is_not_blamed_for_a_connection_that_fails_for_another_reason(kind, expected):
+    made = Made().down("b")
+    made.servers["b"].trouble, made.servers["b"].error_kind = Trouble(statuses.NOT_AUTHORIZED, "why"), kind
+    assert expected in made.said() and "superuser" not in made.said() and made.commands() == []
+
+
+def located(locations, voters="abc"):
+    made = Made("abcdefg"[:len(locations)], voters, factor=len(voters))
+    for one, location in zip(made.servers.values(), locations, strict=True):
+        one.location = f"/{location}"
+    return made
+
+
+def test_a_majority_in_one_location_is_an_error_unless_it_is_accepted():
+    for made in (located("xyzx"), located("xxxx"), located("xxyz", "a"), located("xxyyz", "abcde")):
+        assert made.findings() == []
+    assert located("xxyz").commands() == ["cluster rebalance m:1"]
+    made = located("xxy")
+    assert "with the location /x" in made.said() and "not healthy" in made.said() and made.commands() == []
+    assert [one.is_warning for one in diagnose(Evidence(judge(made.survey)), check_locations=False)] == [True]
+
+
+@pytest.mark.parametrize(("locations", "ignored", "count"), [
+    ("xyzx", "", 1), ("xyzz", "", 0), ("xyzw", "", 0), ("xyzz", "d", 1), ("xxxx", "", 0)])
+def test_a_decommission_knows_beforehand_that_it_will_crowd_a_location(locations, ignored, count):
+    assert _crowded_count(judge(located(locations).survey), "c", Goals(ignored=set(ignored))) == count
+
+
+def test_the_minority_of_a_forgotten_tablet_is_a_warning_and_a_majority_an_error():
+    made = Made()
+    for uuid, expected in (("a", "Warning: The masters' catalog does not have"), ("b", "Error: The masters' catalog")):
+        made.servers[uuid].replicas["old"] = pb.TabletStatusPB(table_name="gone")
+        made.servers[uuid].consensus["old"] = consensus("abc", "")
+        assert findings_text(diagnose(Evidence(judge(made.survey), unknown_tablets={"old"}))).startswith(expected)
+
+
+@pytest.mark.parametrize(("buckets", "count"), [((0, 1, 2), 0), ((0, 1), 1), ((1,), 2)])
+def test_hash_buckets_without_a_tablet_are_counted(buckets, count):
+    tablets = [PlacedTablet(str(bucket), Partition((bucket,), bucket.to_bytes(4) + start, b""), ())
+               for bucket in buckets for start in (b"", b"later range")]
+    hashed = pb.PartitionSchemaPB(hash_schema=[{"columns": [{"name": "k"}], "num_buckets": 3}])
+    table = SurveyedTable("id", "t", 3, tablets, [pb.ColumnSchemaPB(name="k", type="INT64", is_key=True)], None, hashed)
+    assert missing_tablet_count(table) == 2 * count
 
 
 def test_warnings_name_the_servers_and_leave_the_cluster_healthy():

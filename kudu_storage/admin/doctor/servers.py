@@ -1,0 +1,81 @@
+"""The doctor's findings about servers that respond: their disks, certificates and states. Pure."""
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final
+
+from kudu_storage.admin.doctor.findings import Command, Evidence, Finding, Step, listed, tables_named
+from kudu_storage.admin.health import SurveyedServer
+from kudu_storage.common.certificate_expiry import expiry_warning
+from kudu_storage.protos import pb
+
+_RENEW_CERTIFICATE: Final = Step("Replace the certificate's file on those servers, and restart them one at a time.")
+_NEW_CA: Final = Step("That CA cannot be renewed. Give all servers certificates of your own CA with "
+                      "--rpc_certificate_file, --rpc_private_key_file and --rpc_ca_certificate_file.")
+
+
+def server_findings(evidence: Evidence) -> Iterator[Finding]:
+    survey = evidence.report.survey
+    for server in evidence.servers.values():
+        if server.trouble is None:
+            yield from _disks(evidence, server, evidence.health.get(server.uuid, pb.CheckHealthResponsePB()))
+        if server.trouble is None and server.is_quiescing:
+            tablets = evidence.voted_on(server.uuid)
+            yield Finding(f"{evidence.named(server.uuid)} is quiescing, so it rejects scans, and cannot "
+                          "take over from a leader that fails.", [
+                Step("Unless you are about to stop it, let it serve again:",
+                     [Command("tserver quiesce stop", [server.address])])], tablets, is_warning=not tablets)
+        if server.trouble is None and server.uuid in survey.states:
+            yield Finding(f"{evidence.named(server.uuid)} is in maintenance mode, so it gets no new "
+                          "replicas, and its own are not re-replicated if it fails.", [
+                Step("When the maintenance is over, end it:",
+                     [Command("tserver state exit_maintenance", [evidence.masters, server.uuid])])], is_warning=True)
+    yield from _certificates(evidence)
+
+
+def _disks(evidence: Evidence, server: SurveyedServer, health: pb.CheckHealthResponsePB) -> Iterator[Finding]:
+    """A master may use its reserve. The replicas in a failed directory have findings of their own."""
+    name, tablets = evidence.named(server.uuid), evidence.voted_on(server.uuid)
+    if health.space_shortage:
+        is_master = server.uuid not in evidence.report.survey.tablet_servers
+        effect = "cannot change the catalog once the disk is full" if is_master else "accepts no writes or new replicas"
+        yield Finding(f"{name} is out of disk space, and {effect}: {health.space_shortage}.", [
+            Step("Free some space on that disk, or enlarge it. The server resumes by itself."),
+            Step("To gain time, lower the reserve with `set_flag`. Dropping tables or range partitions still works.")],
+            tablets, is_warning=not tablets)
+    if health.directory_failures:
+        yield Finding(f"{name} has a data directory that has failed: {health.directory_failures[0].rstrip('.')}.", [
+            Step("Once all tablets are healthy, replace the disk or take it out of --fs_data_dirs, and restart the "
+                 "server.")], is_warning=True)
+
+
+def _certificates(evidence: Evidence) -> Iterator[Finding]:
+    addresses: dict[tuple[int, str, bool, bool], list[str]] = defaultdict(list)
+    for uuid, health in evidence.health.items():
+        for one in health.certificates:
+            addresses[one.expires_at, one.name, one.is_required, one.is_cluster_ca].append(
+                evidence.servers[uuid].address)
+    for (expires_at, name, is_required, is_cluster_ca), found in sorted(addresses.items()):
+        if warning := expiry_warning(name, expires_at, evidence.examined_at):
+            has_expired = expires_at <= evidence.examined_at
+            effect = f" Clients that check it {'cannot' if has_expired else 'then cannot'} connect."
+            yield Finding(f"On {listed(found)}, {warning}.{effect}", [_NEW_CA if is_cluster_ca else _RENEW_CERTIFICATE],
+                          is_warning=not (has_expired and is_required))
+
+
+def unchecked_findings(evidence: Evidence) -> Iterator[Finding]:
+    """Say what the verdict does not cover."""
+    if evidence.without_health_service:
+        yield Finding("The disk space, the certificates' expiry and the connections to other servers could not be "
+                      f"checked on {listed(evidence.without_health_service)}. Apache Kudu, and kudu-storage up to "
+                      "0.3.0, do not report them.", [], is_warning=True)
+    errors: dict[str, dict[str, str]] = defaultdict(dict)
+    for (what, address), error in sorted(evidence.unchecked.items()):
+        errors[what][address] = error
+    for what, found in errors.items():
+        yield Finding(f"The {what} of {listed(found)} could not be checked: {min(found.values()).rstrip('.')}.", [],
+                      is_warning=True)
+    if evidence.unprobed_tables:
+        yield Finding(f"Writes or scans of {tables_named(evidence.unprobed_tables)} could not be checked, because this "
+                      "user lacks the privileges.", [], is_warning=True)
