@@ -40,6 +40,12 @@ def healed_census(run: Run) -> Census:
     return census
 
 
+def has_forgotten_replicas(census: Census) -> bool:
+    """Whether a healed cluster has replicas of dropped tablets that the masters have no record of any more."""
+    return any(replica.has_data and tablet_id not in census.tablets
+               for state in census.states.values() for tablet_id, replica in state.replicas.items())
+
+
 def _leftovers(run: Run, census: Census) -> Iterator[str]:
     # A master never deletes a replica of a tablet that it has forgotten.
     may_forget = flag_of(run, "master", "enable_metadata_cleanup_for_deleted_tables_and_tablets") and \
@@ -80,7 +86,9 @@ def ksck_reports_no_problem(run: Run) -> None:
 def first_pages_show_no_trouble(run: Run) -> None:
     def trouble() -> list[object]:
         pages = [get_page(master, "") for master in run.cluster.masters]
-        return [page and page["trouble"] for page in pages if page is None or page["trouble"]]
+        # Skipped time brings the CA's end near, which ksck does not look at.
+        found = [page and [row for row in page["trouble"] if "the cluster's CA" not in row["error"]] for page in pages]
+        return [rows for rows in found if rows != []]
 
     run.eventually("a master's first page shows trouble that ksck does not find", trouble, healing_time_s(run))
 

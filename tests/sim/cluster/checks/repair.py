@@ -6,10 +6,10 @@ import random
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from sim.cluster.admin import command, healing_time_s
 from sim.cluster.checks.data import tables_are_as_in_the_model
-from sim.cluster.checks.healing import cluster_heals, healed_census
+from sim.cluster.checks.doctor import doctor_finds_a_healed_cluster_healthy
+from sim.cluster.checks.healing import cluster_heals, has_forgotten_replicas, healed_census
 from sim.cluster.cluster import Server
 from sim.cluster.registry import check
-from sim.cluster.replication import Census
 from sim.cluster.run import Run, Violation
 from sim.cluster.world import note
 
@@ -39,9 +39,8 @@ def lost_majority_can_be_repaired(run: Run) -> None:
     for master in run.cluster.masters:      # the members must stay those that were seen
         _insist(run, "master", "set_flag", master.address, "auto_rebalancing_enabled", "false")
     census = healed_census(run)
-    table_ids = {table.id for table in run.model.live_tables()}     # like ksck, doctor leaves out soft-deleted ones
     if not (tablet_ids := [tablet_id for tablet_id, tablet in sorted(census.tablets.items())
-                           if tablet.table_id in table_ids and len(tablet.members) > 1]):
+                           if tablet_id != MASTERS_TABLET and len(tablet.members) > 1]):
         return
     tablet = census.tablets[tablet_id := rng.choice(tablet_ids)]
     lost = [census.servers[uuid] for uuid in tablet.members if uuid != tablet.leader]
@@ -56,7 +55,7 @@ def lost_majority_can_be_repaired(run: Run) -> None:
     for server in lost:
         server.start()
     cluster_heals(run)
-    _insist(run, "cluster", "doctor", "MASTERS")
+    doctor_finds_a_healed_cluster_healthy(run)
     tables_are_as_in_the_model(run)
     run.counts["lost majorities repaired"] += 1
 
@@ -75,8 +74,11 @@ def tablet_can_be_replaced(run: Run) -> None:
 
 @check(order=800)
 def lost_catalog_can_be_rebuilt(run: Run) -> None:
-    """It comes last, since tables get new ids and lose their settings, and only one master is left."""
-    if not _draw(run, "rebuild") or _has_forgotten_replicas(census := healed_census(run)):
+    """It comes last, since tables get new ids and lose their settings, and only one master is left.
+
+    The dropped tables of forgotten replicas would return.
+    """
+    if not _draw(run, "rebuild") or has_forgotten_replicas(census := healed_census(run)):
         return
     cluster, master = run.cluster, run.cluster.masters[0]
     note("all masters lose their disks")
@@ -94,9 +96,3 @@ def lost_catalog_can_be_rebuilt(run: Run) -> None:
     if changed := healed_census(run).tablets.keys() ^ census.tablets.keys():
         raise Violation(f"a rebuilt catalog loses or gains tablets\n{sorted(changed)}")
     run.counts["catalogs rebuilt"] += 1
-
-
-def _has_forgotten_replicas(census: Census) -> bool:
-    """Their dropped tables would return."""
-    return any(replica.has_data and tablet_id not in census.tablets
-               for state in census.states.values() for tablet_id, replica in state.replicas.items())
