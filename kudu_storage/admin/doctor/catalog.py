@@ -4,9 +4,8 @@ No command is printed: only the operator knows whether the tablet servers or the
 """
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator
-from math import prod
 from typing import Final
 
 from kudu_storage.admin.doctor.findings import Evidence, Finding, Step, counted, listed, tables_named
@@ -14,6 +13,7 @@ from kudu_storage.admin.health import SurveyedServer, SurveyedTable, members_of
 from kudu_storage.common.majority import is_majority
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import pb
+from kudu_storage.schema.coverage import missing_partitions
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.schema.schema import Schema
 
@@ -34,9 +34,7 @@ def missing_tablet_count(table: SurveyedTable) -> int:
                                                Schema.from_pb(pb.SchemaPB(columns=table.columns)))
     except KuduStorageError:        # a column's type is not supported
         return 0
-    ranges = Counter(tablet.partition.range_start for tablet in table.tablets)
-    return sum(max(0, prod(one.bucket_count for one in partitioning.dimensions_at(start)) - count)
-               for start, count in ranges.items())
+    return len(missing_partitions(partitioning, (tablet.partition for tablet in table.tablets)))
 
 
 def catalog_findings(evidence: Evidence) -> Iterator[Finding]:
