@@ -1,4 +1,4 @@
-"""Puts known bugs into a copy of the product, and searches for a seed that each of them fails by itself.
+"""Puts known bugs or mutants into a copy of the product, and searches for a seed that each of them fails by itself.
 
 Most seeds trigger no bug, so a seed first runs with all bugs that are still hidden. Only if it fails are they halved.
 """
@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from sim.cluster.known_bugs import BUGS
+from sim.cluster.mutants import mutant
 from sim.cluster.plan import Plan
 from sim.cluster.runner import Result, Runner
 from sim.mutate import BadMutation, mutated, mutated_sources
@@ -35,7 +36,8 @@ class Hunt:
 
     def row(self) -> str:
         seed, violation = (self.failure.plan.seed, self.failure.kind) if self.failure else ("", "MISSED")
-        cells = (f"`{self.name}`", BUGS[self.name][0].what, self.seed_count, f"{self.cpu_s:.0f}", seed, violation)
+        what = _mutations([self.name])[0].what.replace("|", "\\|")
+        cells = (f"`{self.name}`", what, self.seed_count, f"{self.cpu_s:.0f}", seed, violation)
         return f"| {' | '.join(map(str, cells))} |"
 
 
@@ -60,9 +62,9 @@ def run_with(plan: Plan, names: Sequence[str]) -> Result:
 
 def hunt(names: Sequence[str], plans: Iterable[Plan], cpu_s_max: float, *, run: RunWithBugs = run_with,
          on_real_failure: Callable[[Result], None] = lambda result: None) -> Iterator[Hunt]:
-    """Yields the hunt of each bug when it is found or given up."""
+    """Yields the hunt of each bug when it is found or given up. All are given up after the last plan."""
     hidden = {name: Hunt(name) for name in names}
-    for plan in plans:
+    for plan in plans if hidden else ():
         suspects = _compatible(hidden)
         result = run(plan, suspects)
         if result.violation and (real := run(plan, ())).violation:
@@ -81,6 +83,7 @@ def hunt(names: Sequence[str], plans: Iterable[Plan], cpu_s_max: float, *, run: 
         yield from [hidden.pop(name) for name in suspects if hidden[name].cpu_s >= cpu_s_max]
         if not hidden:
             return
+    yield from hidden.values()
 
 
 def _culprit(failure: Result, suspects: Sequence[str], run: RunWithBugs) -> tuple[str, Result] | None:
@@ -108,4 +111,4 @@ def _compatible(names: Iterable[str]) -> list[str]:
 
 
 def _mutations(names: Iterable[str]) -> list[Mutation]:
-    return [mutation for name in names for mutation in BUGS[name]]
+    return [mutation for name in names for mutation in BUGS.get(name) or [mutant(name)]]
