@@ -27,7 +27,10 @@ def _check_indexes(s: State) -> None:
     assert s.matched_index <= s.terms.last_index, f"R5: {s.matched_index} agreed of {s.terms.last_index}"
     pending = s.configs.pending
     assert not pending or s.commit_index < pending[0].opid_index, "R9: a pending configuration is committed"
-    assert s.configs.active.opid_index <= s.terms.last_index, "R9: the active configuration is not in the log"
+    # A tombstone has no log, and a tablet copy takes the consensus metadata after the log.
+    may_be_ahead = s.tombstone is not None or (s.timing.kudu_rules and not pending)
+    assert may_be_ahead or s.configs.active.opid_index <= s.terms.last_index, (
+        "R9: the active configuration is not in the log")
     assert all(term == s.term for _, term, _, _ in s.waiting), "R13: a response from an older term is still pending"
 
 

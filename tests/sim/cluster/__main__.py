@@ -2,12 +2,13 @@
 from __future__ import annotations
 
 import itertools
+import math
 import sys
 from pathlib import Path
 
 import click
 
-from sim.cluster import bug_hunt, line_coverage, registry, speed
+from sim.cluster import bug_hunt, line_coverage, mutants, registry, situations, speed
 from sim.cluster.generator import draw_plan
 from sim.cluster.known_bugs import BUGS
 from sim.cluster.plan import Plan
@@ -19,7 +20,7 @@ from sim.cluster.timeline import readable
 registry.load()
 _only = click.option("--only", multiple=True, type=click.Choice(sorted(registry.ACTIONS)), metavar="ACTION",
                      help="Draw only this workload, or only this fault. It may be given several times.")
-_bug = click.option("--bug", type=click.Choice(list(BUGS)), metavar="NAME", help="Put this known bug into the product.")
+_bug = click.option("--bug", metavar="NAME", help="Put this known bug or mutant into the product.")
 _first = click.option("--first", default=0, help="The first seed.")
 _verbose = click.option("--verbose", "-v", is_flag=True, help="Print routine log lines too.")
 
@@ -48,7 +49,10 @@ def search_command(first: int, seeds: int, seconds: float | None, jobs: int, cov
     if coverage:
         click.echo("\n".join(line_coverage.report(totals.arcs)))
     click.echo("\n".join(totals.lines()))
-    sys.exit(bool(totals.failing_seeds))
+    missing = situations.missing(totals.counts) if totals.seed_count >= situations.SEEDS_MIN and not only else []
+    for name in missing:
+        click.echo(f"NEVER HAPPENED: {name}")
+    sys.exit(bool(totals.failing_seeds or missing))
 
 
 @main.command("replay")
@@ -86,17 +90,36 @@ def shrink_command(source: str, out: Path, runs: int, only: tuple[str, ...], ver
 @_only
 def mutate_command(names: tuple[str, ...], cpu_seconds: float, first: int, only: tuple[str, ...]) -> None:
     """Put known bugs back, and print a Markdown table of the seeds that find them."""
-    def warn(result: Result) -> None:
-        click.echo(f"seed {result.plan.seed} fails without any deliberate bug: {result.kind}", err=True)
-
     names, found_count = names or tuple(BUGS), 0
     plans = (draw_plan(seed, only) for seed in itertools.count(first))
     click.echo(bug_hunt.TABLE_HEAD)
-    for hunt in bug_hunt.hunt(names, plans, cpu_seconds, on_real_failure=warn):
+    for hunt in bug_hunt.hunt(names, plans, cpu_seconds, on_real_failure=_warn):
         found_count += hunt.failure is not None
         click.echo(hunt.row())
     click.echo(f"\n{found_count} of {len(names)} bugs were found within {cpu_seconds:.0f} s of CPU time each.")
     sys.exit(found_count < len(names))
+
+
+@main.command("mutants")
+@click.argument("names", nargs=-1, metavar="[NAME]...")
+@click.option("--count", default=60, help="How many mutants to draw if none is named.")
+@click.option("--draw", default=0, help="The seed from which they are drawn.")
+@click.option("--seeds", default=100, help="Give a mutant up after this many seeds.")
+@_first
+def mutants_command(names: tuple[str, ...], count: int, draw: int, seeds: int, first: int) -> None:
+    """Put mechanical bugs in, and print a Markdown table of the seeds that find them."""
+    names, survivors = names or tuple(mutants.draw_mutants(draw, count)), []
+    plans = [draw_plan(seed) for seed in range(first, first + seeds)]
+    click.echo(bug_hunt.TABLE_HEAD)
+    for name in names:      # Many fail any seed, and one run each costs less than isolating them in a group.
+        (hunt,) = bug_hunt.hunt([name], plans[:1], math.inf, on_real_failure=_warn)
+        click.echo(hunt.row()) if hunt.failure else survivors.append(name)
+    missed_count = 0
+    for hunt in bug_hunt.hunt(survivors, plans[1:], math.inf, on_real_failure=_warn):
+        hunt.seed_count += 1
+        missed_count += hunt.failure is None
+        click.echo(hunt.row())
+    click.echo(f"\n{len(names) - missed_count} of {len(names)} mutants were found within {seeds} seeds.")
 
 
 @main.command("speed")
@@ -116,6 +139,10 @@ def speed_command(configurations: tuple[str, ...], duration: float, seeds: int, 
         click.echo(f"{speed.DESCRIPTIONS[name]}: {totals.cpu_s / hours:.1f} s of CPU time and "
                    f"{totals.switch_count / hours:,.0f} thread switches per simulated hour")
         click.echo("\n".join(totals.lines()))
+
+
+def _warn(result: Result) -> None:
+    click.echo(f"seed {result.plan.seed} fails without any deliberate bug: {result.kind}", err=True)
 
 
 def _plan_of(source: str, only: tuple[str, ...]) -> Plan:

@@ -15,7 +15,7 @@ from kudu_storage.errors import ClusterError
 from kudu_storage.rpc.proxy import typed_method
 from sim.cluster.cluster import Server
 from sim.cluster.run import Run, Violation
-from sim.cluster.world import note
+from sim.cluster.world import disturb, note
 
 _CONNECTION = Connection(timeout_s=15, negotiation_s=3)
 _DEFAULTS = {"master": {flag.name: flag.default for flag in MASTER_FLAGS},
@@ -74,6 +74,7 @@ def command(run: Run, *arguments: str, patience_s: float | None = None) -> int:
 
 def call_server(server: Server, service: str, method: str, **fields: Any) -> Any:
     """The response of one server. Raises ClusterError."""
+    disturb(None)
     addresses, request = parse_addresses(server.address), typed_method(service, method).request_type(**fields)
     return _CONNECTION.run(addresses, lambda cluster: SingleServer(
         cluster.servers, addresses[0], _CONNECTION.timeout_s).call(service, method, request))

@@ -9,8 +9,8 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from sim.cluster.plan import Settings
-from sim.cluster.processes import Launcher, Process
-from sim.cluster.world import Host, World, note
+from sim.cluster.processes import INVARIANT_STATUS, Launcher, Process
+from sim.cluster.world import Host, World, disturb, note
 
 RESTART_AFTER_S = 2.0
 STOP_TIMEOUT_S = 90.0       # systemd's default
@@ -66,6 +66,8 @@ class Server:
 
     def _supervise(self, process: Process) -> None:
         status = process.wait()
+        if status == INVARIANT_STATUS:
+            self._cluster.fail(f"an invariant is violated inside a server\n{self}")
         if status not in _ORDERLY_STATUSES and status != -signal.SIGKILL:
             self._cluster.fail(f"a server crashed with status {status}\n{self}")
         if self.process is process and self.should_run:
@@ -144,6 +146,7 @@ class Cluster:
 
     def command(self, *arguments: str, host: Host | None = None, patience_s: float | None = None) -> CommandResult:
         """Run `kudu-storage ARGUMENTS`, by default on the simulator's host. After `patience_s` it gets a Ctrl-C."""
+        disturb(None)
         process = self.launcher.start(host or self.world.own_host, arguments)
         if process.wait(patience_s) is None:
             note("Ctrl-C")

@@ -7,15 +7,23 @@ from dataclasses import replace
 
 from sim.cluster import registry
 from sim.cluster.plan import Plan, Step
-from sim.cluster.settings import draw_settings
+from sim.cluster.settings import draw_dense_settings, draw_settings
+
+_DENSE_SHARE = 0.6
+_CRASHES = ("kill", "cut_power", "crash_repeatedly")
 
 
 def draw_plan(seed: int, only: Collection[str] = ()) -> Plan:
     """only: if it names workloads, no others are drawn; likewise for faults."""
     rng = random.Random(seed)
     settings = draw_settings(rng)
-    duration_s = settings.heartbeat_s * rng.choice((30, 60, 120))
-    steps = draw_steps(rng, duration_s, only)
+    if rng.random() < _DENSE_SHARE:
+        settings = draw_dense_settings(rng, settings)
+        duration_s = settings.heartbeat_s * rng.choice((20, 40))
+        steps = _dense_steps(rng, duration_s, only)
+    else:
+        duration_s = settings.heartbeat_s * rng.choice((30, 60, 120))
+        steps = draw_steps(rng, duration_s, only)
     for step in steps:
         settings = replace(settings, **registry.ACTIONS[step.action].needs)
     return Plan(seed, duration_s, settings, steps)
@@ -26,6 +34,18 @@ def draw_steps(rng: random.Random, duration_s: float, only: Collection[str] = ()
     registry.load()
     workloads = _draw_names(rng, _actions(False, only), rng.randint(4, 10))
     faults = _draw_names(rng, _actions(True, only), rng.randint(0, 8))
+    return _timed(rng, duration_s, workloads, faults)
+
+
+def _dense_steps(rng: random.Random, duration_s: float, only: Collection[str]) -> tuple[Step, ...]:
+    """Few workloads, of which one never rests, and many short faults."""
+    registry.load()
+    workloads = [*([] if only else ["write_continuously"]), *_draw_names(rng, _actions(False, only), rng.randint(1, 3))]
+    crashes = [] if only else rng.choices(_CRASHES, k=rng.randint(2, 6))
+    return _timed(rng, duration_s, workloads, [*crashes, *_draw_names(rng, _actions(True, only), rng.randint(2, 6))])
+
+
+def _timed(rng: random.Random, duration_s: float, workloads: list[str], faults: list[str]) -> tuple[Step, ...]:
     # The first workload is ahead of the others, or each of them would create a table of its own.
     shares = [(0, workloads[0]), *((0.02 + rng.uniform(0, 0.9) ** 3, name) for name in workloads[1:]),
               *((rng.uniform(0.05, 0.9), name) for name in faults)]

@@ -14,7 +14,9 @@ class Settings:
     Attributes:
         loses_data: Faults may destroy a server's disks or its unsynced log, so every table needs several replicas.
         preempt_one_in, stall_s: See `Kernel` in kernel/kernel.h.
+        outage_heartbeats_max: No fault keeps a server away for longer.
         flags: Of both kinds of servers.
+        knobs: See knobs.py.
     """
 
     master_count: int = 3
@@ -23,9 +25,11 @@ class Settings:
     loses_data: bool = False
     preempt_one_in: int = 0
     stall_s: float = 0.001
+    outage_heartbeats_max: int = 60
     flags: dict[str, object] = field(default_factory=dict)
     master_flags: dict[str, object] = field(default_factory=dict)
     tserver_flags: dict[str, object] = field(default_factory=dict)
+    knobs: dict[str, int] = field(default_factory=dict)
 
     @property
     def heartbeat_s(self) -> float:

@@ -20,11 +20,12 @@ from typing import Any, NoReturn, TypeVar
 
 from kudu_storage.cli.main import main
 from sim.cluster.kernel import kernel
-from sim.cluster.world import Host
+from sim.cluster.world import Host, disturb
 
 _T = TypeVar("_T")
 DESCRIPTORS_MAX = 16384         # as in kernel.h
 CRASH_STATUS = 101              # of a process that ended with an uncaught exception
+INVARIANT_STATUS = 102          # of one in which invariants.py has found a violation
 # Each is called in a process before it ends or is killed.
 before_death: list[Callable[[], None]] = []
 
@@ -119,6 +120,7 @@ class Process:
 
     def kill(self) -> None:
         """SIGKILL. Its files and sockets are closed when this returns."""
+        disturb(self.host.name)
         for hook in before_death:
             self.set_paused(False)
             with contextlib.suppress(ProcessEnded):
@@ -127,17 +129,20 @@ class Process:
 
     def send_signal(self, number: signal.Signals) -> None:
         """For a signal that the process handles."""
+        disturb(self.host.name)
         with contextlib.suppress(ProcessEnded):
             self.call(signal.raise_signal, number)
 
     def set_paused(self, is_paused: bool) -> None:
         """SIGSTOP and SIGCONT. The host's kernel still accepts its connections and acknowledges data."""
         if self.is_alive:
+            disturb(self.host.name)
             self.is_paused = is_paused
             kernel.set_paused(self._index, is_paused)
 
     def limit_descriptors(self, count: int = DESCRIPTORS_MAX) -> None:
         """The process can open no descriptor with this number or a higher one."""
+        disturb(self.host.name)
         self._descriptors_max = count
         self._apply_limit(count)
 

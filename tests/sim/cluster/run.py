@@ -18,6 +18,7 @@ from sim.cluster.kernel import kernel
 from sim.cluster.model import Model
 from sim.cluster.plan import Plan, Step
 from sim.cluster.processes import Launcher
+from sim.cluster.trouble import Trouble
 from sim.cluster.violation import Violation
 from sim.cluster.world import Host, World, note, now
 
@@ -47,6 +48,7 @@ class Run:
         self.plan, self._directory, self._end = plan, directory, end
         self._set_up_hosts()
         self.model = Model()
+        self.trouble = Trouble(self._recovery_s())
         self.survivors: list[User] = []
         self.counts: Counter[str] = Counter()
         self.acknowledged, self.ddl_begins = threading.Event(), threading.Event()
@@ -59,6 +61,10 @@ class Run:
         self.world = World(self._directory / "hosts")
         self.cluster = Cluster(self.world, Launcher(self._directory / "processes"), self.plan.settings, self.fail)
         self.client_hosts = [self.world.add_host(f"client{number + 1}") for number in range(CLIENT_HOST_COUNT)]
+
+    def _recovery_s(self) -> float:
+        """The time for a few elections, and for the longest backoff of a server and of a client."""
+        return 20 * self.plan.settings.heartbeat_s + 20
 
     # -- for actions and checks ----------------------------------------------------------------------------------------
     def fail(self, message: str) -> NoReturn:
@@ -168,5 +174,6 @@ class Run:
     def _begin(self, step: Step) -> threading.Thread:
         action, rng = registry.ACTIONS[step.action], random.Random(step.seed)
         self.counts[step.action] += 1
-        host = self.world.own_host if action.is_fault else rng.choice(self.client_hosts)
-        return self.start_thread(host, action.function, self, rng)
+        if not action.is_fault:
+            return self.start_thread(rng.choice(self.client_hosts), action.function, self, rng)
+        return self.start_thread(self.world.own_host, self.trouble.lasting()(action.function), self, rng)

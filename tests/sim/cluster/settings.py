@@ -5,7 +5,9 @@ Durations are multiples of the Raft heartbeat interval, so a seed with a longer 
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 
+from sim.cluster.knobs import draw_knobs
 from sim.cluster.plan import Settings
 
 MIB = 1 << 20
@@ -30,7 +32,19 @@ def draw_settings(rng: random.Random) -> Settings:
         flags={**FIXED_FLAGS, **_storage_flags(rng, heartbeat_ms), **_network_flags(rng, heartbeat_ms, is_encrypted)},
         master_flags={**_catalog_flags(rng, heartbeat_ms), **_lifetime_flags(rng, heartbeat_ms),
                       **_rebalancing_flags(rng, heartbeat_ms)},
-        tserver_flags=_tserver_flags(rng, heartbeat_ms))
+        tserver_flags=_tserver_flags(rng, heartbeat_ms), knobs=draw_knobs(rng, rng.choice((0, 0.5))))
+
+
+def draw_dense_settings(rng: random.Random, settings: Settings) -> Settings:
+    """A small cluster with short outages, which flushes, collects its logs and replaces replicas all the time."""
+    heartbeat_ms = settings.flags["raft_heartbeat_interval_ms"]
+    return replace(
+        settings, master_count=1, tserver_count=rng.choice((3, 4)), outage_heartbeats_max=rng.choice((1, 5, 12)),
+        knobs={**draw_knobs(rng, 0.5), "log_unit_bytes": 16 * 1024},
+        flags={**settings.flags, "log_force_fsync_all": rng.random() < 0.9,
+               "flush_threshold_secs": _seconds(rng, heartbeat_ms, 2, 4, 10),
+               "maintenance_manager_polling_interval_ms": heartbeat_ms,
+               "follower_unavailable_considered_failed_sec": _seconds(rng, heartbeat_ms, 8, 20)})
 
 
 def _seconds(rng: random.Random, heartbeat_ms: int, *heartbeat_counts: int) -> int:

@@ -40,6 +40,6 @@ def _smaller_plans(plan: Plan) -> Iterator[Plan]:
         for first in reversed(range(0, len(steps), size)):
             yield replace(plan, steps=steps[:first] + steps[first + size:])
         size //= 2
-    for name in ("preempt_one_in", "stall_s", "data_disk_count"):
+    for name in ("preempt_one_in", "stall_s", "data_disk_count", "knobs"):
         if getattr(plan.settings, name) != (plain := getattr(Settings(), name)):
             yield replace(plan, settings=replace(plan.settings, **{name: plain}))

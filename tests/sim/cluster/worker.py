@@ -37,7 +37,7 @@ if "--coverage" in sys.argv:
     _tracer = Tracer()      # before the product is imported
 
 from kudu_storage.protos import message_class, pool
-from sim.cluster import registry, stand_ins
+from sim.cluster import invariants, journal, knobs, registry, situations, stand_ins
 from sim.cluster.kernel import kernel, nanoseconds
 from sim.cluster.plan import Plan
 from sim.cluster.processes import before_death
@@ -93,6 +93,8 @@ def _simulate(directory: Path) -> NoReturn:
     if _tracer is not None:
         before_death.append(functools.partial(_save_coverage, directory))
     test = script.Script(directory) if _RUNS_SCRIPTS else None
+    journal.open_journal(directory)
+    knobs.turn(plan.settings.knobs)
     imported = set(sys.modules)
     gc.freeze()
     gc.collect()        # resets the counts that decide when the next collection comes
@@ -104,7 +106,7 @@ def _simulate(directory: Path) -> NoReturn:
 
     def end(violation: str | None) -> NoReturn:
         ending.acquire()
-        elapsed_s, counts = (now(), {}) if test else (run.elapsed_s(), run.counts)
+        elapsed_s, counts = (now(), {}) if test else (run.elapsed_s(), run.counts + situations.counted())
         result = {"violation": violation, "simulated_s": elapsed_s, "skipped_s": now() - elapsed_s,
                   "digest": kernel.digest(), "switch_count": kernel.switch_count(), "counts": counts,
                   "late_imports": sorted(set(sys.modules) - imported), "cpu_s": kernel.cpu_ns() / 1e9}
@@ -132,6 +134,9 @@ def main() -> None:
     stand_ins.install()
     if _RUNS_SCRIPTS:
         script.preload()
+    else:
+        invariants.install()
+        situations.install()
     for line in sys.stdin:
         if (pid := os.fork()) == 0:
             try:

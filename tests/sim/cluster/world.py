@@ -18,11 +18,17 @@ LATENCY_S = 0.0002
 SYNC_S = 0.002
 _FIRST_IP = ipaddress.IPv4Address("10.0.0.1")
 _UPTIME_AT_START_S = 3600
+# When a host was disturbed, and its name. None stands for all hosts. trouble.py reads this.
+disturbances: list[tuple[float, str | None]] = []
 
 
 def now() -> float:
     """Seconds since the simulation began. Unlike `time.monotonic()`, it is the same on every host."""
     return kernel.now_ns() / 1e9
+
+
+def disturb(host_name: str | None) -> None:
+    disturbances.append((now(), host_name))
 
 
 def note(text: str) -> None:
@@ -38,8 +44,8 @@ def log_to_timeline() -> None:
 class Disk:
     """A directory whose files are on a simulated disk."""
 
-    def __init__(self, path: Path) -> None:
-        self.path = path
+    def __init__(self, path: Path, host_name: str) -> None:
+        self.path, self.host_name = path, host_name
         self._removed = path.with_name(f"{path.name}.removed")
         os.makedirs(path)
         os.mkdir(self._removed)
@@ -56,6 +62,7 @@ class Disk:
 
     @free_bytes.setter
     def free_bytes(self, free_bytes: int) -> None:
+        disturb(self.host_name)
         kernel.set_free_bytes(self._index, free_bytes)
 
     def used_bytes(self) -> int:
@@ -66,10 +73,12 @@ class Disk:
         self.free_bytes = self.capacity_bytes - self.used_bytes()
 
     def set_sync_time(self, seconds: float) -> None:
+        disturb(self.host_name)
         kernel.set_sync_time(self._index, nanoseconds(seconds))
 
     def set_error(self, number: int) -> None:
         """Make every call on the disk fail with this errno. 0 repairs it."""
+        disturb(self.host_name)
         kernel.set_disk_error(self._index, number)
 
     def wait_for_names(self, count: int, timeout_s: float) -> bool:
@@ -113,24 +122,30 @@ class Host:
         return self.name
 
     def add_disk(self, name: str) -> Disk:
-        self.disks.append(Disk(self._directory / name))
+        self.disks.append(Disk(self._directory / name, self.name))
         return self.disks[-1]
 
     def swap_disks(self, other: Host) -> None:
         self.disks, self._directory, other.disks, other._directory = \
             other.disks, other._directory, self.disks, self._directory
+        for host in (self, other):
+            for disk in host.disks:
+                disk.host_name = host.name
 
     def set_clock_error(self, seconds: float) -> None:
         """Step the wall clock so that it is this far ahead of the true time."""
+        disturb(self.name)
         self.clock_error_s = seconds
         self._world.clock_error_s_max = max(self._world.clock_error_s_max, abs(seconds))
         kernel.set_wall_offset(self.index, EPOCH_S * 10**9 + nanoseconds(seconds))
 
     def set_latency(self, seconds: float) -> None:
         """Each packet from or to this host takes between half of this and all of it longer."""
+        disturb(self.name)
         kernel.set_latency(self.index, nanoseconds(seconds))
 
     def set_ip(self, ip: ipaddress.IPv4Address) -> None:
+        disturb(self.name)
         self.ip = ip
         kernel.set_ip(self.index, int(ip))
 
@@ -147,6 +162,11 @@ class Host:
     def connection_count(self) -> int:
         """How many connections its processes hold open."""
         return kernel.connection_count(self.index)
+
+
+def _disturb_link(one: Host, other: Host) -> None:
+    disturb(one.name)
+    disturb(other.name)
 
 
 class World:
@@ -176,18 +196,22 @@ class World:
         self._count_cut(source, target, -1)
 
     def _count_cut(self, source: Host, target: Host, change: int) -> None:
+        _disturb_link(source, target)
         link = source.index, target.index
         self._cut_counts[link] = self._cut_counts.get(link, 0) + change
         kernel.set_cut(*link, self._cut_counts[link] > 0)
 
     def blackhole_connections(self, one: Host, other: Host) -> None:
         """The open connections between two hosts go silent for good. New ones work."""
+        _disturb_link(one, other)
         kernel.blackhole_connections(one.index, other.index)
 
     def reset_connections(self, one: Host, other: Host) -> None:
+        _disturb_link(one, other)
         kernel.reset_connections(one.index, other.index)
 
     def skip_time(self, seconds: float) -> None:
         """Advance all clocks while nothing runs, as if all machines were suspended. It takes no CPU time."""
+        disturb(None)
         self.skipped_s += seconds
         kernel.skip_time(nanoseconds(seconds))

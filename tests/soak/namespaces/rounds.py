@@ -4,6 +4,7 @@ from __future__ import annotations
 import contextlib
 import importlib
 import itertools
+import math
 import pkgutil
 import random
 import threading
@@ -70,6 +71,10 @@ class Round(Run):
 
     def _set_up_hosts(self) -> None:
         """They exist already."""
+
+    def _recovery_s(self) -> float:
+        """A real machine may stall at any time, so a fault excuses timeouts for the rest of its round."""
+        return math.inf
 
     def _abandon(self, violation: str) -> NoReturn:
         self.violations.append(violation)

@@ -22,7 +22,8 @@ def names(things: Iterable[object]) -> str:
 def outage_s(run: Run, rng: random.Random) -> float:
     """Shorter than an election timeout, or longer than it, or long enough for a replica to be given up."""
     least, most = rng.choice(((0.01, 3), (3, 12), (12, 60)))
-    return run.plan.settings.heartbeat_s * log_uniform(rng, least, most)
+    settings = run.plan.settings
+    return settings.heartbeat_s * min(log_uniform(rng, least, most), settings.outage_heartbeats_max)
 
 
 def one_server(run: Run, rng: random.Random) -> Server:

@@ -2,20 +2,23 @@
 from __future__ import annotations
 
 import contextlib
+import re
+import socket
 from collections.abc import Iterable, Iterator
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX
 from kudu_storage.errors import ClusterError
-from sim.cluster import registry
+from sim.cluster import journal
 from sim.cluster.admin import flag_of
+from sim.cluster.model.raft_history import ReplicaState
 from sim.cluster.model.tables import Table
 from sim.cluster.run import Run, Violation
 from sim.cluster.world import note, now
 
 
 def has_had_faults(run: Run) -> bool:
-    return any(run.counts[name] for name, action in registry.ACTIONS.items() if action.is_fault)
+    return run.trouble.has_affected(since_s=0)
 
 
 def clocks_were_right(run: Run) -> bool:
@@ -84,9 +87,17 @@ class Call:
                 return "an expired snapshot"
         return None
 
+    def _needed_hosts(self, message: str) -> set[str] | None:
+        """The client, the masters, and all that have ever had the tablet that an error names. None if it names none."""
+        ids = re.findall(r"[0-9a-f]{32}", message)
+        hosts = {state.host for state in map(ReplicaState._make, journal.records("replica")) if state.tablet_id in ids}
+        masters = {host.name for host in self._run.world.hosts if host.name.startswith("master")} if hosts else ()
+        return {*hosts, *masters, socket.gethostname()} if hosts else None
+
     def _excuse_by_faults(self, code: int, message: str) -> str | None:
         if code == statuses.TIMED_OUT:
-            return "a timeout"
+            is_affected = self._run.trouble.has_affected(self._began_s, self._needed_hosts(message))
+            return "a timeout" if is_affected or not clocks_were_right(self._run) else None
         if code == statuses.IO_ERROR and "the master cannot write its catalog" in message:
             return "the only master's disk"
         if code == statuses.CONFIGURATION_ERROR and "no leader master found" in message:
@@ -99,7 +110,7 @@ class Call:
         if code == statuses.INVALID_ARGUMENT:
             if "not enough live tablet servers" in message:
                 return "too few tablet servers"
-            if not clocks_were_right(self._run) and "future" in message:
+            if not clocks_were_right(self._run) and re.search("future|ahead of this server.s clock", message):
                 return "a wrong clock"
         return None
 

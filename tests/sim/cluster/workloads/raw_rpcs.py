@@ -26,10 +26,10 @@ class Unserved(Exception):
     """The replica did not respond, or responded with an error."""
 
 
-def call(handle: kudu.Table, server: TabletServer, method: str, request: Any) -> Answer:
+def call(handle: kudu.Table, server: TabletServer, method: str, request: Any, request_id: bytes = b"") -> Answer:
     async def send() -> Answer:
         proxy = handle.client.cluster.servers.proxy(server.address, TABLET_SERVER)
-        return await proxy.call(method, request, CallOptions(_TIMEOUT_S))
+        return await proxy.call(method, request, CallOptions(_TIMEOUT_S, request_id=request_id))
 
     try:
         response = handle.client.run(send())

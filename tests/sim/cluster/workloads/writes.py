@@ -32,6 +32,7 @@ from sim.cluster.workloads.writing import (
 from sim.cluster.world import note
 
 _BULKY_ROUNDS_MAX = 4
+_CONTINUOUS_WRITES = 80
 
 
 @workload(weight=3)
@@ -42,6 +43,18 @@ def write_rows(run: Run, rng: random.Random) -> None:
             write_some(user, table, handle, way)
             if rng.random() < 0.5:
                 scan_some(user, table, handle)
+
+
+@workload()
+def write_continuously(run: Run, rng: random.Random) -> None:
+    """So that every fault meets writes in flight."""
+    pause_s, way = run.plan.duration_s / _CONTINUOUS_WRITES, rng.choice(("manual", "frame"))
+    with connected(run, rng) as user:
+        while run.wait(rng.expovariate(1 / pause_s)):
+            if (table := user.choose_table()) and (handle := user.open(table)) is not None:
+                write_some(user, table, handle, way, is_bulky=rng.random() < 0.02)
+                if rng.random() < 0.2:
+                    scan_some(user, table, handle)
 
 
 @workload()

@@ -16,8 +16,9 @@ from kudu_storage.errors import RowError, RowExists, RowNotFound
 from sim.cluster.model.rows import Floors, Operation, Outcome
 from sim.cluster.model.tables import ID_COLUMN, Table, first_name
 from sim.cluster.run import Violation
-from sim.cluster.workloads.excuses import Call, clocks_were_right, has_had_faults
+from sim.cluster.workloads.excuses import Call, clocks_were_right
 from sim.cluster.workloads.users import Promises, User
+from sim.cluster.world import now
 
 KINDS = ("insert", "insert", "insert_ignore", "upsert", "upsert", "upsert_ignore", "update", "update_ignore", "delete",
          "delete_ignore")
@@ -95,7 +96,7 @@ def write_some(user: User, table: Table, handle: kudu.Table, way: str | None = N
 def send_with_session(user: User, table: Table, handle: kudu.Table, mode: str, call: Call,
                       operations: Sequence[Operation]) -> list[Outcome]:
     rng = user.rng
-    may_time_out = has_had_faults(user.run) and not user.is_strict
+    may_time_out = user.run.trouble.has_affected(now()) and not user.is_strict
     session = user.client.new_session(mode, timeout_ms=rng.choice((500, 5_000, 30_000)) if may_time_out else 30_000)
     if mode == "background":
         session.set_mutation_buffer_flush_watermark(rng.choice((0.5, 0.0001)))

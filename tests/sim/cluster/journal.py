@@ -1,0 +1,25 @@
+"""A file to which all processes of a run append what happens inside them. It survives their deaths."""
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+from typing import Any
+
+_descriptor: int | None = None
+
+
+def open_journal(directory: Path) -> None:
+    """The processes inherit the descriptor, so that they can write even when they may open no file."""
+    global _descriptor
+    _descriptor = os.open(directory / "journal", os.O_RDWR | os.O_CREAT | os.O_APPEND)
+
+
+def append(kind: str, record: object) -> None:
+    os.write(_descriptor, f"{kind} {json.dumps(record)}\n".encode())
+
+
+def records(kind: str) -> list[Any]:
+    """All records of this kind so far, in the order of their events. Real processes keep no journal."""
+    text = "" if _descriptor is None else os.pread(_descriptor, os.fstat(_descriptor).st_size, 0).decode()
+    return [json.loads(line[len(kind):]) for line in text.splitlines() if line.startswith(f"{kind} ")]

@@ -1,0 +1,77 @@
+"""Thresholds of the product that no flag makes small enough, so that what is rare in production is common in a seed.
+
+This is FoundationDB's BUGGIFY from outside the product. A knob changes only how work is divided, never a result.
+"""
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+from consensus.member import catch_up, driver
+from kudu_servers.base import replica_flags
+from kudu_servers.tablet_replica import machine
+from kudu_storage.common.limits import KIB
+from kudu_storage.tablet.maintenance.operations import Maintenance
+from kudu_storage.tablet_copy_files import copied_files
+from kudu_storage.tablet_replica_files import recovery
+
+_Turn = Callable[[int], None]
+_KNOBS: dict[str, tuple[_Turn, tuple[int, ...]]] = {}
+
+
+def draw_knobs(rng: random.Random, share: float) -> dict[str, int]:
+    return {name: rng.choice(values) for name, (_, values) in _KNOBS.items() if rng.random() < share}
+
+
+def turn(knobs: Mapping[str, int]) -> None:
+    """Call it before the first server is forked."""
+    for name, value in knobs.items():
+        _KNOBS[name][0](value)
+
+
+def _knob(*values: int) -> Callable[[_Turn], None]:
+    return lambda function: _KNOBS.__setitem__(function.__name__, (function, values))
+
+
+def _assign(owner: object, name: str, value: object) -> None:
+    getattr(owner, name)        # raises if the product no longer has it
+    setattr(owner, name, value)
+
+
+@_knob(16 * KIB, 16 * KIB, 128 * KIB)
+def log_unit_bytes(value: int) -> None:
+    """The unit of the flags for the sizes of log segments and log caches."""
+    _assign(replica_flags, "MIB", value)
+
+
+@_knob(0)
+def uses_fast_path(value: int) -> None:
+    """Without the fast path, every batch is a step of the Raft core, after which its invariants are checked."""
+    _assign(replica_flags, "TABLET_TIMING", replace(replica_flags.TABLET_TIMING, express_lane=bool(value)))
+
+
+@_knob(1, 4 * KIB)
+def catch_up_request_bytes(value: int) -> None:
+    _assign(driver, "REQUEST_BYTES_MAX", value)
+    _assign(catch_up, "REQUEST_BYTES_MIN", value)
+
+
+@_knob(1, 64 * KIB)
+def target_rowset_bytes(value: int) -> None:
+    Maintenance.__init__.__kwdefaults__["target_rowset_bytes"] = value
+
+
+@_knob(1)
+def usage_report_bytes(value: int) -> None:
+    _assign(machine, "REPORT_EVERY_BYTES_MIN", value)
+
+
+@_knob(1)
+def tablet_copy_commit_bytes(value: int) -> None:
+    _assign(copied_files, "_COMMIT_BYTES", value)
+
+
+@_knob(1)
+def bootstrap_pending_bytes(value: int) -> None:
+    _assign(recovery, "PENDING_BYTES_MAX", value)
