@@ -140,7 +140,7 @@ import sys
 import kudu_storage.client as kudu
 client = kudu.connect(sys.argv[1])
 table = client.table(sys.argv[2])
-session = client.new_session("background", mutation_buffer_watermark=0, mutation_buffer_max_num=0)
+session = client.new_session("background", 60_000, mutation_buffer_watermark=0, mutation_buffer_max_num=0)
 for i in range(200):
     session.apply(table.new_insert((i, i, i)))
 """

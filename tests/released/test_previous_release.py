@@ -15,7 +15,7 @@ from released.public_tests import PACKAGES, reduce_to_public_tests
 
 import kudu_storage
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.real_time, pytest.mark.frames]
 
 PREVIOUS_RELEASE = "d5244c03"       # 0.3.0
 # Test id -> reason. The only valid reason is that the test expects a wrong result, which has been corrected since.
@@ -63,6 +63,7 @@ class Release(NamedTuple):
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory: pytest.TempPathFactory) -> Release:
+    pytest.importorskip("pandas")
     try:
         archive = subprocess.run(["git", "archive", PREVIOUS_RELEASE], cwd=HERE.parents[1], capture_output=True,
                                  check=True).stdout
@@ -87,6 +88,8 @@ def test_public_tests_of_the_previous_release_pass(name: str, release: Release,
     assert release.files[name], "no test was selected"
     directory = tmp_path_factory.mktemp(name)
     environment = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
+    # The full check keeps pandas and polars outside the environment.
+    environment["PYTHONPATH"] += os.pathsep + str(Path(sys.modules["pandas"].__file__).parents[1])
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-n0", "-q", "--tb=short", "-p", "build_guard", "-m", GROUPS[name].markers,
          f"--basetemp={directory / 't'}", f"--junitxml={directory / 'results.xml'}",
