@@ -336,7 +336,7 @@ def run_process(tmp_path: Path, script: str, *, early: bool = False) -> subproce
                           check=False)
 
 
-@pytest.mark.parametrize("early", [False, True])
+@pytest.mark.parametrize("early", [False, pytest.param(True, marks=pytest.mark.slow)])
 @pytest.mark.parametrize(("script", "code", "said"), [
     ("", 0, ""), ("sys.exit(3)", 3, ""), ("raise KeyboardInterrupt", -2, "KeyboardInterrupt"),
     ("del tablet, run, running", 0, "")])

@@ -11,6 +11,7 @@ from types import FrameType
 from typing import Any
 
 import pytest
+from support.effort import EFFORT
 from support.interrupts import take_what_waits
 
 import kudu_storage
@@ -104,7 +105,7 @@ def test_a_log_is_intact_after_ctrl_c_at_any_line(call: str, tmp_path: Path) -> 
             assert len(list(again.read())) == again.last.index - again.first_index + 1
         if came is True:
             break
-        line += step
+        line += step * max(1, round(1 / EFFORT))
         if line > 150:
             step = 7            # by then the same few lines come again, once an entry or a segment
     assert line > 1 or call.startswith("append")        # which has no lines: it is native

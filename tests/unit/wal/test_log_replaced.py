@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.effort import tries
 from support.wal import wal_format as spec
 from support.wal.random_log import random_log
 from support.wal.typed_entries import commit, live_operations, opid_of, replicate
@@ -72,7 +73,7 @@ def test_the_golden_logs_hold_replaced_operations() -> None:
 
 
 @pytest.mark.parametrize("index_files", ["none", "rebuilt", "of what was replaced", "garbage"])
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", range(tries(25)))
 def test_random_histories_read_as_in_the_reference_reader(seed: int, index_files: str, tmp_path: Path) -> None:
     history = random_log(seed)
     for number, data in enumerate(history.segments, 1):
