@@ -157,7 +157,7 @@ class SqlConnection:
         if name.startswith("_"):
             raise AttributeError(name)
         member = getattr(self._connection, name)
-        if not callable(member):
+        if not callable(member) or name == "fetchone":      # the wrapper would cost twenty times as much as a row
             return member
 
         @functools.wraps(member)

@@ -1,9 +1,13 @@
 """Splits SQL text into statements. It works on incomplete text too, which DuckDB's parser rejects. Pure."""
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
+from typing import Final
 
 from kudu_storage.query.sql_text import by_statement, tokens_of
+
+_MAY_END_TOKEN: Final = re.compile(r"""['"`$]|\*/""")      # the end of a quote or of a comment
 
 
 def split(text: str) -> tuple[list[str], str]:
@@ -18,11 +22,23 @@ def split(text: str) -> tuple[list[str], str]:
 
 def statements_in(lines: Iterable[str]) -> Iterator[str]:
     """Yield each statement as soon as its last line has arrived. The last one needs no semicolon."""
-    rest = ""
+    # The pending text is tokenized again only from its last token, so that a long statement takes linear time.
+    head: list[str] = []
+    tail, is_within_token = "", False
     for line in lines:
-        rest += line
-        if ";" in line:
-            statements, rest = split(rest)
+        tail += line
+        is_within_token &= _MAY_END_TOKEN.search(line) is None
+        if ";" not in line or is_within_token:
+            continue
+        tokens = tokens_of(f"{tail}\n_")
+        if any(token.text == ";" and not token.is_quoted for token in tokens):
+            statements, tail = split("".join(head) + tail)
+            head = []
             yield from statements
-    if rest := split(rest)[1]:
+        else:
+            is_within_token = tokens[-1].start < len(tail)
+            last = max((token.start for token in tokens if token.start < len(tail)), default=0)
+            head.append(tail[:last])
+            tail = tail[last:]
+    if rest := split("".join(head) + tail)[1]:
         yield rest

@@ -178,7 +178,7 @@ class Maintenance:
         mark = self._rows.move_history_mark()
         snapshot = self._rows.latest()         # includes every insert into `frozen`
         with self._new_blocks(lambda outputs: replace(outputs, of_memory=None)) as new_blocks, \
-                contextlib.closing(Scratch(self._blocks)) as scratch:
+                contextlib.closing(Scratch(self._blocks, self._metadata.data_dirs)) as scratch:
             rewrite = self._begin(new_blocks, lambda transaction: flush_mem_rowset(
                 frozen.rows, layout, snapshot, transaction, self._metadata.take_rowset_id, history_mark=mark,
                 target_bytes=self._target_bytes, sizes=self.work_sizes(), scratch=scratch))
@@ -340,7 +340,7 @@ class Maintenance:
             if not ids or not flushed.disk.redo_files:
                 return None
             layout, mark = self._rows.view.layout, self._rows.move_history_mark()
-            with contextlib.closing(Scratch(self._blocks)) as scratch:
+            with contextlib.closing(Scratch(self._blocks, self._metadata.data_dirs)) as scratch:
                 self._edit(flushed, lambda files, transaction: compact_columns(
                     files, layout, ids, transaction, history_mark=mark, sizes=self.work_sizes(), scratch=scratch))
             del flushed
@@ -391,7 +391,7 @@ class Maintenance:
         layout = self._rows.view.layout
         mark = self._rows.move_history_mark()
         snapshot = self._rows.latest()         # includes all changes in the inputs' files
-        scratch = Scratch(self._blocks)
+        scratch = Scratch(self._blocks, self._metadata.data_dirs)
         compaction = RowSetCompaction([MergeInput(self._files(flushed), flushed.disk.memory) for flushed in inputs],
                                       layout, snapshot, history_mark=mark, scratch=scratch)
         no_outputs = OutputRowSets()

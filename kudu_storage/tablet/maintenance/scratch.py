@@ -25,18 +25,18 @@ class Chunk(NamedTuple):
 
 
 class Scratch:
-    """The scratch space of one flush or compaction. It costs nothing until it is used."""
+    """The scratch space of one flush or compaction, in its tablet's data directories. It is free until used."""
 
-    def __init__(self, blocks: BlockManager) -> None:
+    def __init__(self, blocks: BlockManager, group: Sequence[str]) -> None:
         self.chunk_bytes = CHUNK_BYTES
-        self._blocks = blocks
+        self._blocks, self._group = blocks, group
         self._block_ids: list[int] = []
         self._untaken_count = 0
 
     def put(self, parts: Sequence[bytes]) -> Chunk:
         """Write byte strings, to be taken once. Raises NoSpace, DirectoryFailed or DiskError."""
         cancellation.check()
-        with self._blocks.transaction() as transaction:
+        with self._blocks.transaction(self._blocks.renewed_group(self._group)) as transaction:
             block = transaction.create_block()
             for part in parts:
                 block.append(part)

@@ -19,6 +19,7 @@ from kudu_storage import Tablet
 from kudu_storage.cli.sql.statements import split, statements_in
 from kudu_storage.cli.sql.terminal_text import table_pages
 from kudu_storage.directories.scan_source import LazyTablet
+from kudu_storage.process.extras import import_duckdb
 
 duckdb = duckdb_releases.duckdb
 ROWS = [{"id": 1, "name": "=1+1"}, {"id": 2, "name": "\x1b[2J\n"}, {"id": 3, "name": None}]
@@ -47,6 +48,19 @@ def test_a_statement_is_complete_as_soon_as_its_line_has_arrived():
     assert next(statements) == "select 'a;\nb'"
     assert next(lines) == "2\n"
     assert list(statements) == ["select\n"]
+
+
+@pytest.mark.frames
+@pytest.mark.parametrize("lines", [
+    ["values\n", *["(1, 'a;b'),\n"] * 200, "(2, '')"], ["select '\n", *["a;b\n"] * 200, "'"],
+    ["select /*\n", *["a;b\n"] * 200, "*/\n", "-- ;\n", "1"]])
+def test_a_long_statement_is_not_tokenized_again_for_each_line(lines, monkeypatch):
+    duckdb = import_duckdb()
+    lengths, tokenize = [], duckdb.tokenize
+    monkeypatch.setattr(duckdb, "tokenize", lambda text: lengths.append(len(text)) or tokenize(text))
+    statement = "".join(lines)
+    assert list(statements_in([*lines[:-1], f"{lines[-1]}; select\n", "2;\n"])) == [statement, "select\n2"]
+    assert sum(lengths) < 6 * len(statement)
 
 
 def test_a_table_is_aligned_by_the_width_of_characters():
