@@ -17,6 +17,7 @@ from kudu_servers.local.tables import create_table, schema_of
 from kudu_storage import Tablet
 from kudu_storage.query.connection import connect
 
+pytestmark = pytest.mark.simulated_servers
 pyarrow = pytest.importorskip("pyarrow")
 duckdb = duckdb_releases.duckdb
 
@@ -26,7 +27,7 @@ EDGES = [Filter(kind, column, values) for column in ("single", "real") for kind,
     ("=", [1.0]), ("=", [0.0]), ("in", [-0.0, 0.5]), ("between", [1.0, 1.0]), (">=", [0.5]), ("<=", [-0.0]))]
 
 
-@pytest.fixture(scope="module", params=["embedded", "ours", "real"])
+@pytest.fixture(scope="module", params=["embedded", "ours", pytest.param("real", marks=pytest.mark.interop)])
 def table(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     directory = tmp_path_factory.mktemp(request.param)
     if request.param == "embedded":

@@ -12,7 +12,7 @@ from consensus.member import catch_up, driver
 from kudu_servers.base import replica_flags
 from kudu_servers.tablet_replica import machine
 from kudu_storage.common.limits import KIB
-from kudu_storage.tablet.maintenance.operations import Maintenance
+from kudu_storage.tablet.maintenance import operations
 from kudu_storage.tablet_copy_files import copied_files
 from kudu_storage.tablet_replica_files import recovery
 
@@ -58,8 +58,10 @@ def catch_up_request_bytes(value: int) -> None:
 
 
 @_knob(1, 64 * KIB)
-def target_rowset_bytes(value: int) -> None:
-    Maintenance.__init__.__kwdefaults__["target_rowset_bytes"] = value
+def rowset_bytes_max(value: int) -> None:
+    """The compaction policy follows it too. Otherwise it would merge the small rowsets again and again."""
+    usual = operations.work_sizes
+    _assign(operations, "work_sizes", lambda *given: replace(usual(*given), rowset_bytes_max=value))
 
 
 @_knob(1)
