@@ -29,7 +29,6 @@ from kudu_storage.backup.definition import Definition, definition_of, schema_ver
 from kudu_storage.backup.manifest import FileSum
 from kudu_storage.backup.metadata import Metadata
 from kudu_storage.backup.parts import ROW_GROUP_BYTES, PartWriter
-from kudu_storage.backup.replaced import replaced_tablets
 from kudu_storage.backup.rows import Progress, RowCount
 from kudu_storage.backup.staging import staging_in
 from kudu_storage.changes.iterator import positive_seconds
@@ -40,6 +39,7 @@ from kudu_storage.client.cluster.change_watch import ChangeWatch
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, TabletScan
+from kudu_storage.client.cluster.vanished_tablets import vanished_tablets
 from kudu_storage.common.hybrid_time import from_micros, to_micros
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import (
@@ -269,9 +269,13 @@ class _Parts:
         if revived := {one for backup in self.chain for one in added & backup.metadata.definition.tablets.keys()}:
             raise HistoryDiverged(f"tablet {min(revived)} of table {snapshot.table.name!r} was dropped before {which} "
                                   f"and exists again, {WHY_DIVERGED}", advice=advice)
+        vanished = await vanished_tablets(snapshot.cluster, snapshot.table, [previous.definition.ranges()],
+                                          _timestamp(previous.to_ms), snapshot.definition.ranges(), snapshot.timeout_s)
+        if vanished.lost:
+            raise HistoryDiverged(f"the master has no record of tablet {vanished.lost[0]} of table "
+                                  f"{snapshot.table.name!r}, which {which} has, {WHY_DIVERGED}", advice=advice)
         applied = await self._points_after({} if manifest is None else manifest.applied, which, advice)
-        for tablet_id in await replaced_tablets(snapshot.cluster, previous.definition.ranges(), snapshot.definition,
-                                                snapshot.timeout_s):
+        for tablet_id in vanished.replaced:
             _log.warning("tablet %s of table %r was replaced by an empty one, so this backup lacks its rows; restore "
                          "with --at %s to get them", tablet_id, snapshot.table.name, layout.time_text(previous.to_ms))
         return applied

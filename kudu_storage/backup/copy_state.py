@@ -10,15 +10,16 @@ killed before it has stored a state, the next run recognizes the table by that r
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+import logging
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.backup.copy_columns import CopiedColumn
 from kudu_storage.backup.definition import open_table
-from kudu_storage.changes.checkpoints import Checkpoint, applied_points_of
+from kudu_storage.changes.checkpoints import Checkpoint, applied_points_of, checkpoint_of, position_of
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.partitioning import Partitions
@@ -48,6 +49,7 @@ _SCHEMA: Final = Schema((
     ColumnSchema("table_id", BY_NAME["STRING"], is_key=True), ColumnSchema("generation", BY_NAME["INT64"], is_key=True),
     ColumnSchema("table_name", BY_NAME["STRING"]), ColumnSchema("copied_until", BY_NAME["UNIXTIME_MICROS"], True),
     *(ColumnSchema(f"state_{number}", BY_NAME["STRING"]) for number in range(_CELLS))))
+_log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +89,23 @@ def _described(schema: Schema) -> list[list[object]]:
     return [[one.name, one.type.name, one.nullable, one.is_key, one.precision, one.scale, one.length] for one in schema]
 
 
+def _texts(state: CopyState) -> Iterator[tuple[str, str]]:
+    """Yield ever shorter forms of a state, each with the tables whose applied points it lacks.
+
+    The source's points go last, because they protect what may be the only copy of lost rows.
+    """
+    def text(checkpoint: Checkpoint | None, target_tablets: Mapping[str, AppliedPoint]) -> str:
+        return json.dumps({"source_id": state.source_id, "source_name": state.source_name,
+                           "columns": list(map(asdict, state.columns)),
+                           "altered_columns": list(map(asdict, state.altered_columns)), "checkpoint": checkpoint,
+                           "target_tablets": dict(target_tablets)}, separators=(",", ":"))
+
+    yield text(state.checkpoint, state.target_tablets), ""
+    yield text(state.checkpoint, {}), "the target"
+    if state.checkpoint is not None:
+        yield text(checkpoint_of(replace(position_of(state.checkpoint), applied={})), {}), "the source or the target"
+
+
 class StateRow:
     """The state of one target table. Its methods raise ClusterError."""
 
@@ -94,6 +113,7 @@ class StateRow:
         self._target, self._timeout_s = target, timeout_s
         self._table = _state_table(target.client, target.num_replicas, timeout_s)
         self.generation = generation       # that of this run, or 0 until it has taken over
+        self.has_all_points = True         # whether each state that it has stored had room for them
         self._older: list[tuple[Any, ...]] = []     # the keys of earlier runs' rows
 
     def stored(self) -> CopyState | None:
@@ -134,13 +154,16 @@ class StateRow:
                                                            f"{self._target.name!r}")
 
     def store(self, state: CopyState) -> None:
-        """Store the state. Raises if another run has taken over."""
-        text = json.dumps({"source_id": state.source_id, "source_name": state.source_name,
-                           "columns": list(map(asdict, state.columns)),
-                           "altered_columns": list(map(asdict, state.altered_columns)), "checkpoint": state.checkpoint,
-                           "target_tablets": dict(state.target_tablets)})
-        if len(text) > _CELLS * _CELL_BYTES:
-            raise LimitExceeded(f"the tables have too many tablets: the copy's state takes {len(text)} bytes")
+        """Store the state, without applied points if they do not fit. Raises if another run has taken over."""
+        fitting = next((form for form in _texts(state) if len(form[0]) <= _CELLS * _CELL_BYTES), None)
+        if fitting is None:
+            raise LimitExceeded(f"the source has too many tablets: the copy's state would take more than "
+                                f"{_CELLS * _CELL_BYTES} bytes")
+        text, unprotected = fitting
+        if unprotected and self.has_all_points:
+            self.has_all_points = False
+            _log.warning("table %r has too many tablets to store how far each has got, so the copy may not notice if "
+                         "%s loses writes while the copy is interrupted", self._target.name, unprotected)
         is_stored = self._write("update", [self._row(state.checkpoint, text)])
         self.require_own()
         if not is_stored:

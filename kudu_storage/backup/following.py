@@ -34,10 +34,9 @@ from kudu_storage.backup.definition import (
     definition_of,
     open_table,
 )
-from kudu_storage.backup.replaced import replaced_tablets
 from kudu_storage.backup.rows import RowCount, write_all
 from kudu_storage.changes import Checkpoint, Deleted, RangeAdded, RangeDropped, SchemaChanged, Upserted
-from kudu_storage.changes.checkpoints import position_of
+from kudu_storage.client.change_stream import TableChangeStream
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CheckpointExpired, ClusterError, HistoryDiverged, KuduNotFound
@@ -55,6 +54,7 @@ _FINAL: Final = frozenset({statuses.NOT_FOUND, statuses.NOT_SUPPORTED, statuses.
                            statuses.ALREADY_PRESENT, statuses.NOT_AUTHORIZED, statuses.CONFIGURATION_ERROR})
 _EVERYTHING: Final = (b"", b"")     # as the bounds of a range
 _RETRY_S: Final = 1.0
+_POLL_S: Final = 0.5        # for a source on Apache Kudu
 # The pause after each round of changes, which bounds the rate of checkpoints that the target's cluster must store.
 _ROUND_PAUSE_S: Final = 0.1
 # Written rows are kept until the next check of the target (F7), which is due at this size.
@@ -77,7 +77,7 @@ class Follower:
         self._stopping = threading.Event()
         self._target_id: str | None = None      # once the run has begun
         self._generation = 0                    # likewise
-        self._has_resumed = False               # whether the current attempt has found the target intact
+        self._resumed_row: StateRow | None = None       # once the current attempt has found the target intact
         self.copied_until: datetime.datetime | None = None
         self.count = RowCount()
         self.trouble: ClusterError | None = None
@@ -93,7 +93,8 @@ class Follower:
                 self.follow_once()
             except TargetDiverged:
                 # After a physical restore of its cluster, the target may still fit the state that is stored there.
-                if not self._has_resumed:
+                # A state without the target's points would fit any target.
+                if self._resumed_row is None or not self._resumed_row.has_all_points:
                     raise
             except HistoryDiverged as error:
                 error.intact = f"table {self._target_name!r} still has the lost rows, and may be their only copy"
@@ -111,7 +112,7 @@ class Follower:
 
     def follow_once(self) -> None:
         """Resume from the stored checkpoint, and copy changes until stop() or the first error."""
-        self._has_resumed = False
+        self._resumed_row = None
         table = self._open_target()
         row = StateRow(table, self.timeout_s, self._generation)
         state = row.stored()
@@ -124,10 +125,10 @@ class Follower:
         state = replace(row.stored() or state, source_name=self._table_name)
         table = open_table(self._target, table.name, self.timeout_s, table.id)
         target = _Target(table, source, row, state, self.timeout_s, self.count)
-        self._target_id, self._generation, self._has_resumed = table.id, row.generation, True
+        self._target_id, self._generation, self._resumed_row = table.id, row.generation, row
         since = target.state.checkpoint
         self.copied_until = None if since is None else since.time
-        with source.changes(since, timeout=self.timeout_s) as events:
+        with TableChangeStream(source, since, True, self.timeout_s, _POLL_S, refuses_replaced=True) as events:      # F6
             for event in events:
                 target.apply(event)
                 if isinstance(event, Checkpoint) and event.time != self.copied_until:
@@ -232,7 +233,6 @@ class _Target:
                     self._prepare_for_snapshot()
                 self._alter_columns(schema)
             case RangeDropped():
-                self._require_no_replaced_source()
                 self._drop_ranges(event.encoded)
             case RangeAdded():
                 self._add_range(event)
@@ -268,17 +268,6 @@ class _Target:
     def _require_intact(self) -> None:
         self._check_writes()
         self._client.run(self._check.require_not_deleted())
-
-    def _require_no_replaced_source(self) -> None:
-        """Raise HistoryDiverged if the round drops a range only because one of its tablets was replaced (F6)."""
-        if self.state.checkpoint is None:
-            return
-        position, client = position_of(self.state.checkpoint), self._source.client
-        now = client.run(definition_of(client.cluster, self._source.info, self._timeout_s))
-        for tablets in (position.tablets, position.new_tablets):        # apart: a range may be in both
-            if replaced := client.run(replaced_tablets(client.cluster, tablets, now, self._timeout_s)):
-                raise HistoryDiverged(f"tablet {replaced[0]} of the source, table {now.table.name!r}, was replaced by "
-                                      "an empty one")
 
     def _alter(self, steps: list[Step]) -> None:
         if steps:

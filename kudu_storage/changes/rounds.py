@@ -13,6 +13,8 @@ again.
  N4  Applying a round again, or after a part of it, has the same result as applying it once.
  N5  A diff scan does not show that a tablet has lost operations. So before a round reads a tablet, the caller compares
      it with its applied point and passes a new one, which is in each checkpoint from before the round's first event.
+ N6  A catalog that was restored or rebuilt may lack tablets that were not dropped. So before a round, the caller
+     also asks why tablets are gone.
 """
 from __future__ import annotations
 
@@ -172,6 +174,12 @@ class Rounds:
         """Return the error for a tablet that contradicts its applied point."""
         return HistoryDiverged(f"tablet {tablet_id} has lost writes that the change stream has already reported, "
                                f"{WHY_DIVERGED}", intact="the consumer may hold the only copy of those writes",
+                               advice="since=None to begin again with a snapshot")
+
+    def lost(self, tablet_id: str) -> HistoryDiverged:
+        """Return the error for a tablet that is gone although it was not dropped (N6)."""
+        return HistoryDiverged(f"the master has no record of tablet {tablet_id}, which the change stream has read, "
+                               f"{WHY_DIVERGED}", intact="the consumer may hold the only copy of its rows",
                                advice="since=None to begin again with a snapshot")
 
     def _queue(self, event: Event) -> None:

@@ -22,10 +22,11 @@ _closing: set[asyncio.Task[None]] = set()
 
 
 def _feed_of(table: Table | aio.Table, since: str | None, follow: bool, timeout: float,
-             poll_interval: float) -> ChangeFeed:
+             poll_interval: float, *, refuses_replaced: bool = False) -> ChangeFeed:
     return ChangeFeed(table.client.cluster, table.info, Rounds(table.id, table.name, since, follow=follow),
                       timeout_s=positive_seconds(timeout, "timeout"),
-                      poll_interval_s=positive_seconds(poll_interval, "poll_interval"))
+                      poll_interval_s=positive_seconds(poll_interval, "poll_interval"),
+                      refuses_replaced=refuses_replaced)
 
 
 async def _in_thread(function: Callable[[], None], executor: Executor) -> None:
@@ -35,9 +36,10 @@ async def _in_thread(function: Callable[[], None], executor: Executor) -> None:
 class TableChangeStream(ChangeStream):
     """The change stream of the synchronous client."""
 
-    def __init__(self, table: Table, since: str | None, follow: bool, timeout: float, poll_interval: float) -> None:
+    def __init__(self, table: Table, since: str | None, follow: bool, timeout: float, poll_interval: float, *,
+                 refuses_replaced: bool = False) -> None:
         self._client = table.client
-        self._feed = _feed_of(table, since, follow, timeout, poll_interval)
+        self._feed = _feed_of(table, since, follow, timeout, poll_interval, refuses_replaced=refuses_replaced)
         super().__init__(self._feed.rounds, _in_thread)
 
     def _step(self) -> None:

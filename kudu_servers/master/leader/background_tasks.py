@@ -23,6 +23,7 @@ from kudu_servers.master.leader.ddl import removal, replacement
 from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.rules import replication, reports, tables
 from kudu_servers.master.rules.entries import TableState, TabletState, is_soft_deleted
+from kudu_servers.master.rules.forgetting import with_forgotten_before
 from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.rules.reports import Known
 from kudu_servers.master.state.sys_catalog import Change, Entry
@@ -192,5 +193,11 @@ def _forgotten(leader: Leader) -> list[Change]:
         return []
     catalog, before = leader.catalog, time.time() - leader.flags["metadata_for_deleted_table_and_tablet_reserved_secs"]
     parents = {catalog.tablets[key].table.id for kind, key in catalog.deleted if kind is Entry.TABLET}
-    return list(itertools.islice(((kind, key, None) for (kind, key), when in catalog.deleted.items()
-                                  if when < before and key not in parents), _BATCH_SIZE))
+    expired = list(itertools.islice(((kind, key, when) for (kind, key), when in catalog.deleted.items()
+                                     if when < before and key not in parents), _BATCH_SIZE))
+    newest: dict[Table, int] = {}
+    for kind, key, when in expired:
+        if kind is Entry.TABLET and not (table := catalog.tablets[key].table).is_removed:
+            newest[table] = max(newest.get(table, 0), when)
+    return [*((Entry.TABLE, table.id, with_forgotten_before(table.entry, when + 1)) for table, when in newest.items()),
+            *((kind, key, None) for kind, key, _ in expired)]

@@ -25,6 +25,7 @@ from kudu_servers.master.rules.entries import (
     is_soft_deleted,
 )
 from kudu_servers.master.rules.flags import limits_of
+from kudu_servers.master.rules.forgetting import with_forgotten_before
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, table_not_found
 from kudu_servers.master.state.sys_catalog import Change, Entry, entry_class
 from kudu_storage.former_names import logger_name
@@ -40,6 +41,8 @@ async def create_table(leader: Leader, message: pb.CreateTableRequestPB, respons
     plan = await asyncio.to_thread(tables.create, message, user, limits_of(leader.flags),
                                    len(leader.tasks.candidates()), _now())
     _check_free(leader, plan.table.name)
+    if leader.flags["enable_metadata_cleanup_for_deleted_tables_and_tablets"]:
+        plan.table.CopyFrom(with_forgotten_before(plan.table, 0))
     response.table_id = new_id()
     await leader.commit(await _planned(leader, response.table_id, plan))
     _log.info("user %r created %s with %d tablets", user, leader.catalog.tables[response.table_id], len(plan.tablets))

@@ -5,6 +5,7 @@ May not touch: files, sockets.
 from __future__ import annotations
 
 import bisect
+import time
 from typing import Any, Final
 
 from google.protobuf.message import Message
@@ -15,6 +16,7 @@ from kudu_servers.master.leader.catalog import Table, Tablet
 from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.rules import tables
 from kudu_servers.master.rules.entries import TableState, is_soft_deleted
+from kudu_servers.master.rules.forgetting import forgotten_before
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal
 from kudu_storage.protos import pb
 
@@ -97,6 +99,21 @@ def tablet_locations(leader: Leader, message: pb.GetTabletLocationsRequestPB,
             _locate(leader, leader.catalog.tablets[tablet_id], message, response, places)
         except MasterRefusal as refusal:
             refusal.fill_status(response.errors.add(tablet_id=tablet_id).status)
+    if response.errors and (table_id := pb.ForgottenTabletsPB.FromString(message.SerializeToString()).table_id):
+        forgotten = pb.ForgottenTabletsPB(deleted_before=_forgotten_before(leader, table_id))
+        response.MergeFromString(forgotten.SerializeToString())
+
+
+def _forgotten_before(leader: Leader, table_id: bytes) -> int:
+    table, now = leader.catalog.tables.get(table_id), int(time.time())
+    if table is None or table.is_removed:
+        return now
+    if (recorded := forgotten_before(table.entry)) is not None:
+        return recorded
+    # Kudu's master, or ours up to release 0.3.0, may have forgotten tablets without a record.
+    if leader.flags["enable_metadata_cleanup_for_deleted_tables_and_tablets"]:
+        return now - int(leader.flags["metadata_for_deleted_table_and_tablet_reserved_secs"])
+    return 0
 
 
 def is_electing(leader: Leader, located: pb.TabletLocationsPB) -> bool:

@@ -11,6 +11,7 @@
  F5  Memory holds one batch for each tablet that is being read.
  F6  Before a round's first event, each of its tablets is checked for lost operations (changes/rounds.N5). On our
      servers that also shows that it can be read, so a consumer drops no range whose rows cannot be sent again.
+ F7  Nor does it drop the range of a tablet that the catalog has lost (changes/rounds.N6).
 Runs on the event loop.
 """
 from __future__ import annotations
@@ -29,7 +30,8 @@ from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap
-from kudu_storage.errors import ClusterError, KuduInvalidArgument, KuduNotFound
+from kudu_storage.client.cluster.vanished_tablets import vanished_tablets
+from kudu_storage.errors import ClusterError, HistoryDiverged, KuduInvalidArgument, KuduNotFound
 from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
@@ -56,12 +58,13 @@ class _Reading:
 
 
 class ChangeFeed:
-    """Queues the events of one table in `rounds`."""
+    """Queues the events of one table in `rounds`. With `refuses_replaced`, a replaced tablet counts as a loss."""
 
     def __init__(self, cluster: Cluster, table: TableInfo, rounds: Rounds, *, timeout_s: float,
-                 poll_interval_s: float) -> None:
+                 poll_interval_s: float, refuses_replaced: bool = False) -> None:
         self.cluster, self._table, self.rounds = cluster, table, rounds
         self._timeout_s, self._poll_interval_s = timeout_s, poll_interval_s
+        self._refuses_replaced = refuses_replaced
         self._watch = ChangeWatch(cluster, table)
         self._tablets: dict[str, Tablet] = {}
         self._schema: Schema | None = None  # as the master last reported it
@@ -145,6 +148,7 @@ class ChangeFeed:
         self._began_at = asyncio.get_running_loop().time()
         until = 0 if self.rounds.is_pinned else await self._pick_end()
         layout = await self._look_up()      # F1
+        await self._require_no_lost_tablet(layout)
         await self._require_safe_diff_scans(layout)
         if (checked := await self._check(until, layout)) is None:
             return
@@ -153,6 +157,17 @@ class ChangeFeed:
         changed = self._named(one for one in round_.by_diff if one not in checked.unchanged)
         self._reading = _Reading(round_, [self._scan(round_, changed, is_diff=True),
                                           self._scan(round_, self._named(round_.in_full), is_diff=False)])
+
+    async def _require_no_lost_tablet(self, layout: Layout) -> None:
+        """Raise HistoryDiverged if the round would drop a range that was not dropped (F7)."""
+        position = self.rounds.position
+        vanished = await vanished_tablets(self.cluster, self._table, (position.tablets, position.new_tablets),
+                                          position.timestamp or position.until, layout.tablets, self._timeout_s)
+        if vanished.lost:
+            raise self.rounds.lost(vanished.lost[0])
+        if vanished.replaced and self._refuses_replaced and position.schema is not None:
+            raise HistoryDiverged(f"tablet {vanished.replaced[0]} of the source, table {layout.table_name!r}, was "
+                                  "replaced by an empty one")
 
     async def _check(self, until: int, layout: Layout) -> Checked | None:
         """Check the tablets of the next round (F6). Returns None if one of them was dropped meanwhile."""

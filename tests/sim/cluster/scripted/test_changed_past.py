@@ -13,16 +13,20 @@ import pytest
 from support.commands import refusal, run_ours, succeeds
 from support.models.mirror import Mirror
 from support.models.table_histories import altered, rows_of, write
+from support.servers.ranged_tables import create_ranged, keys_of, write_keys
 from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
 from kudu_storage.admin.table_copy import CopySettings
-from kudu_storage.backup import backing_up, backup_table, following
+from kudu_storage.backup import backing_up, backup_table, copy_state, following
 from kudu_storage.backup.following import Follower
 from kudu_storage.changes import Checkpoint
+from kudu_storage.client.cluster import vanished_tablets
+from kudu_storage.client.cluster.masters import Masters
 from kudu_storage.errors import CheckpointExpired, HistoryDiverged, KuduInvalidArgument, KuduNotFound
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.protos import pb
 from kudu_storage.tablet.stores.superblock_extras import stored_history_mark
 from sim.cluster.local_cluster import SimulatedCluster
 
@@ -182,6 +186,115 @@ def test_a_copy_keeps_the_rows_of_a_replaced_tablet_and_follows_a_dropped_range(
     assert ["was replaced by an empty one" in record.getMessage() for record in warnings.buffer] == [True]
 
 
+# -- lost tablets ------------------------------------------------------------------------------------------------------
+CLEANUP, RESERVE = ("enable_metadata_cleanup_for_deleted_tables_and_tablets",
+                    "metadata_for_deleted_table_and_tablet_reserved_secs")
+
+
+def with_ranges(table, dropped, added):
+    return altered(table, lambda it: (
+        [it.drop_range_partition({"id": lower}, {"id": upper}) for lower, upper in dropped],
+        [it.add_range_partition({"id": lower}, {"id": upper}) for lower, upper in added]))
+
+
+def read_in_all_ways(table, mirror, directory):
+    mirror.catch_up(table)
+    backup_table(table, directory)
+    copy_once(table.client)
+
+
+def assert_all_notice_a_lost_tablet(client, mirror, directory):
+    table = client.table("t")
+    for read in (lambda: mirror.catch_up(table), lambda: backup_table(table, directory), lambda: copy_once(client)):
+        with pytest.raises(HistoryDiverged, match="the master has no record of tablet"):
+            read()
+
+
+@pytest.mark.parametrize("cluster", [SimulatedCluster(1, master_flags={CLEANUP: cleans_up, RESERVE: 1})
+                                     for cleans_up in (False, True)], ids=["no cleanup", "cleanup"])
+def test_a_restore_to_other_tablets_is_not_taken_for_dropped_ranges(cluster, client, tmp_path):
+    table, mirror = create_ranged(client, "t", [(0, 10)], replicas=1), Mirror()
+    copy_directories(cluster, tmp_path / "physical")
+    write_keys(table := with_ranges(table, [(0, 10)], [(10, 20)]), range(10, 20))
+    mirror.catch_up(table)
+    backup_table(table, tmp_path / "backups")
+    copy_directories(cluster, tmp_path / "physical", back=True)
+    for read in (lambda: mirror.catch_up(table), lambda: backup_table(table, tmp_path / "backups")):
+        with pytest.raises(HistoryDiverged, match="the master has no record of tablet"):
+            read()
+    assert len(mirror.rows()) == 10
+
+
+@pytest.mark.parametrize("cluster", [SimulatedCluster(2)], ids=["two tablet servers"])
+def test_a_copy_keeps_the_rows_that_a_rebuilt_catalog_lacks_and_resumes_when_they_return(cluster, client, tmp_path):
+    table, mirror = create_ranged(client, "t", [(0, 10), (10, 20)], replicas=1), Mirror()
+    write_keys(table, range(20))
+    [master], present, absent = cluster.masters, cluster.leader(table, 0), cluster.leader(table, 1)
+    succeeds("tserver", "state", "enter_maintenance", master.address, absent.uuid)      # the standby avoids it
+    read_in_all_ways(table, mirror, tmp_path)
+    cluster.kill(master, absent)
+    shutil.rmtree(master.folder)
+    succeeds("master", "unsafe_rebuild", present.address, f"--fs_wal_dir={master.folder}")
+    cluster.restart(master, present)
+    with cluster.connect() as new:
+        assert_all_notice_a_lost_tablet(new, mirror, tmp_path)
+        assert keys_of(new.table("standby")) == list(range(20))
+        cluster.restart(absent)
+        wait_until(lambda: len(tablets_of(cluster, "t")) == 2, "the absent server's tablet")
+    with cluster.connect() as new:
+        read_in_all_ways(new.table("t"), mirror, tmp_path)
+        assert keys_of(new.table("standby")) == list(range(20))
+
+
+@on_one_server
+@pytest.mark.parametrize("tells", [True, False], ids=["our master", "a master that keeps no record"])
+def test_a_dropped_range_that_the_master_has_forgotten_is_no_loss(cluster, client, tmp_path, monkeypatch, tells):
+    table, mirror = create_ranged(client, "t", [(0, 10), (10, 20)], replicas=1), Mirror()
+    write_keys(table, range(20))
+    read_in_all_ways(table, mirror, tmp_path)
+    [master], dropped = cluster.masters, tablets_of(cluster, "t")[0]
+    table = with_ranges(table, [(0, 10)], [])
+    for flag, value in ((RESERVE, "1"), (CLEANUP, "true")):
+        succeeds("master", "set_flag", master.address, flag, value)
+    wait_until(lambda: "Unknown tablet" in refusal("tablet", "unsafe_replace_tablet", master.address, dropped),
+               "the cleanup")
+    if tells:
+        cluster.restart(master)     # without the flags
+    else:
+        monkeypatch.setattr(pb.ForgottenTabletsPB, "HasField", lambda *_: False)
+    read_in_all_ways(table, mirror, tmp_path)
+    assert keys_of(client.table("standby")) == [key for key, in mirror.rows()] == list(range(10, 20))
+
+
+@pytest.mark.parametrize("cluster", [SimulatedCluster(1, masters=3)], ids=["three masters"])
+def test_a_tablet_that_only_a_deposed_master_does_not_know_is_no_loss(cluster, client, monkeypatch):
+    table, mirror, ask = create_ranged(client, "t", [(0, 10)], replicas=1), Mirror(), vanished_tablets._ask
+    mirror.catch_up(table)
+    write_keys(table := with_ranges(table, [(0, 10)], [(10, 20)]), [10])
+
+    async def as_deposed(_, __, tablet_ids, *___):
+        monkeypatch.setattr(vanished_tablets, "_ask", ask)
+        return vanished_tablets.Vanished([], tablet_ids)
+
+    monkeypatch.setattr(vanished_tablets, "_ask", as_deposed)
+    mirror.catch_up(table)
+    assert mirror.rows() == [(10,)] and vanished_tablets._ask is ask
+
+
+@on_one_server
+def test_a_copy_asks_once_about_all_dropped_ranges(cluster, client, monkeypatch):
+    master_calls, call = [], Masters.call
+    monkeypatch.setattr(Masters, "call", lambda self, method, *rest, **options: (
+        master_calls.append(method), call(self, method, *rest, **options))[1])
+    ranges = [(lower, lower + 1) for lower in range(3)]
+    table = create_ranged(client, "t", ranges, replicas=1)
+    copy_once(client)
+    write_keys(with_ranges(table, ranges, ranges), [1])
+    copy_once(client)
+    assert master_calls.count("GetTabletLocations") == 1
+    assert keys_of(client.table("standby")) == [1]
+
+
 # -- the target of a copy ----------------------------------------------------------------------------------------------
 @on_one_server
 def test_a_copy_ends_if_its_target_is_soft_deleted_or_has_lost_a_tablet(cluster, client):
@@ -253,3 +366,22 @@ def test_a_copy_recognizes_the_target_that_a_killed_run_has_created(cluster, cli
     checkpoints = client.table("kudu_storage_copies")
     assert checkpoints.count() == 1
     assert [backup_table(checkpoints, tmp_path).since for _ in range(2)] == [None, None]
+
+
+@on_one_server
+def test_a_copy_whose_state_has_no_room_for_applied_points_works_and_checks_while_it_runs(cluster, client, monkeypatch):
+    table, texts = new_table(client, buckets=4), copy_state._texts
+    copy_once(client)
+    state = copy_state.StateRow(client.table("standby"), 30).stored()
+    sizes = [len(text) for text, _ in texts(state)]
+    assert sizes[0] > sizes[1] > sizes[2]
+    monkeypatch.setattr(copy_state, "_CELL_BYTES", (sizes[1] + sizes[2]) // 2 // copy_state._CELLS)
+    put(table, [10])
+    copy_once(client)
+    put(table, [11])
+    with copying(client) as catch_up:
+        catch_up()
+        assert rows_of(client.table("standby")) == rows_of(table)
+        succeeds("tablet", "unsafe_replace_tablet", cluster.master_addresses, tablets_of(cluster, "standby")[0])
+        with pytest.raises(HistoryDiverged, match="lacks rows that were copied into it"):
+            catch_up()
