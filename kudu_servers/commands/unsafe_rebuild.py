@@ -76,9 +76,11 @@ def unsafe_rebuild(servers: tuple[Address, ...], connection: Connection, fs_wal_
     if unknown := (names | merged) - {name for name, _, _ in rebuilt.problems}:
         raise statuses.cluster_error(statuses.NOT_FOUND,
                                      f"no tablet server has a replica of table {', '.join(sorted(unknown))}")
-    if unknown := unwanted - {key for one in reported for key in (one.status.table_id, one.status.tablet_id)}:
+    considered = {tablet_id for _, tablet_id, _ in rebuilt.problems}
+    if unknown := unwanted - considered - {one.status.table_id for one in reported
+                                           if one.status.tablet_id in considered}:
         raise statuses.cluster_error(statuses.NOT_FOUND, "no tablet server has a table or a tablet with the ID "
-                                     + ", ".join(sorted(unknown)))
+                                     + ", ".join(sorted(unknown)) + (" among those of --tables" if names else ""))
     if dry_run:
         ByteExactOutput().write(_report(outcomes, rebuilt))
     _check(rebuilt, names, absent, allows_shortfalls=allow_missing_tablets)

@@ -5,6 +5,7 @@
  O2  A new catalog is built in a temporary directory and installed by tablet copy. A crash leaves no replica, or one
      that is COPYING, which no master serves and the next run replaces.
  O3  An existing catalog is changed by one operation, which is atomic.
+ O4  A table that keeps its ID keeps the entries of its dropped tablets, which an absent server may still have.
 """
 from __future__ import annotations
 
@@ -15,8 +16,8 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from kudu_servers.master.rules.entries import TableState
-from kudu_servers.master.rules.rebuilding import Rebuilt
+from kudu_servers.master.rules.entries import GONE, TableState
+from kudu_servers.master.rules.rebuilding import Rebuilt, from_before_rebuild, marker_id
 from kudu_servers.master.state.sys_catalog import Change, Entry, new_superblock, parse_entries, write_request
 from kudu_servers.tablet_copy.local import copy_local_tablet
 from kudu_servers.tablet_manager.files import MASTERS_TABLET, ReplicaFiles
@@ -110,16 +111,24 @@ def update_catalog(roots: ServerRoots, rebuilt: Rebuilt) -> None:
         for table_id, old in replaced.items():
             kept = {field.name: value for field, value in old.ListFields() if field.name in _KEPT_FIELDS}
             (rebuilt.tables.get(table_id) or by_name[old.name]).MergeFrom(pb.SysTablesEntryPB(**kept))
+        written = rebuilt.tablets.keys() | rebuilt.markers.keys()
+        obsolete_markers = set(map(marker_id, rebuilt.tablets))
+
+        def stays(tablet_id: bytes, old: pb.SysTabletsEntryPB) -> bool:
+            """O4. Masters delete such a tablet's replicas, so not one that is left out, or whose table returns."""
+            return old.state in GONE and old.table_id in rebuilt.tables and tablet_id not in obsolete_markers \
+                and marker_id(tablet_id) not in rebuilt.markers and not old.state_msg.startswith(b"Table deleted")
+
         _append(roots, [write_request([
-            *((Entry.TABLET, tablet_id, None) for tablet_id, old in tablets.items()
-              if old.table_id in replaced and tablet_id not in rebuilt.tablets),
+            *((Entry.TABLET, tablet_id, from_before_rebuild(old) if stays(tablet_id, old) else None)
+              for tablet_id, old in tablets.items() if old.table_id in replaced and tablet_id not in written),
             *((Entry.TABLE, table_id, None) for table_id in replaced.keys() - rebuilt.tables.keys()),
             *_additions(rebuilt)], _check_size)])
 
 
 def _additions(rebuilt: Rebuilt) -> list[Change]:
     return [*((Entry.TABLE, *item) for item in rebuilt.tables.items()),
-            *((Entry.TABLET, *item) for item in rebuilt.tablets.items())]
+            *((Entry.TABLET, *item) for item in (rebuilt.tablets | rebuilt.markers).items())]
 
 
 def _check_size(kind: Entry, size_bytes: int) -> None:

@@ -4,6 +4,7 @@
  D2  A tablet is adopted as the rebuild would have taken it: it has the table's ID and a leader. Kudu's servers do not
      report table IDs, so their tablets are never adopted.
  D3  It may replace a placeholder, but overlap no other tablet that the table has or has had since the rebuild.
+ D4  A tablet that the rebuild has left out is never adopted (rules/rebuilding.B9).
 May not touch: files. Runs on the event loop.
 """
 from __future__ import annotations
@@ -15,11 +16,12 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from kudu_servers.master.leader.catalog import Catalog, Table
+from kudu_servers.master.leader.catalog import Catalog, Table, range_of
 from kudu_servers.master.leader.term import Leader, new_id
 from kudu_servers.master.rules.entries import TabletState, copy_of, ended
+from kudu_servers.master.rules.forgetting import forgotten_before
 from kudu_servers.master.rules.partitions import rules_message
-from kudu_servers.master.rules.rebuilding import PLACEHOLDER, found_tablet, placeholder
+from kudu_servers.master.rules.rebuilding import BEFORE_REBUILD, PLACEHOLDER, found_tablet, marker_id, placeholder
 from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.state.sys_catalog import Change, Entry
 from kudu_servers.master.state.tservers import TServer
@@ -53,7 +55,7 @@ async def _examine(leader: Leader, uuid: bytes) -> None:
                                                                     need_schema_info=True)
     for listed in response.status_and_schema:
         tablet_id = listed.tablet_status.tablet_id.encode()
-        if tablet_id in catalog.tablets or listed.role != pb.RaftPeerPB.LEADER:
+        if tablet_id in catalog.tablets or tablet_id in catalog.examined or listed.role != pb.RaftPeerPB.LEADER:
             continue
         async with leader.lock:
             table = catalog.tables.get(listed.tablet_status.table_id.encode())
@@ -70,12 +72,19 @@ async def _examine(leader: Leader, uuid: bytes) -> None:
 
 
 def _adoption(catalog: Catalog, table: Table, listed: pb.ListTabletsResponsePB.StatusAndSchemaPB) -> list[Change]:
-    """Return the changes that add the tablet to the table, or none if it does not fit (D3)."""
+    """Return the changes that add the tablet to the table, or none if it does not fit (D3, D4)."""
     status = listed.tablet_status
+    if marker_id(status.tablet_id.encode()) in catalog.tablets:
+        _log.info("tablet %s stays out of the catalog: the rebuild of %s has left it out", status.tablet_id, table)
+        return []
+    if forgotten_before(table.entry):
+        return []
     partition = Partition.from_pb(status.partition)
-    rivals = [tablet for tablet in catalog.tablets.values()
-              if tablet.table is table and overlap(tablet.partition, partition)]
-    if any(tablet.entry.state_msg != PLACEHOLDER or _range_of(tablet.partition) != _range_of(partition)
+    start, end = range_of(partition)
+    rivals = [tablet for (lower, upper), tablets in table.by_range.items()
+              if (not end or lower < end) and (not upper or start < upper) for tablet in tablets
+              if overlap(tablet.partition, partition) and not tablet.entry.state_msg.endswith(BEFORE_REBUILD)]
+    if any(tablet.entry.state_msg != PLACEHOLDER or range_of(tablet.partition) != range_of(partition)
            for tablet in rivals):
         return []
     changes: list[Change] = [(Entry.TABLET, status.tablet_id.encode(), found_tablet(table.id, status.partition))]
@@ -87,14 +96,10 @@ def _adoption(catalog: Catalog, table: Table, listed: pb.ListTabletsResponsePB.S
     dimensions = PartitionSchema.from_pb(listed.partition_schema, Schema.from_pb(listed.schema)).dimensions_at(
         partition.range_start)
     if dimensions != rules.dimensions_at(partition.range_start):
-        ranges = (*rules.range_hash_schemas, RangeHashSchema(*_range_of(partition), dimensions))
+        ranges = (*rules.range_hash_schemas, RangeHashSchema(*range_of(partition), dimensions))
         rules = replace(rules, range_hash_schemas=tuple(sorted(ranges, key=lambda one: one.lower)))
         entry = copy_of(table.entry)
         entry.partition_schema.CopyFrom(rules_message(rules))
         changes.insert(0, (Entry.TABLE, table.id, entry))
     return changes + [(Entry.TABLET, new_id(), placeholder(table.id, one))
                       for one in missing_partitions(rules, [partition])]
-
-
-def _range_of(partition: Partition) -> tuple[bytes, bytes]:
-    return partition.range_start, partition.range_end

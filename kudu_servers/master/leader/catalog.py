@@ -29,12 +29,18 @@ _COPYING: Final = 0     # TabletDataState
 
 
 class Table:
-    """A table's catalog entry and its tablets. `creating` holds those that have not had a leader yet."""
+    """A table's catalog entry and its tablets.
+
+    Attributes:
+        creating: The tablets that have not had a leader yet.
+        by_range: All tablets, also deleted ones, by the start and end of their range.
+    """
 
     def __init__(self, table_id: bytes, entry: pb.SysTablesEntryPB) -> None:
         self.id, self.entry = table_id, entry
         self.creating: set[Tablet] = set()
         self.progress_at = 0.0      # when one of those last changed
+        self.by_range: dict[tuple[bytes, bytes], list[Tablet]] = {}
         self._tablets: set[Tablet] = set()
         self._in_order: list[Tablet] | None = None
         # With the entry that it was computed from.
@@ -175,7 +181,7 @@ class Catalog:
             elif kind is Entry.CLUSTER_ID:
                 self.cluster_id = entry.cluster_id
             elif entry is None:
-                del (self.tables if kind is Entry.TABLE else self.tablets)[entry_id], self.deleted[kind, entry_id]
+                self._forget(kind, entry_id)
             elif kind is Entry.TABLE:
                 self._put_table(entry_id, entry)
             elif entry.table_id in self.tables:     # Kudu may forget a table before its deleted tablets
@@ -186,6 +192,17 @@ class Catalog:
         self._count(tablet, -1)
         tablet.incoming = server
         self._count(tablet, 1)
+
+    def _forget(self, kind: Entry, entry_id: bytes) -> None:
+        del self.deleted[kind, entry_id]
+        if kind is Entry.TABLE:
+            del self.tables[entry_id]
+            return
+        tablet = self.tablets.pop(entry_id)
+        by_range, bounds = tablet.table.by_range, range_of(tablet.partition)
+        by_range[bounds].remove(tablet)
+        if not by_range[bounds]:
+            del by_range[bounds]
 
     def _put_table(self, table_id: bytes, entry: pb.SysTablesEntryPB) -> None:
         table = self.tables.setdefault(table_id, Table(table_id, entry))
@@ -202,6 +219,7 @@ class Catalog:
         tablet = self.tablets.get(tablet_id)
         if tablet is None:
             tablet = self.tablets[tablet_id] = Tablet(tablet_id, self.tables[entry.table_id], entry)
+            tablet.table.by_range.setdefault(range_of(tablet.partition), []).append(tablet)
         if entry.state_msg == REBUILT:
             self.rebuilt.add(entry.table_id)
         known, is_gone = Known.of(entry.consensus_state), entry.state in GONE or tablet.table.is_removed
@@ -242,6 +260,10 @@ class Catalog:
                     del counts[server]
             if not counts:
                 del self.load[share]
+
+
+def range_of(partition: Partition) -> tuple[bytes, bytes]:
+    return partition.range_start, partition.range_end
 
 
 def _keep_if(members: set[Any], member: object, is_wanted: bool) -> None:

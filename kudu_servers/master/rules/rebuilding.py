@@ -12,16 +12,20 @@
  B7  A tablet was dropped if it has no leader, and the servers of most of its voters have not even a tombstone of it.
      Only the deletion of a tablet leaves none. Any other choice between tablets is a guess, and is reported as one.
  B8  A missing hash bucket gets a placeholder: a tablet that no server has, so that every client fails to read it.
+ B9  A tablet that is left out gets a marker, so that it is not adopted later: a deleted tablet whose ID derives from
+     its own. With its own ID, masters would delete its replicas.
 """
 from __future__ import annotations
 
+import hashlib
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from kudu_servers.master.rules.entries import TableEntry, TableState, TabletEntry, TabletState
+from kudu_servers.master.rules.entries import TableEntry, TableState, TabletEntry, TabletState, copy_of
+from kudu_servers.master.rules.forgetting import with_forgotten_before
 from kudu_servers.master.rules.partitions import rules_message
 from kudu_storage.common.majority import is_majority
 from kudu_storage.protos import pb
@@ -31,6 +35,8 @@ from kudu_storage.schema.schema import Schema
 
 REBUILT: Final = b"reconstructed by master unsafe_rebuild"
 PLACEHOLDER: Final = b"master unsafe_rebuild found no replica of this partition"
+# Ends the message of a tablet that was deleted before its table was rebuilt. Its successor may still be missing.
+BEFORE_REBUILD: Final = b" (before master unsafe_rebuild)"
 _USUAL_REPLICAS: Final = 3
 _WITHOUT_DATA: Final = (2, 3)       # TabletDataState: deleted, tombstoned
 # The IDs of dropped columns are unknown. A new column with such an ID would show the dropped column's old cells.
@@ -60,6 +66,7 @@ class Rebuilt:
     """The entries by ID.
 
     Attributes:
+        markers: The entries that stand for the tablets that were left out (B9).
         problems: What is wrong with each replica ("" if nothing), by table name, tablet ID and server.
         guesses: The table or tablet IDs that were left out although they may be the current ones, with the reason.
         shortfalls: A sentence for each table that lacks tablets, or may lack some.
@@ -67,6 +74,7 @@ class Rebuilt:
 
     tables: dict[bytes, pb.SysTablesEntryPB] = field(default_factory=dict)
     tablets: dict[bytes, pb.SysTabletsEntryPB] = field(default_factory=dict)
+    markers: dict[bytes, pb.SysTabletsEntryPB] = field(default_factory=dict)
     problems: dict[tuple[str, str, str], str] = field(default_factory=dict)
     guesses: dict[str, str] = field(default_factory=dict)
     shortfalls: list[str] = field(default_factory=list)
@@ -100,10 +108,13 @@ def rebuild(reported: Iterable[Reported], new_id: Callable[[], bytes], *, names:
             table.leave_out_other_schemas()
             table_id, entry = table.id.encode() or new_id(), table.entry(num_replicas, default_version)
             missing = _missing(table.kept, entry.partition_schema, entry.schema)
-            rebuilt.tables[table_id] = entry
+            rebuilt.tables[table_id] = with_forgotten_before(entry, 0)
             rebuilt.tablets |= {one.status.tablet_id.encode(): found_tablet(table_id, one.status.partition)
                                 for one in table.kept}
             rebuilt.tablets |= {new_id(): placeholder(table_id, partition) for partition in missing}
+            rebuilt.markers |= {marker_id(one.status.tablet_id.encode()): _marker(table_id, one.status) for one in found
+                                if one.status.table_id.encode() == table_id
+                                and one.status.tablet_id.encode() not in rebuilt.tablets}
             if missing:
                 rebuilt.shortfalls.append(f"Table {name!r} lacks {len(missing)} tablet(s), whose scans will fail.")
             if absent_count >= _replication_factor(table.kept) and has_gaps(map(_partition, table.kept)):
@@ -124,6 +135,24 @@ def placeholder(table_id: bytes, partition: Partition) -> pb.SysTabletsEntryPB:
     """Return the entry that stands for a missing tablet (B8)."""
     return found_tablet(table_id, pb.PartitionPB(hash_buckets=partition.hash_buckets, partition_key_end=partition.end,
                                                  partition_key_start=partition.start), PLACEHOLDER)
+
+
+def marker_id(tablet_id: bytes) -> bytes:
+    """Return the ID of the entry which records that this tablet was left out (B9)."""
+    return hashlib.sha256(b"left out " + tablet_id).hexdigest()[:32].encode()
+
+
+def _marker(table_id: bytes, status: pb.TabletStatusPB) -> pb.SysTabletsEntryPB:
+    entry = found_tablet(table_id, status.partition, f"stands for left-out tablet {status.tablet_id}".encode())
+    entry.state = TabletState.DELETED
+    return from_before_rebuild(entry)
+
+
+def from_before_rebuild(deleted: pb.SysTabletsEntryPB) -> pb.SysTabletsEntryPB:
+    """Return a copy of a deleted tablet's entry that does not keep an overlapping tablet from being adopted."""
+    entry = copy_of(deleted)
+    entry.state_msg = entry.state_msg.removesuffix(BEFORE_REBUILD) + BEFORE_REBUILD
+    return entry
 
 
 class _Table:

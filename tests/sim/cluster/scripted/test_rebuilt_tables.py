@@ -79,6 +79,72 @@ def test_the_operator_chooses_between_two_working_tables_of_one_name(cluster, cl
     assert scanned(cluster) == list(range(10, 20))
 
 
+def alter_first_third(client, *steps):
+    alterer = client.new_table_alterer(client.table("t"))
+    for step in steps:
+        getattr(alterer, f"{step}_range_partition")({"id": 0}, {"id": 10})
+    return alterer.alter()
+
+
+def replica_ids(server):
+    return re.findall(r"Tablet id: (\w+)", succeeds("remote_replica", "list", server.address))
+
+
+def only_on(cluster, chosen):
+    """Make the master place new replicas on one server."""
+    for server in cluster.tservers:
+        succeeds("tserver", "state", "exit_maintenance" if server is chosen else "enter_maintenance",
+                 cluster.master_addresses, server.uuid)
+
+
+@pytest.mark.parametrize("tables", [(), ("--tables=t",)], ids=["new catalog", "some tables"])
+def test_a_dropped_tablet_is_not_adopted_and_does_not_keep_out_its_successor(cluster, client, tables):
+    [master], (stale, late, present) = cluster.masters, cluster.tservers
+    only_on(cluster, present)
+    create_ranged(client, "t", THIRDS[1:2], replicas=1)
+    only_on(cluster, stale)
+    write_keys(alter_first_third(client, "add"), [0, 10])
+    [dropped] = replica_ids(stale)
+    only_on(cluster, late)
+    cluster.kill(stale)
+    write_keys(alter_first_third(client, "drop", "add"), [1])
+    cluster.kill(master, late)
+    rebuild = ("master", "unsafe_rebuild", present.address, f"--fs_wal_dir={master.folder}", *tables)
+    if tables:      # the catalog remembers the drop, also through a second rebuild
+        succeeds(*rebuild)
+        succeeds(*rebuild)
+        cluster.restart(master, present, stale)
+        wait_for_deletions([stale], 0)
+    else:
+        shutil.rmtree(master.folder)
+        cluster.restart(stale, wait=False)
+        wait_until(lambda: dropped in run_ours("remote_replica", "list", stale.address).stdout, "the stale server")
+        succeeds(*rebuild, stale.address, f"--leave_out={dropped}")
+        cluster.restart(master, present, stale)
+        wait_until(lambda: "stays out of the catalog" in master.log(), "the master's decision")
+        assert replica_ids(stale) == [dropped]
+    assert scanned(cluster) == [10]
+    cluster.restart(late)
+    wait_until(lambda: scanned(cluster) == [1, 10], "the successor")
+
+
+@pytest.mark.parametrize("cluster", [SimulatedCluster(1)], ids=["one tablet server"])
+def test_a_left_out_tablet_does_not_replace_its_placeholder_until_a_rebuild_takes_it(cluster, client):
+    write_keys(create_ranged(client, "t", THIRDS[:1], buckets=2, replicas=1), range(10))
+    [master], [server] = cluster.masters, cluster.tservers
+    before = replica_ids(server)
+    cluster.kill(master)
+    rebuild = ("master", "unsafe_rebuild", server.address, f"--fs_wal_dir={master.folder}", "--tables=t")
+    succeeds(*rebuild, f"--leave_out={before[0]}", "--allow_missing_tablets")
+    cluster.restart(master)
+    wait_until(lambda: "stays out of the catalog" in master.log(), "the master's decision")
+    assert isinstance(scanned(cluster), ClusterError) and replica_ids(server) == before
+    cluster.kill(master)
+    succeeds(*rebuild)
+    cluster.restart(master)
+    assert scanned(cluster) == list(range(10))
+
+
 def test_a_missing_hash_bucket_fails_scans_until_its_server_returns_or_it_is_replaced(cluster, client):
     write_keys(create_ranged(client, "t", [(0, 30)], buckets=3, replicas=1), range(30))
     late, lost, present = cluster.tservers
