@@ -36,7 +36,7 @@ from kudu_storage.backup.definition import (
 )
 from kudu_storage.backup.rows import RowCount, write_all
 from kudu_storage.changes import Checkpoint, Deleted, RangeAdded, RangeDropped, SchemaChanged, Upserted
-from kudu_storage.client.change_stream import TableChangeStream
+from kudu_storage.client.change_stream import refusing_replaced_tablets
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CheckpointExpired, ClusterError, HistoryDiverged, KuduNotFound
@@ -54,7 +54,6 @@ _FINAL: Final = frozenset({statuses.NOT_FOUND, statuses.NOT_SUPPORTED, statuses.
                            statuses.ALREADY_PRESENT, statuses.NOT_AUTHORIZED, statuses.CONFIGURATION_ERROR})
 _EVERYTHING: Final = (b"", b"")     # as the bounds of a range
 _RETRY_S: Final = 1.0
-_POLL_S: Final = 0.5        # for a source on Apache Kudu
 # The pause after each round of changes, which bounds the rate of checkpoints that the target's cluster must store.
 _ROUND_PAUSE_S: Final = 0.1
 # Written rows are kept until the next check of the target (F7), which is due at this size.
@@ -128,7 +127,7 @@ class Follower:
         self._target_id, self._generation, self._resumed_row = table.id, row.generation, row
         since = target.state.checkpoint
         self.copied_until = None if since is None else since.time
-        with TableChangeStream(source, since, True, self.timeout_s, _POLL_S, refuses_replaced=True) as events:      # F6
+        with refusing_replaced_tablets(source.changes(since, timeout=self.timeout_s)) as events:      # F6
             for event in events:
                 target.apply(event)
                 if isinstance(event, Checkpoint) and event.time != self.copied_until:

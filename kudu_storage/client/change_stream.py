@@ -22,11 +22,10 @@ _closing: set[asyncio.Task[None]] = set()
 
 
 def _feed_of(table: Table | aio.Table, since: str | None, follow: bool, timeout: float,
-             poll_interval: float, *, refuses_replaced: bool = False) -> ChangeFeed:
+             poll_interval: float) -> ChangeFeed:
     return ChangeFeed(table.client.cluster, table.info, Rounds(table.id, table.name, since, follow=follow),
                       timeout_s=positive_seconds(timeout, "timeout"),
-                      poll_interval_s=positive_seconds(poll_interval, "poll_interval"),
-                      refuses_replaced=refuses_replaced)
+                      poll_interval_s=positive_seconds(poll_interval, "poll_interval"))
 
 
 async def _in_thread(function: Callable[[], None], executor: Executor) -> None:
@@ -36,10 +35,9 @@ async def _in_thread(function: Callable[[], None], executor: Executor) -> None:
 class TableChangeStream(ChangeStream):
     """The change stream of the synchronous client."""
 
-    def __init__(self, table: Table, since: str | None, follow: bool, timeout: float, poll_interval: float, *,
-                 refuses_replaced: bool = False) -> None:
+    def __init__(self, table: Table, since: str | None, follow: bool, timeout: float, poll_interval: float) -> None:
         self._client = table.client
-        self._feed = _feed_of(table, since, follow, timeout, poll_interval, refuses_replaced=refuses_replaced)
+        self._feed = _feed_of(table, since, follow, timeout, poll_interval)
         super().__init__(self._feed.rounds, _in_thread)
 
     def _step(self) -> None:
@@ -61,6 +59,13 @@ class TableChangeStream(ChangeStream):
         if not self._client.is_shut_down and self._feed.cluster is self._client.cluster:
             self._client.run(self._feed.close())
             keep_alive_thread_of(self._client).update(self._feed, self)
+
+
+def refusing_replaced_tablets(stream: ChangeStream) -> ChangeStream:
+    """Make a table's new stream raise HistoryDiverged for a replaced tablet, instead of dropping its range."""
+    assert isinstance(stream, TableChangeStream)
+    stream._feed.refuses_replaced = True
+    return stream
 
 
 class AsyncChangeStream:

@@ -61,10 +61,10 @@ class ChangeFeed:
     """Queues the events of one table in `rounds`. With `refuses_replaced`, a replaced tablet counts as a loss."""
 
     def __init__(self, cluster: Cluster, table: TableInfo, rounds: Rounds, *, timeout_s: float,
-                 poll_interval_s: float, refuses_replaced: bool = False) -> None:
+                 poll_interval_s: float) -> None:
         self.cluster, self._table, self.rounds = cluster, table, rounds
         self._timeout_s, self._poll_interval_s = timeout_s, poll_interval_s
-        self._refuses_replaced = refuses_replaced
+        self.refuses_replaced = False
         self._watch = ChangeWatch(cluster, table)
         self._tablets: dict[str, Tablet] = {}
         self._schema: Schema | None = None  # as the master last reported it
@@ -165,7 +165,7 @@ class ChangeFeed:
                                           position.timestamp or position.until, layout.tablets, self._timeout_s)
         if vanished.lost:
             raise self.rounds.lost(vanished.lost[0])
-        if vanished.replaced and self._refuses_replaced and position.schema is not None:
+        if vanished.replaced and self.refuses_replaced and position.schema is not None:
             raise HistoryDiverged(f"tablet {vanished.replaced[0]} of the source, table {layout.table_name!r}, was "
                                   "replaced by an empty one")
 
