@@ -61,6 +61,13 @@ class TableChangeStream(ChangeStream):
             keep_alive_thread_of(self._client).update(self._feed, self)
 
 
+def refusing_replaced_tablets(stream: ChangeStream) -> ChangeStream:
+    """Make a table's new stream raise HistoryDiverged for a replaced tablet, instead of dropping its range."""
+    assert isinstance(stream, TableChangeStream)
+    stream._feed.refuses_replaced = True
+    return stream
+
+
 class AsyncChangeStream:
     """The events of a table, for `async for`. Use it with `async with`, or call aclose().
 
