@@ -19,7 +19,10 @@ pytestmark = [pytest.mark.real_time, pytest.mark.frames]
 
 PREVIOUS_RELEASE = "d5244c03"       # 0.3.0
 # Test id -> reason. The only valid reason is that the test expects a wrong result, which has been corrected since.
-NO_LONGER_APPLY: dict[str, str] = {}
+NO_LONGER_APPLY = {
+    "tests/local/test_operations_guide.py::test_each_alert_has_its_entry":
+        "It expects only the alerts that its own guide lists, with which a certificate expired without any warning.",
+}
 HARMLESS_SKIPS = {"permissions do not bind root"}
 
 HERE = Path(__file__).resolve().parent
