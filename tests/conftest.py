@@ -6,6 +6,7 @@ import signal
 from pathlib import Path
 
 import hypothesis
+from hypothesis.internal.conjecture import junkdrawer
 from support.effort import EFFORT, tries
 from support.real_kudu import oracle
 from support.real_kudu.fork_server import ForkServer
@@ -27,6 +28,8 @@ oracle.FORK_SERVER = ForkServer()
 hypothesis.settings.register_profile("untimed", deadline=None, derandomize=EFFORT <= 1, max_examples=tries(100),
                                      suppress_health_check=[hypothesis.HealthCheck.too_slow])
 hypothesis.settings.load_profile("untimed")
+# Otherwise it times each garbage collection in a callback, which swallows the KeyboardInterrupt of a later test.
+junkdrawer._gc_initialized = True
 
 # A shell's background jobs ignore Ctrl-C, which tests send to themselves.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
