@@ -153,8 +153,11 @@ class Process:
 
     def descriptors(self) -> dict[int, str]:
         """What each open descriptor refers to. A simulated socket looks like an eventfd."""
-        directory = f"/proc/{self._real_pid}/fd"
-        return {int(name): os.readlink(f"{directory}/{name}") for name in sorted(os.listdir(directory), key=int)}
+        directory, found = f"/proc/{self._real_pid}/fd", {}
+        for name in sorted(os.listdir(directory), key=int):
+            with contextlib.suppress(FileNotFoundError):        # The process may get a turn meanwhile.
+                found[int(name)] = os.readlink(f"{directory}/{name}")
+        return found
 
     @property
     def thread_count(self) -> int:

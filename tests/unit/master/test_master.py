@@ -17,7 +17,7 @@ from support.waiting import in_loop, until, until_result
 
 from kudu_servers.master import Master
 from kudu_servers.master.group import host_port
-from kudu_servers.master.rules.entries import copy_of
+from kudu_servers.master.rules.entries import TabletState, copy_of
 from kudu_servers.master.rules.replication import Health
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import (
@@ -75,9 +75,12 @@ async def test_a_deleted_table_is_recalled_or_expires_and_is_forgotten(tmp_path:
         table = await finished(caller, await caller.create("t", replicas=1))
         await caller.done("DeleteTable", table=table, reserve_seconds=600)
         assert (await caller.names(), await caller.names(show_soft_deleted=True)) == ([], ["t"])
+        (tablet,) = master.leader.catalog.by_name[b"t"].tablets
+        assert tablet.entry.state == TabletState.SOFT_DELETED
         await caller.done("RecallDeletedTable", table=table, new_table_name="back")
         await finished(caller, table, "Alter")
         assert await caller.names() == [server.manager.tablets()[0].superblock.table_name] == ["back"]
+        assert tablet.entry.state == TabletState.RUNNING
         await caller.done("DeleteTable", table=table, reserve_seconds=1)
         await until(lambda: not server.manager.replicas)
         master.flags.change("metadata_for_deleted_table_and_tablet_reserved_secs", "0")
