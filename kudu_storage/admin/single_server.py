@@ -18,6 +18,7 @@ GENERIC: Final = "kudu.server.GenericService"
 CONSENSUS: Final = "kudu.consensus.ConsensusService"
 TABLET_SERVER: Final = "kudu.tserver.TabletServerService"
 TABLET_SERVER_ADMIN: Final = "kudu.tserver.TabletServerAdminService"
+HEALTH: Final = "kudu_storage.HealthService"
 CATALOG: Final = "0" * 32       # the ID of the masters' tablet
 _QUIESCING: Final = 3           # kudu.tserver.TabletServerFeatures
 _UNAUTHORIZED: Final = "Not authorized: unauthorized access to method"
@@ -51,6 +52,12 @@ class SingleServer:
     async def timestamp(self) -> int:
         """Return the time of the server's hybrid clock."""
         return int((await self.call(GENERIC, "ServerClock")).timestamp)
+
+    async def health(self, peer_uuids: Sequence[str], peer_timeout_ms: int | None = None) -> pb.CheckHealthResponsePB:
+        """Return the server's disks and certificates, and which peers it cannot reach. Kudu has no such service."""
+        request = pb.CheckHealthRequestPB(peer_uuids=peer_uuids, peer_timeout_ms=peer_timeout_ms)
+        response: pb.CheckHealthResponsePB = await self.call(HEALTH, "CheckHealth", request)
+        return response
 
     async def flags(self, *, all_flags: bool = False, names: Sequence[str] = (),
                     tags: Sequence[str] = ()) -> list[pb.GetFlagsResponsePB.Flag]:

@@ -12,7 +12,6 @@ from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.errors import ClusterError
 from kudu_storage.protos import pb
 
-_HEALTH: Final = "kudu_storage.HealthService"
 PATIENCE_S: Final = 5.0         # of each RPC: the command has failed already, and only its error is waiting
 
 
@@ -53,5 +52,5 @@ async def obstacle(tablet_id: str, leader: Party | None, target: Party) -> str:
 async def _health(party: Party, *peer_uuids: str) -> pb.CheckHealthResponsePB:
     response = pb.CheckHealthResponsePB()
     with suppress(ClusterError):
-        response = await party.server.call(_HEALTH, "CheckHealth", pb.CheckHealthRequestPB(peer_uuids=peer_uuids))
+        response = await party.server.health(peer_uuids)
     return response

@@ -35,7 +35,7 @@ class Definition:
 
     def ranges(self) -> dict[str, Bounds]:
         """Return the range of each tablet."""
-        return {tablet_id: (one.range_start, one.range_end) for tablet_id, one in self.tablets.items()}
+        return {tablet_id: one.range_bounds for tablet_id, one in self.tablets.items()}
 
     def partitions(self, buckets: Sequence[int] = ()) -> Partitions:
         """Return the partitioning, with the ranges in order. `buckets` replaces the table's bucket counts."""

@@ -41,6 +41,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CheckpointExpired, ClusterError, HistoryDiverged, KuduNotFound
 from kudu_storage.protos import pb
+from kudu_storage.schema.coverage import ranges_overlap
 from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
@@ -309,8 +310,7 @@ class _Target:
 
     def _tablets_within(self, table: Table, bounds: Bounds) -> dict[str, Bounds]:
         ranges = table.client.run(definition_of(table.client.cluster, table.info, self._timeout_s)).ranges()
-        return {tablet_id: (start, end) for tablet_id, (start, end) in ranges.items()
-                if (not bounds[1] or start < bounds[1]) and (not end or bounds[0] < end)}
+        return {tablet_id: own for tablet_id, own in ranges.items() if ranges_overlap(own, bounds)}
 
     def _drop_ranges(self, bounds: Bounds) -> None:
         table = self._table

@@ -92,7 +92,7 @@ def _partitions_json(rules: PartitionSchema, partitions: Iterable[Partition]) ->
                 if cell is not None]
 
     plain, custom = [], []
-    for start, end in sorted({(partition.range_start, partition.range_end) for partition in partitions}):
+    for start, end in sorted({partition.range_bounds for partition in partitions}):
         bounds = {"lowerBounds": bound(start), "upperBounds": bound(end)}
         if (dimensions := rules.dimensions_at(start)) == rules.hash_dimensions:
             plain.append(bounds)

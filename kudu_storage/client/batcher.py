@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.client.cluster import statuses
-from kudu_storage.common.limits import WRITE_BYTES_MAX, WRITE_ROWS_MAX
+from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.tables import TableInfo
     from kudu_storage.client.operations import WriteOperation
 
-BATCH_BYTES: Final = WRITE_BYTES_MAX
+BATCH_BYTES: Final = 16 * MIB       # Only a session whose buffer was enlarged reaches it.
 
 
 class Batch:

@@ -92,14 +92,14 @@ def layout_by_replicas(superblocks: Sequence[Superblock]) -> TableLayout:
     ranges: dict[tuple[bytes, bytes], dict[tuple[int, ...], Part]] = defaultdict(dict)
     for part in present:
         partition = part.partition
-        other = ranges[partition.range_start, partition.range_end].setdefault(partition.hash_buckets, part)
+        other = ranges[partition.range_bounds].setdefault(partition.hash_buckets, part)
         if other is not part:
             return _overlap(latest, other, part)
     firsts = [next(iter(buckets.values())) for _, buckets in sorted(ranges.items())]
     for before, after in pairwise(firsts):
         if not before.partition.range_end or before.partition.range_end > after.partition.range_start:
             return _overlap(latest, before, after)
-    remains = {(part.partition.range_start, part.partition.range_end, part.partition.hash_buckets): part
+    remains = {(*part.partition.range_bounds, part.partition.hash_buckets): part
                for part in _parts([superblock for superblock in superblocks if not superblock.is_ready], latest.schema)}
     missing = [remains.get((*bounds, part.partition.hash_buckets), part)
                for bounds, buckets in ranges.items() for part in _other_buckets(buckets)]

@@ -27,7 +27,7 @@ def missing_partitions(rules: PartitionSchema, partitions: Iterable[Partition]) 
     """Return the hash buckets that are missing from the ranges of these partitions."""
     present: defaultdict[tuple[bytes, bytes], set[tuple[int, ...]]] = defaultdict(set)
     for partition in partitions:
-        present[partition.range_start, partition.range_end].add(partition.hash_buckets)
+        present[partition.range_bounds].add(partition.hash_buckets)
     missing: list[Partition] = []
     for (lower, upper), buckets in present.items():
         dimensions = rules.dimensions_at(lower)
@@ -39,12 +39,17 @@ def missing_partitions(rules: PartitionSchema, partitions: Iterable[Partition]) 
 
 def has_gaps(partitions: Iterable[Partition]) -> bool:
     """Return whether the ranges of these partitions, which must not overlap, leave room for another range."""
-    ranges = sorted({(partition.range_start, partition.range_end) for partition in partitions})
+    ranges = sorted({partition.range_bounds for partition in partitions})
     return not ranges or [lower for lower, _ in ranges] + [b""] != [b""] + [upper for _, upper in ranges]
 
 
 def overlap(one: Partition, other: Partition) -> bool:
     """Return whether two partitions cannot both belong to one table."""
-    if (one.range_start, one.range_end) == (other.range_start, other.range_end):
+    if one.range_bounds == other.range_bounds:
         return one.hash_buckets == other.hash_buckets or len(one.hash_buckets) != len(other.hash_buckets)
-    return not (b"" < one.range_end <= other.range_start or b"" < other.range_end <= one.range_start)
+    return ranges_overlap(one.range_bounds, other.range_bounds)
+
+
+def ranges_overlap(one: tuple[bytes, bytes], other: tuple[bytes, bytes]) -> bool:
+    """Return whether two half-open ranges of encoded keys share a key. An empty bound is open."""
+    return not (b"" < one[1] <= other[0] or b"" < other[1] <= one[0])

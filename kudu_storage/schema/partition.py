@@ -88,6 +88,11 @@ class Partition:
     def range_end(self) -> bytes:
         return self.end[BUCKET_BYTES * len(self.hash_buckets):]
 
+    @property
+    def range_bounds(self) -> tuple[bytes, bytes]:
+        """The start and the end of the range, which all its hash buckets share."""
+        return self.range_start, self.range_end
+
 
 @dataclass(frozen=True, slots=True)
 class PartitionSchema:

@@ -16,7 +16,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from kudu_servers.master.leader.catalog import Catalog, Table, range_of
+from kudu_servers.master.leader.catalog import Catalog, Table
 from kudu_servers.master.leader.term import Leader, new_id
 from kudu_servers.master.rules.entries import TabletState, copy_of, ended
 from kudu_servers.master.rules.forgetting import forgotten_before
@@ -28,7 +28,7 @@ from kudu_servers.master.state.tservers import TServer
 from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.services import CallRefused
-from kudu_storage.schema.coverage import missing_partitions, overlap
+from kudu_storage.schema.coverage import missing_partitions, overlap, ranges_overlap
 from kudu_storage.schema.partition import Partition, PartitionSchema, RangeHashSchema
 from kudu_storage.schema.schema import Schema
 
@@ -80,11 +80,10 @@ def _adoption(catalog: Catalog, table: Table, listed: pb.ListTabletsResponsePB.S
     if forgotten_before(table.entry):
         return []
     partition = Partition.from_pb(status.partition)
-    start, end = range_of(partition)
-    rivals = [tablet for (lower, upper), tablets in table.by_range.items()
-              if (not end or lower < end) and (not upper or start < upper) for tablet in tablets
+    rivals = [tablet for bounds, tablets in table.by_range.items()
+              if ranges_overlap(bounds, partition.range_bounds) for tablet in tablets
               if overlap(tablet.partition, partition) and not tablet.entry.state_msg.endswith(BEFORE_REBUILD)]
-    if any(tablet.entry.state_msg != PLACEHOLDER or range_of(tablet.partition) != range_of(partition)
+    if any(tablet.entry.state_msg != PLACEHOLDER or tablet.partition.range_bounds != partition.range_bounds
            for tablet in rivals):
         return []
     changes: list[Change] = [(Entry.TABLET, status.tablet_id.encode(), found_tablet(table.id, status.partition))]
@@ -96,7 +95,7 @@ def _adoption(catalog: Catalog, table: Table, listed: pb.ListTabletsResponsePB.S
     dimensions = PartitionSchema.from_pb(listed.partition_schema, Schema.from_pb(listed.schema)).dimensions_at(
         partition.range_start)
     if dimensions != rules.dimensions_at(partition.range_start):
-        ranges = (*rules.range_hash_schemas, RangeHashSchema(*range_of(partition), dimensions))
+        ranges = (*rules.range_hash_schemas, RangeHashSchema(*partition.range_bounds, dimensions))
         rules = replace(rules, range_hash_schemas=tuple(sorted(ranges, key=lambda one: one.lower)))
         entry = copy_of(table.entry)
         entry.partition_schema.CopyFrom(rules_message(rules))

@@ -199,7 +199,7 @@ class Catalog:
             del self.tables[entry_id]
             return
         tablet = self.tablets.pop(entry_id)
-        by_range, bounds = tablet.table.by_range, range_of(tablet.partition)
+        by_range, bounds = tablet.table.by_range, tablet.partition.range_bounds
         by_range[bounds].remove(tablet)
         if not by_range[bounds]:
             del by_range[bounds]
@@ -219,7 +219,7 @@ class Catalog:
         tablet = self.tablets.get(tablet_id)
         if tablet is None:
             tablet = self.tablets[tablet_id] = Tablet(tablet_id, self.tables[entry.table_id], entry)
-            tablet.table.by_range.setdefault(range_of(tablet.partition), []).append(tablet)
+            tablet.table.by_range.setdefault(tablet.partition.range_bounds, []).append(tablet)
         if entry.state_msg == REBUILT:
             self.rebuilt.add(entry.table_id)
         known, is_gone = Known.of(entry.consensus_state), entry.state in GONE or tablet.table.is_removed
@@ -260,10 +260,6 @@ class Catalog:
                     del counts[server]
             if not counts:
                 del self.load[share]
-
-
-def range_of(partition: Partition) -> tuple[bytes, bytes]:
-    return partition.range_start, partition.range_end
 
 
 def _keep_if(members: set[Any], member: object, is_wanted: bool) -> None:

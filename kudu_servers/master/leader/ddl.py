@@ -53,7 +53,7 @@ async def alter_table(leader: Leader, message: pb.AlterTableRequestPB, response:
     table = _find(leader, message)
     _check_not_soft_deleted(table, "altered")
     before = table.entry
-    ranges = {(tablet.partition.range_start, tablet.partition.range_end) for tablet in table.tablets}
+    ranges = {tablet.partition.range_bounds for tablet in table.tablets}
     plan = await asyncio.to_thread(tables.alter, before, ranges, message, limits_of(leader.flags),
                                    len(leader.tasks.candidates()), _now())
     if message.HasField("new_table_name"):

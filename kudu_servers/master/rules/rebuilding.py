@@ -29,7 +29,7 @@ from kudu_servers.master.rules.forgetting import with_forgotten_before
 from kudu_servers.master.rules.partitions import rules_message
 from kudu_storage.common.majority import is_majority
 from kudu_storage.protos import pb
-from kudu_storage.schema.coverage import has_gaps, missing_partitions
+from kudu_storage.schema.coverage import has_gaps, missing_partitions, ranges_overlap
 from kudu_storage.schema.partition import Partition, PartitionSchema, RangeHashSchema
 from kudu_storage.schema.schema import Schema
 
@@ -282,11 +282,10 @@ def _overlapping(by_tablet: Mapping[str, Sequence[Reported]], table_id: str) -> 
     winners = {}
     for tablet_id in sorted(by_tablet, key=rank, reverse=True):
         partition = _partition(by_tablet[tablet_id][0])
-        own = partition.range_start, partition.range_end
+        own = partition.range_bounds
         if own not in buckets:
             position = bisect_left(ranges, own)
-            rival = next(((start, end) for start, end in ranges[max(position - 1, 0):position + 1]
-                          if (not end or own[0] < end) and (not own[1] or start < own[1])), None)
+            rival = next((one for one in ranges[max(position - 1, 0):position + 1] if ranges_overlap(one, own)), None)
             if rival is not None:
                 winners[tablet_id] = next(iter(buckets[rival].values()))
                 continue
@@ -309,7 +308,7 @@ def _partition_schema(newest: Reported, replicas: Sequence[Reported]) -> pb.Part
         return PartitionSchema.from_pb(replica.entry.partition_schema, Schema.from_pb(replica.entry.schema))
 
     partitions = ((_partition(one), one) for one in replicas)
-    by_range = {(partition.range_start, partition.range_end): one for partition, one in partitions}
+    by_range = {partition.range_bounds: one for partition, one in partitions}
     ranges = (RangeHashSchema(start, end, rules_of(by_range[start, end]).dimensions_at(start))
               for start, end in sorted(by_range))
     rules = rules_of(newest)

@@ -26,7 +26,6 @@ from kudu_storage.rpc.core.codes import RpcCode
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
 
-_HEALTH: Final = "kudu_storage.HealthService"
 _FAILED_AFTER: Final = "follower_unavailable_considered_failed_sec"
 _RAFT_INTERVAL: Final = "raft_heartbeat_interval_ms"
 _INTERVAL: Final = "heartbeat_interval_ms"
@@ -129,11 +128,10 @@ class _Examination:
     # -- servers and their connections ---------------------------------------------------------------------------------
     async def _check_server(self, server: SurveyedServer, peers: Collection[str]) -> None:
         evidence, single = self._evidence, self._replicas(server).server
-        request = pb.CheckHealthRequestPB(peer_uuids=sorted(peers), peer_timeout_ms=round(500 * evidence.patience_s))
 
         async def reaches_peers() -> bool:
             try:
-                evidence.health[server.uuid] = await single.call(_HEALTH, "CheckHealth", request)
+                evidence.health[server.uuid] = await single.health(sorted(peers), round(500 * evidence.patience_s))
             except ClusterError as error:
                 cause = error.__cause__
                 if not isinstance(cause, RemoteError) or cause.code != RpcCode.ERROR_NO_SUCH_SERVICE:
