@@ -10,7 +10,8 @@ from sim.cluster.plan import Plan, Step
 from sim.cluster.settings import draw_dense_settings, draw_settings
 
 _DENSE_SHARE = 0.6
-_CRASHES = ("kill", "cut_power", "crash_repeatedly")
+_CRASHES = ("kill", "cut_power", "cut_power", "crash_repeatedly")
+_ACROSS_RESTARTS = ("alter_columns", "alter_ranges", "follow_changes", "retry_late")     # Their state outlives log GC.
 
 
 def draw_plan(seed: int, only: Collection[str] = ()) -> Plan:
@@ -41,6 +42,7 @@ def _dense_steps(rng: random.Random, duration_s: float, only: Collection[str]) -
     """Few workloads, of which one never rests, and many short faults."""
     registry.load()
     workloads = [*([] if only else ["write_continuously"]), *_draw_names(rng, _actions(False, only), rng.randint(1, 3))]
+    workloads += [] if only else rng.sample(_ACROSS_RESTARTS, rng.randint(0, 2))
     crashes = [] if only else rng.choices(_CRASHES, k=rng.randint(2, 6))
     return _timed(rng, duration_s, workloads, [*crashes, *_draw_names(rng, _actions(True, only), rng.randint(2, 6))])
 

@@ -5,18 +5,27 @@ checks from there what spans replicas and restarts.
 """
 from __future__ import annotations
 
+import contextlib
 import functools
+import inspect
 import socket
 import traceback
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from consensus.member.driver import Driver
 from consensus.member.member import Member
+from consensus.member.tombstone import Tombstone
 from consensus.raft.core import Raft
+from consensus.raft.state import State
+from kudu_servers.master.leader.catalog import Tablet
+from kudu_servers.master.leader.replica_tasks import ReplicaTasks
+from kudu_servers.master.rules.replication import Health
 from kudu_servers.tablet_replica.maintenance import ReplicaMaintenance
-from kudu_storage.errors import InternalError
+from kudu_storage.errors import DiskError, InternalError, NotFound
+from kudu_storage.fs.consensus_metadata import read_consensus_metadata
+from kudu_storage.tablet_replica_files.log_retention import KeptLog
 from sim.cluster import journal
 from sim.cluster.kernel import kernel
 from sim.cluster.model.raft_history import ReplicaState
@@ -26,6 +35,16 @@ from sim.cluster.world import note
 _recorded: weakref.WeakKeyDictionary[Member, ReplicaState] = weakref.WeakKeyDictionary()
 
 
+@contextlib.contextmanager
+def checking() -> Iterator[None]:
+    """End the process if a check fails. The product would only fail the replica, and replace it."""
+    try:
+        yield
+    except (AssertionError, InternalError):
+        note(f"an invariant is violated: {traceback.format_exc()}")
+        kernel.exit(INVARIANT_STATUS)
+
+
 def after(owner: Any, name: str, observe: Callable[..., object]) -> None:
     """Call `observe` with the result and the positional arguments whenever this function or method has returned."""
     function = getattr(owner, name)
@@ -33,21 +52,28 @@ def after(owner: Any, name: str, observe: Callable[..., object]) -> None:
     @functools.wraps(function)
     def observed(*arguments: Any, **keywords: Any) -> Any:
         result = function(*arguments, **keywords)
-        try:
+        with checking():
             observe(result, *arguments)
-        except (AssertionError, InternalError):     # The product would only fail the replica, and replace it.
-            note(f"an invariant is violated: {traceback.format_exc()}")
-            kernel.exit(INVARIANT_STATUS)
         return result
 
-    setattr(owner, name, observed)
+    @functools.wraps(function)
+    async def awaited(*arguments: Any, **keywords: Any) -> Any:
+        result = await function(*arguments, **keywords)
+        with checking():
+            observe(result, *arguments)
+        return result
+
+    setattr(owner, name, awaited if inspect.iscoroutinefunction(function) else observed)
 
 
 def install() -> None:
     after(Raft, "step", lambda _, raft, *__: raft.check())
     after(Member, "__init__", lambda _, member, *__: _record(member))
     after(Driver, "_run", _record_if_idle)
+    after(Tombstone, "_vote", _check_tombstone)
     after(ReplicaMaintenance, "run", _check_storage)
+    after(KeptLog, "_oldest_for_peers", _check_retention)
+    after(ReplicaTasks, "_next_change", _check_config_change)
 
 
 def _record_if_idle(_: None, driver: Driver) -> None:
@@ -65,10 +91,53 @@ def _record(member: Member) -> None:
     if now != before:
         _recorded[member] = now
         journal.append("replica", now)
+    if before is not None and (before.term, before.voted_for) != (now.term, now.voted_for):
+        _check_stored_vote(member.driver._metadata.path, state)
+
+
+def _check_tombstone(_: None, tombstone: Tombstone, *__: object) -> None:
+    if tombstone._voter is not None:
+        _check_stored_vote(tombstone._path, tombstone._voter[0].state)
+
+
+def _check_stored_vote(path: str, state: State) -> None:
+    """A restart at this moment would find the term and the vote on which the replica has acted."""
+    with contextlib.suppress(DiskError, NotFound):
+        stored = read_consensus_metadata(path).message
+        assert (stored.current_term, stored.voted_for or None) == (state.term, state.voted_for), "a vote is not stored"
 
 
 def _check_storage(_: bool, maintenance: ReplicaMaintenance, *__: object) -> None:
     store = maintenance._store
     store.metadata.check()
+    for container in list(getattr(store.metadata._blocks, "_containers", {}).values()):     # The file manager has none.
+        with container.lock:
+            container.check()
     store.log.anchors.check()
     maintenance._scheduler.check()
+
+
+def _check_retention(oldest_index: int, kept: KeptLog) -> None:
+    """log_retention.K3: the operations for lagging peers begin where a segment ends."""
+    assert oldest_index - 1 in {0, *(facts.last_index for facts in kept.log.segments())}, "peers lose a kept segment"
+
+
+def _check_config_change(change: dict[str, Any] | None, tasks: ReplicaTasks, tablet: Tablet) -> None:
+    """What any policy of re-replication must respect, given the leader's report."""
+    if change is None:
+        return
+    uuid, factor = change["server"]["permanent_uuid"], tablet.table.entry.num_replicas
+    voters = [one for one in tablet.replicas if one.votes and one.server != uuid]
+    healthy = [one for one in voters if one.health == Health.HEALTHY]
+    assert 2 * len(healthy) > len(voters), "the healthy voters could not commit the change"
+    if change["type"] == "ADD_PEER":
+        assert uuid not in {*tablet.known.members, *tasks._catalog.in_maintenance}, "this server must get no replica"
+        assert sum(not one.replace for one in healthy) < factor, "a replica is added that the tablet does not need"
+        return
+    evicted = next(one for one in tablet.replicas if one.server == uuid)
+    assert uuid != tablet.known.leader, "the leader is evicted"
+    if evicted.votes and evicted.health != Health.FAILED_UNRECOVERABLE:
+        assert len(voters) >= factor, "a voter is evicted before its replacement votes"
+    if evicted.votes and evicted.health == Health.HEALTHY:
+        staying = [one for one in healthy if evicted.replace or not one.replace]
+        assert len(staying) >= factor, "a healthy voter is evicted that the tablet needs"

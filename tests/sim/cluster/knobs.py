@@ -11,6 +11,7 @@ from dataclasses import replace
 from consensus.member import catch_up, driver
 from kudu_servers.base import replica_flags
 from kudu_servers.tablet_replica import machine
+from kudu_storage.client import arrow_writes, batcher
 from kudu_storage.common.limits import KIB
 from kudu_storage.tablet.maintenance import operations
 from kudu_storage.tablet_copy_files import copied_files
@@ -62,6 +63,13 @@ def rowset_bytes_max(value: int) -> None:
     """The compaction policy follows it too. Otherwise it would merge the small rowsets again and again."""
     usual = operations.work_sizes
     _assign(operations, "work_sizes", lambda *given: replace(usual(*given), rowset_bytes_max=value))
+
+
+@_knob(2, 7)
+def write_rows_max(value: int) -> None:
+    """A frame or a session's buffer then becomes several batches, which must keep their order."""
+    for module in (arrow_writes, batcher):
+        _assign(module, "WRITE_ROWS_MAX", value)
 
 
 @_knob(1)

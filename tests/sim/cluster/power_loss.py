@@ -5,42 +5,25 @@ P2  A file's bytes and size are durable once the file was synced. Syncing a file
 P3  Of the later changes, each file keeps a prefix of its own. The first write that it loses may be torn at a sector.
 P4  A file may keep its new size while it loses the bytes, which then read as zeros.
 P5  What is older than WRITEBACK_S is durable without a sync.
+P6  Of a write into preallocated space, one sector may be lost while those after it are kept.
 """
 from __future__ import annotations
 
-import ctypes
-import enum
 import os
 import random
-import struct
-from collections.abc import Iterator
 from pathlib import Path
-from typing import NamedTuple
 
+from sim.cluster.disk_journal import Change, Entry, UnsyncedChanges
 from sim.cluster.kernel import kernel, nanoseconds
 
 WRITEBACK_S = 35        # Linux's dirty_expire_centisecs plus dirty_writeback_centisecs
 SECTOR_BYTES = 512
-_HEADER = struct.Struct("7q")
-
-Change = enum.IntEnum("Change", "CHANGED SYNCED CREATED REMOVED REMOVED_DIRECTORY RENAMED SYNCED_DIRECTORY")
-
-
-class Entry(NamedTuple):
-    """`Entry` of disk.c. For a sync, `offset` is the time at which it began."""
-
-    change: int
-    at_ns: int
-    inode: int
-    offset: int
-    size: int
-    old_file_size: int
-    payload: bytes
 
 
 def lose_unsynced_changes(disk: int, path: Path, removed: Path, rng: random.Random) -> None:
     """removed: the directory that keeps the files which lost their names."""
-    names, contents = _unsynced(_recent_entries(disk))
+    unsynced = UnsyncedChanges(disk, oldest_ns=kernel.now_ns() - nanoseconds(WRITEBACK_S)).update()
+    names, contents = unsynced.names, unsynced.contents
     for entry in reversed(names[_kept_count(names, rng):]):
         _undo_name(entry, removed)
     for directory, subdirectories, file_names in os.walk(path):
@@ -48,34 +31,11 @@ def lose_unsynced_changes(disk: int, path: Path, removed: Path, rng: random.Rand
         for name in sorted(file_names):
             file = os.path.join(directory, name)
             if changes := contents.get(os.lstat(file).st_ino):
-                _undo_contents(file, changes[_kept_count(changes, rng):], rng)
+                kept_count = _kept_count(changes, rng)
+                _undo_contents(file, changes[kept_count:], rng)
+                if kept_count and rng.random() < 0.5:
+                    _lose_sector(file, changes[kept_count - 1], rng)
     kernel.restart_journal(disk)        # what is left is durable
-
-
-def _recent_entries(disk: int) -> Iterator[Entry]:
-    journal = ctypes.string_at(kernel.journal(disk), kernel.restart_journal(disk))
-    oldest_ns, end = kernel.now_ns() - nanoseconds(WRITEBACK_S), 0
-    while end < len(journal):
-        *fields, payload_size = _HEADER.unpack_from(journal, end)
-        end += _HEADER.size + payload_size
-        if fields[1] >= oldest_ns:
-            yield Entry(*fields, journal[end - payload_size:end])
-
-
-def _unsynced(entries: Iterator[Entry]) -> tuple[list[Entry], dict[int, list[Entry]]]:
-    """The changes of names, and those of each inode's contents."""
-    names: list[Entry] = []
-    contents: dict[int, list[Entry]] = {}
-    for entry in entries:
-        if entry.change == Change.SYNCED_DIRECTORY:
-            names = [change for change in names if change.at_ns > entry.offset]
-        elif entry.change == Change.SYNCED:
-            contents[entry.inode] = [change for change in contents.get(entry.inode, ()) if change.at_ns > entry.offset]
-        elif entry.change == Change.CHANGED:
-            contents.setdefault(entry.inode, []).append(entry)
-        else:
-            names.append(entry)
-    return names, contents
 
 
 def _kept_count(changes: list[Entry], rng: random.Random) -> int:
@@ -104,6 +64,16 @@ def _undo_contents(path: str, lost: list[Entry], rng: random.Random) -> None:
             os.ftruncate(fd, max(new_size, os.fstat(fd).st_size))
     finally:
         os.close(fd)
+
+
+def _lose_sector(path: str, entry: Entry, rng: random.Random) -> None:
+    """P6. Without a payload, the entry has replaced only zeros."""
+    end = entry.offset + entry.size
+    if not entry.payload and entry.size and end <= min(entry.old_file_size, os.path.getsize(path)):
+        first = _torn_at(entry, rng)
+        with open(path, "r+b") as file:
+            file.seek(first)
+            file.write(bytes(min(end, (first // SECTOR_BYTES + 1) * SECTOR_BYTES) - first))
 
 
 def _torn_at(entry: Entry, rng: random.Random) -> int:

@@ -31,7 +31,7 @@ _INSIDE_SERVERS: dict[str, tuple[Any, str, Callable[..., object]]] = {
     "a follower's operations are replaced": (Driver, "_abort", _always),
     "a leader reads its log from the disk": (ReplicaLog, "fetch", _always),
     "log GC deletes a segment": (KeptLog, "collect_log", lambda freed_bytes, *_: freed_bytes),
-    "recovery truncates a torn tail": (log_recovery, "_is_torn", lambda is_torn, *_: is_torn),
+    "recovery truncates a torn tail": (log_recovery, "classify_end", lambda end, *_: end.status == "torn_tail"),
     "a replica starts with pending operations":
         (Member, "__init__", lambda _, it, *__: it.raft.state.commit_index < it.raft.state.terms.last_index),
     "a replica starts with a pending config": (Member, "__init__", lambda _, it, *__: it.raft.state.configs.pending),
@@ -45,7 +45,7 @@ _INSIDE_SERVERS: dict[str, tuple[Any, str, Callable[..., object]]] = {
 }
 # Workloads and checks count these in `Run.counts`.
 _OUTSIDE = ("a retry is recognized by a restarted server", "a retry is recognized by another leader", "losses of data",
-            "lost majorities repaired", "catalogs rebuilt", "calls: a diff scan")
+            "lost majorities repaired", "catalogs rebuilt", "calls: a diff scan", "prompt failovers")
 
 
 def install() -> None:

@@ -37,7 +37,7 @@ if "--coverage" in sys.argv:
     _tracer = Tracer()      # before the product is imported
 
 from kudu_storage.protos import message_class, pool
-from sim.cluster import invariants, journal, knobs, registry, situations, stand_ins
+from sim.cluster import durability, invariants, journal, knobs, registry, situations, stand_ins
 from sim.cluster.kernel import kernel, nanoseconds
 from sim.cluster.plan import Plan
 from sim.cluster.processes import before_death
@@ -136,6 +136,7 @@ def main() -> None:
         script.preload()
     else:
         invariants.install()
+        durability.install()
         situations.install()
     for line in sys.stdin:
         if (pid := os.fork()) == 0:

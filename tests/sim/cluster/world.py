@@ -85,6 +85,10 @@ class Disk:
         """Return in the middle of a server's work, once it has created, renamed, removed or synced so many names."""
         return kernel.wait_for_names(self._index, count, nanoseconds(timeout_s))
 
+    def wait_for_write(self, timeout_s: float) -> bool:
+        """Return between a write of several sectors and its sync, when a power loss can tear it."""
+        return kernel.wait_for_write(self._index, nanoseconds(timeout_s))
+
     def sync(self) -> None:
         """Make all changes durable, as an orderly shutdown of the host does."""
         kernel.restart_journal(self._index)

@@ -15,6 +15,7 @@ from typing import Any
 
 from kudu_servers.master.server import Master
 from kudu_storage.fs.block_references import live_references
+from kudu_storage.fs.files.layout import TEMPORARY_INFIX
 from kudu_storage.tablet.maintenance.delta_policy import GARBAGE_SHARE_MIN
 from kudu_storage.tablet_replica_files.log_retention import SCHEMA_OWNER
 from sim.cluster.admin import flag_of, healing_time_s
@@ -29,6 +30,7 @@ from sim.cluster.world import note
 _IDLE_S = 4000          # longer than any timeout of a scanner, a session or a connection, and than any flush threshold
 _SEGMENTS_MAX = 3       # the open one, and those with the last operation and its COMMIT
 _PAGE_BYTES = 4096
+_NEXT_SEGMENT = ".kudutmp.newsegmentahead"      # An open log keeps it ready.
 _EVENTFD = "anon_inode:[eventfd]"       # also a simulated socket
 _OTHER_EVENTFDS_MAX = 3                 # the listening socket, and those that wake the event loop
 _PERMANENT_TASK_MODULES = ("process", "server", "space", "heartbeats", "clock_check", "catalog_manager",
@@ -96,6 +98,8 @@ def _wasted_space(server: Any, tablet_ids: list[str]) -> list[str]:
              for problem in _wasted_in_tablet(server, tablet)]
     if logs := set(os.listdir(base.roots.wal_root / "wals")) - {tablet.tablet_id for tablet in tablets}:
         found.append(f"the log of a deleted replica is kept\n{sorted(logs)}")
+    if temporaries := [one for one in base.roots.wal_root.rglob(f"*{TEMPORARY_INFIX}*") if one.name != _NEXT_SEGMENT]:
+        found.append(f"temporary files are kept\n{temporaries}")
     blocks = base.tenant.blocks.live_blocks()
     needed = {reference.block_id for tablet in tablets for reference in live_references(tablet.superblock)}
     if orphans := blocks.keys() - needed:
@@ -134,6 +138,8 @@ def _wasted_in_tablet(server: Any, tablet: Any) -> Iterator[str]:
         yield f"a log anchor is never released\n{anchors}"
     elif len(segments := log.segments()) > _SEGMENTS_MAX:
         yield f"log segments are not deleted\n{len(segments)} segments"
+    if orphans := tablet.store.metadata.message.orphaned_blocks:
+        yield f"orphaned blocks stay listed\n{len(orphans)} blocks"
     if isinstance(server, Master) or _history_age_s(server, tablet) < 0:
         return
     compacts = server.flags["enable_rowset_compaction"] and not tablet.superblock.extra_config.disable_compaction

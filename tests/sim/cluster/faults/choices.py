@@ -1,10 +1,10 @@
 """Whom a fault strikes, when, and for how long."""
 from __future__ import annotations
 
+import contextlib
 import math
 import random
-from collections.abc import Iterable
-from contextlib import AbstractContextManager
+from collections.abc import Iterable, Iterator
 
 from sim.cluster.cluster import Server
 from sim.cluster.replication import Census
@@ -44,9 +44,15 @@ def some_servers(run: Run, rng: random.Random) -> list[Server]:
     return list(rng.choice((several, several[:2], cluster.masters, cluster.tservers, cluster.servers)))
 
 
-def claim_some(run: Run, rng: random.Random) -> AbstractContextManager[list[Server]]:
-    servers = some_servers(run, rng)
-    return run.claim(rng, servers, len(servers))
+@contextlib.contextmanager
+def claim_some(run: Run, rng: random.Random) -> Iterator[list[Server]]:
+    """If other faults have all the chosen servers, it chooses again. Otherwise most dense faults would do nothing."""
+    while True:
+        chosen = some_servers(run, rng)
+        with run.claim(rng, chosen, len(chosen)) as servers:
+            if servers or not run.wait(run.plan.settings.heartbeat_s):
+                yield servers
+                return
 
 
 def wait_for_a_bad_moment(run: Run, rng: random.Random, servers: list[Server]) -> None:

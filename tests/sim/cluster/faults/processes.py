@@ -1,9 +1,11 @@
 """Servers that are killed, stopped or paused, and machines that lose power. No acknowledged write may be lost."""
 from __future__ import annotations
 
+import contextlib
 import random
 import time
 
+from kudu_storage.fs.files.layout import RECOVERY_SUFFIX
 from sim.cluster.cluster import Server
 from sim.cluster.faults.choices import claim_some, log_uniform, names, outage_s, wait_for_a_bad_moment
 from sim.cluster.registry import fault
@@ -57,7 +59,10 @@ def kill(run: Run, rng: random.Random) -> None:
 @fault(weight=2)
 def cut_power(run: Run, rng: random.Random) -> None:
     with claim_some(run, rng) as servers:
-        wait_for_a_bad_moment(run, rng, servers)
+        if servers and rng.random() < 0.6:
+            rng.choice(servers).wal_disk.wait_for_write(10 * run.plan.settings.heartbeat_s)
+        else:
+            wait_for_a_bad_moment(run, rng, servers)
         crash(run, rng, servers, cuts_power=True)
         start_later(run, rng, servers)
 
@@ -71,6 +76,23 @@ def crash_repeatedly(run: Run, rng: random.Random) -> None:
             for _ in range(rng.randint(1, 3) if server in servers[:2] else 0):
                 interrupt_startup(run, rng, server, cuts_power=rng.random() < 0.5)
             start(server)
+
+
+@fault()
+def interrupt_kudus_bootstrap(run: Run, rng: random.Random) -> None:
+    """The files as a Kudu server leaves them if it dies while it rewrites its logs from their recovery directories."""
+    with claim_some(run, rng) as servers:
+        crash(run, rng, servers)
+        for server in servers:
+            with contextlib.suppress(OSError):      # The disk may be failing or full.
+                for log in sorted((server.wal_disk.path / "kudu" / "wals").glob("?" * 32)):
+                    recovery = log.with_suffix(RECOVERY_SUFFIX)
+                    if any(log.glob("wal-*")) and not recovery.exists():
+                        log.rename(recovery)
+                        if rng.random() < 0.5:
+                            log.mkdir()
+                            (log / "wal-000000001").touch()
+        start_later(run, rng, servers)
 
 
 @fault()

@@ -47,11 +47,16 @@ _SIGNATURES = {
     "set_sync_time": (None, c_int, c_int64),
     "set_disk_error": (None, c_int, c_int),
     "wait_for_names": (c_bool, c_int, c_int, c_int64),
+    "wait_for_write": (c_bool, c_int, c_int64),
     "journal": (c_void_p, c_int),
-    "restart_journal": (c_int64, c_int),
+    "journal_begin": (c_int64, c_int),
+    "journal_size": (c_int64, c_int),
+    "journal_thread": (c_int,),
+    "restart_journal": (None, c_int),
+    "disk_at": (c_int, c_char_p),
 }
 # These release the GIL. The others keep it, so that no other thread runs between a check and a fault.
-_BLOCKING = {"wait", "wait_for_exit", "exit", "wait_for_names"}
+_BLOCKING = {"wait", "wait_for_exit", "exit", "wait_for_names", "wait_for_write"}
 
 
 def _bind(name: str):

@@ -1,7 +1,7 @@
 /* Simulated disks: directories of real files, with a sync latency, a limited space, I/O errors and an undo journal.
  *
  * Nothing is really synced. Instead, the journal says how to undo each change, and which changes a sync has made
- * durable. power_loss.py reads it to take back a part of the others.
+ * durable. power_loss.py takes back a part of the others.
  */
 #include "kernel.h"
 
@@ -13,24 +13,25 @@
 #include <sys/statvfs.h>
 #include <sys/uio.h>
 
-enum { DISKS_MAX = 128, BLOCK_BYTES = 4096 };
+enum { DISKS_MAX = 128, BLOCK_BYTES = 4096, SECTOR_BYTES = 512 };
 #define CAPACITY_BYTES (INT64_C(16) << 30)
 #define JOURNAL_BYTES (INT64_C(64) << 20)
 
-/* The same names and numbers as in power_loss.py. */
+/* The same names and numbers as in disk_journal.py. */
 typedef enum { CHANGED = 1, SYNCED, CREATED, REMOVED, REMOVED_DIRECTORY, RENAMED, SYNCED_DIRECTORY } Change;
 
 /* A journal entry. The old bytes of a change follow it, without their trailing zeros; or one or two paths do. */
 typedef struct {
     int64_t change, at_ns;
     int64_t inode;          /* for REMOVED and RENAMED: the number of the hard link that keeps the old file, or 0 */
-    int64_t offset, size, old_file_size, payload_size;
+    int64_t offset, size, old_file_size, thread, payload_size;
 } Entry;
 
 typedef struct {
     char path[256];
     size_t path_length;
     int64_t free_bytes, sync_ns, journal_end, kept_count;
+    int64_t journal_begin;  /* the bytes of entries that were discarded before the journal's first */
     int error;
     int countdown;          /* see sim_wait_for_names() */
     char *journal;
@@ -64,17 +65,23 @@ static Disk *disk_of(int fd) {
 }
 
 /* -- the journal --------------------------------------------------------------------------------------------------- */
+static void restart_journal(Disk *disk) {
+    disk->journal_begin += disk->journal_end;
+    disk->journal_end = 0;
+}
+
 /* Returns where the payload of the next entry goes. A full journal starts again, as if the disk had caught up. */
 static char *reserve(Disk *disk, int64_t payload_size) {
     if ((int64_t)sizeof(Entry) + payload_size > JOURNAL_BYTES)
         panic("a change to a file is larger than the journal");
     if (disk->journal_end + (int64_t)sizeof(Entry) + payload_size > JOURNAL_BYTES)
-        disk->journal_end = 0;
+        restart_journal(disk);
     return disk->journal + disk->journal_end + sizeof(Entry);
 }
 
 static void record(Disk *disk, Entry entry) {
     entry.at_ns = kernel->now_ns;
+    entry.thread = self;
     memcpy(reserve(disk, entry.payload_size) - sizeof entry, &entry, sizeof entry);
     disk->journal_end += (int64_t)sizeof entry + entry.payload_size;
 }
@@ -108,7 +115,7 @@ static int64_t record_change(Disk *disk, int fd, int64_t offset, int64_t size) {
         panic("cannot read what a write replaces");
     while (old_size && !old[old_size - 1])
         old_size--;
-    record(disk, (Entry){CHANGED, 0, (int64_t)status.st_ino, offset, size, status.st_size, old_size});
+    record(disk, (Entry){CHANGED, 0, (int64_t)status.st_ino, offset, size, status.st_size, 0, old_size});
     return status.st_blocks;
 }
 
@@ -157,6 +164,8 @@ EXPORT ssize_t pwrite64(int fd, const void *data, size_t size, off64_t offset) {
     int64_t old_blocks = record_change(disk, fd, offset, fitting);
     ssize_t written = REAL(pwrite64)(fd, data, (size_t)fitting, offset);
     charge(disk, fd, old_blocks);
+    if (written > SECTOR_BYTES && wake(key_in(NONE, &disk->journal), THREADS_MAX))      /* see sim_wait_for_write() */
+        sleep_for(kernel->stall_ns_max + MS);
     return written;
 }
 
@@ -375,13 +384,35 @@ EXPORT bool sim_wait_for_names(int disk, int count, int64_t timeout_ns) {
     return wait_for(key_in(NONE, &all->disks[disk]), kernel->now_ns + timeout_ns);
 }
 
+/* Waits for a write of several sectors, and returns before its thread can sync it. False after the timeout. */
+EXPORT bool sim_wait_for_write(int disk, int64_t timeout_ns) {
+    return wait_for(key_in(NONE, &all->disks[disk].journal), kernel->now_ns + timeout_ns);
+}
+
 EXPORT const char *sim_journal(int disk) {
     return all->disks[disk].journal;
 }
 
-/* Returns the size of the journal, whose bytes stay readable until the disk changes again. */
-EXPORT int64_t sim_restart_journal(int disk) {
-    int64_t size = all->disks[disk].journal_end;
-    all->disks[disk].journal_end = 0;
-    return size;
+/* The position of the journal's first byte among all that were ever recorded. */
+EXPORT int64_t sim_journal_begin(int disk) {
+    return all->disks[disk].journal_begin;
+}
+
+EXPORT int64_t sim_journal_size(int disk) {
+    return all->disks[disk].journal_end;
+}
+
+EXPORT void sim_restart_journal(int disk) {
+    restart_journal(&all->disks[disk]);
+}
+
+/* -1 if the path is on no simulated disk. */
+EXPORT int sim_disk_at(const char *path) {
+    Disk *disk = disk_at(path);
+    return disk ? (int)(disk - all->disks) : -1;
+}
+
+/* As the journal's entries name the calling thread. */
+EXPORT int sim_journal_thread(void) {
+    return self;
 }

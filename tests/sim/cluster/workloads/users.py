@@ -58,8 +58,8 @@ class User:
                 handle = self._handles[table.id] = self.client.open_table(table.name, table.id)
         return handle
 
-    def create_table(self, name: str | None = None, *, has_ids: bool = False, needs_ranges: bool = False
-                     ) -> Table | None:
+    def create_table(self, name: str | None = None, *, has_ids: bool = False, needs_ranges: bool = False,
+                     is_replicated: bool = False) -> Table | None:
         rng, name = self.rng, name or f"table{next(self.run.model.numbers)}"
         ranges = [] if has_ids else list(range(2 if needs_ranges else rng.choice((0, 0, 1, 2))))
         partitioning = kudu.Partitioning().set_range_partition_columns("key")
@@ -67,7 +67,7 @@ class User:
             partitioning.add_hash_partitions("key", 2)
         for number in ranges:
             partitioning.add_range_partition(*range_bounds(number))
-        replica_count = 3 if self.run.plan.settings.loses_data else rng.choice((1, 3, 3, 3))
+        replica_count = 3 if is_replicated or self.run.plan.settings.loses_data else rng.choice((1, 3, 3, 3))
         self.run.ddl_begins.set()
         with self.call("creating a table").judged():
             self.client.create_table(name, table_schema(has_ids=has_ids), partitioning, n_replicas=replica_count)

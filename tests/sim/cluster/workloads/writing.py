@@ -84,7 +84,9 @@ def write_some(user: User, table: Table, handle: kudu.Table, way: str | None = N
     way = way or rng.choice(("manual", "background", "frame"))
     with some_keys(user, table) as keys:
         if way == "frame":
-            operations = draw_operations(user, handle, keys, [rng.choice(KINDS)], is_bulky=is_bulky)
+            kind = rng.choice(KINDS)        # A report names a row by its key, so only rows that cannot fail repeat.
+            again = keys[:rng.randrange(4)] if kind in ("upsert", "upsert_ignore", "update_ignore") else []
+            operations = draw_operations(user, handle, keys + again, [kind], is_bulky=is_bulky)
             send = functools.partial(send_frame, table, handle)
         else:
             keys = keys[:4] if way == "sync" else keys
