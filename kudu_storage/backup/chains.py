@@ -120,25 +120,45 @@ def backups_of(root: Path, table_name: str | None, at_ms: int | None) -> Backups
     Of several tables that had the name, the one with the newest backup under that name is meant.
     Raises NotFound, InvalidArgument, CorruptionError or DiskError.
     """
-    kinds = _directories(root)
+    kinds = all_kinds = _directories(root)
     if _Kind.WRITTEN not in kinds.values():
         raise NotFound("the directory has no complete backup", path=str(root),
                        advice="the directory that the backup was written to, which has a subdirectory for each table")
     if at_ms is not None:
         first_ms = min(int(path.name) for path, kind in kinds.items() if kind is _Kind.WRITTEN)
         if at_ms < first_ms:
-            raise NotFound(f"there is no backup at or before that time; the first is of {layout.time_text(first_ms)}",
-                           path=str(root))
+            raise NotFound(f"there is no backup at or before {layout.time_text(at_ms)}; the first is of "
+                           f"{layout.time_text(first_ms)}, or {first_ms} in milliseconds", path=str(root))
         kinds = {path: kind for path, kind in kinds.items() if int(path.name) <= at_ms}
     tables = _by_table(path for wanted in (_Kind.EMPTY, _Kind.WRITTEN) for path in kinds if kinds[path] is wanted)
     backups = _named(root, tables, table_name, "" if at_ms is None else " at that time")
     newest = backups[max(backups)]
+    if at_ms is not None:
+        _require_no_gap(newest, at_ms, [path for path, kind in all_kinds.items() if kind is _Kind.WRITTEN])
     for path in sorted(path for path, kind in kinds.items() if kind is _Kind.UNFINISHED):
         if int(path.name) > max(backups) and (_table_id(path) == _table_id(newest)
                                               or _encoded_name(path) == _encoded_name(newest)):
             _log.warning("passing over the newer backup %s: it lacks %s, so Kudu's backup job has not finished it, or "
                          "it was not copied completely", path, layout.METADATA)
     return backups
+
+
+def _require_no_gap(newest: Path, at_ms: int, written: Iterable[Path]) -> None:
+    """Raise CorruptionError if the table's next backup shows that the one which was asked for is missing (C1)."""
+    later = _by_table(path for path in written if int(path.name) > at_ms).get(_table_id(newest))
+    if not later:
+        return
+    try:
+        from_ms = open_backup(later[min(later)]).metadata.from_ms
+    except (CorruptionError, DiskError):        # C2
+        return
+    if int(newest.name) < from_ms <= at_ms:
+        raise CorruptionError(f"the backup {from_ms} ({layout.time_text(from_ms)}) is missing or unfinished",
+                              path=str(newest.parent),
+                              advice=f"--at {layout.time_text(int(newest.name))}, which restores an earlier state")
+    if int(newest.name) < at_ms < from_ms:
+        _log.warning("restoring the backup of %s: the backup of %s is missing, and others between them may be missing "
+                     "too", layout.time_text(int(newest.name)), layout.time_text(from_ms))
 
 
 def _named(root: Path, tables: dict[str, Backups], table_name: str | None, when: str) -> Backups:

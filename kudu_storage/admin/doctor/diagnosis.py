@@ -64,9 +64,9 @@ def _access(report: Report) -> Iterator[Finding]:
     if failed := [server for server in denying if server.error_kind not in _NEGOTIATIONS]:
         yield Finding("The cluster cannot be examined, because this user is not authorized on "
                       f"{listed(one.address for one in failed)}: {failed[0].trouble and failed[0].trouble.message}.",
-                      [_AS_SUPERUSER])
+                      [_AS_SUPERUSER], hides_health=True)
     if not denying and survey.stopped_by is not None and survey.stopped_by.code == statuses.NOT_AUTHORIZED:
-        yield Finding(f"The cluster cannot be examined: {survey.stopped_by}.", [_AS_SUPERUSER])
+        yield Finding(f"The cluster cannot be examined: {survey.stopped_by}.", [_AS_SUPERUSER], hides_health=True)
 
 
 def _clocks(report: Report) -> Iterator[Finding]:

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Final
 from kudu_storage.admin.doctor.catalog import missing_tablet_count
 from kudu_storage.admin.doctor.findings import Evidence, Probe
 from kudu_storage.admin.doctor.probes import RETRY_S, probe_tablets
-from kudu_storage.admin.health import SurveyedServer, judge
+from kudu_storage.admin.doctor.settling import settled_survey
+from kudu_storage.admin.health import SurveyedServer
 from kudu_storage.admin.remote_replicas import RemoteReplicas, data_state_of
 from kudu_storage.admin.single_server import CATALOG
-from kudu_storage.admin.survey import SurveySettings, survey
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.servers import MASTER
@@ -60,8 +60,8 @@ class _Examination:
         self._flags: dict[str, dict[str, str]] = defaultdict(dict)      # by server
 
     async def run(self) -> Evidence:
-        found = await survey(self._cluster, SurveySettings(self._timeout_s, with_soft_deleted=True))
-        evidence = self._evidence = Evidence(judge(found), examined_at=time.time(),
+        found, report = await settled_survey(self._cluster, self._timeout_s)
+        evidence = self._evidence = Evidence(report, examined_at=time.time(),
                                              patience_s=min(self._timeout_s, _PATIENCE_S_MIN))
         masters = self._masters = [master for master in found.masters if master.trouble is None]
         tservers = self._tservers = [server for server in found.tablet_servers.values() if server.trouble is None]

@@ -136,12 +136,16 @@ class Step(NamedTuple):
 
 
 class Finding(NamedTuple):
-    """One cause. Its steps begin with the one that loses least. A warning does not make the cluster unhealthy."""
+    """One cause. Its steps begin with the one that loses least. A warning does not make the cluster unhealthy.
+
+    With `hides_health`, the cause only keeps this user from examining the cluster.
+    """
 
     cause: str
     steps: Sequence[Step]
     tablets: Sequence[TabletReport] = ()
     is_warning: bool = False
+    hides_health: bool = False
 
 
 def listed(names: Iterable[str]) -> str:

@@ -65,9 +65,13 @@ def findings_text(findings: Sequence[Finding], connection_flags: Sequence[str] =
             lines += _wrapped(step.text, "  - ")
             lines += [f"      {command_line(command, connection_flags)}" for command in step.commands]
         lines.append("")
-    error_count = sum(not finding.is_warning for finding in findings)
-    lines.append(f"The cluster is not healthy: {counted(error_count, 'problem')} found." if error_count
-                 else "The cluster is healthy.")
+    errors = [finding for finding in findings if not finding.is_warning]
+    if not errors:
+        lines.append("The cluster is healthy.")
+    elif all(error.hides_health for error in errors):
+        lines.append("The cluster's health is unknown.")
+    else:
+        lines.append(f"The cluster is not healthy: {counted(len(errors), 'problem')} found.")
     return "".join(f"{line}\n" for line in lines)
 
 

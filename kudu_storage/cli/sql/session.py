@@ -117,7 +117,7 @@ def _run(connection: SqlConnection, statement: str, output: Output, table_rows_m
     except BrokenPipeError:
         raise
     except UnicodeEncodeError:
-        message = "the statement is not UTF-8"
+        message = "the statement is not UTF-8; save the script in that encoding"
     except KuduStorageError as error:
         message = f"{type(error).__name__}: {error}"
     except (import_duckdb().Error, import_pyarrow().ArrowException, OSError) as error:

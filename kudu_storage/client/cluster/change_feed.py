@@ -127,7 +127,7 @@ class ChangeFeed:
             self._schema, self._schema_version = found.table.schema, version
             self._schema_time = self.cluster.latest_timestamp + 1
         return Layout(found.table.name, found.partition_schema, {
-            tablet.id: (tablet.partition.range_start, tablet.partition.range_end) for tablet in found.tablets})
+            tablet.id: tablet.partition.range_bounds for tablet in found.tablets})
 
     async def _fetch(self) -> TabletMap:
         now = asyncio.get_running_loop().time()
@@ -140,8 +140,11 @@ class ChangeFeed:
         return found
 
     def _dropped(self) -> ClusterError:
-        return statuses.cluster_error(statuses.NOT_FOUND, f"table {self._table.name!r} with ID {self._table.id} was "
-                                                          "dropped, so its change stream has ended")
+        """A master that lacks a table cannot tell whether it has forgotten the table or never had it."""
+        return statuses.cluster_error(
+            statuses.NOT_FOUND, f"table {self._table.name!r} with ID {self._table.id} was dropped, or a restored or "
+            "rebuilt catalog lacks it, so its change stream has ended",
+            intact="unless the table was dropped on purpose, the consumer may hold the only copy of its rows")
 
     # -- a round -------------------------------------------------------------------------------------------------------
     async def _begin(self) -> None:

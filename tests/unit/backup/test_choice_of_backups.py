@@ -72,6 +72,22 @@ def test_a_newest_directory_that_a_transfer_has_not_filled_is_an_error(tmp_path,
     assert [sorted(one.values()) for one in backups_in(tmp_path).values()] == [chain[:2]]       # for the next backup
 
 
+def test_a_time_whose_backup_is_missing_does_not_lead_to_the_one_before(tmp_path, chain, caplog):
+    first_ms, missing_ms = int(chain[0].name), int(chain[1].name)
+    shutil.rmtree(chain[1])
+    for at_ms in (missing_ms, missing_ms + 1):
+        with pytest.raises(CorruptionError, match=f"{missing_ms} .* is missing.*--at {layout.time_text(first_ms)}"):
+            chain_to_restore(tmp_path, None, at_ms)
+    assert [one.path for one in chain_to_restore(tmp_path, None, first_ms)] == chain[:1] and not caplog.text
+    assert [one.path for one in chain_to_restore(tmp_path, None, missing_ms - 1)] == chain[:1]
+    assert "others between them may be missing too" in caplog.text
+
+
+def test_a_time_in_seconds_is_refused_with_the_time_that_it_means(tmp_path, chain):
+    with pytest.raises(NotFound, match=f"at or before 1970-01-.*{chain[0].name} in milliseconds"):
+        chain_to_restore(tmp_path, None, int(chain[1].name) // 1000)
+
+
 def test_the_empty_backup_of_a_successor_does_not_lead_to_its_predecessor(tmp_path, chain):
     (empty := tmp_path / f"{'f' * 32}-counted" / str(int(chain[2].name) + 1)).mkdir(parents=True)
     with pytest.raises(CorruptionError, match=f"{empty.name}: the backup lacks"):

@@ -166,6 +166,7 @@ def test_each_error_has_its_advice(made, expected):
 def test_an_unauthorized_user_gets_no_finding_of_lost_servers():
     made = Made().down("abc", ServerHealth.UNAUTHORIZED)
     assert "--superuser_acl" in made.said() and made.commands() == []
+    assert made.said().rstrip().endswith("The cluster's health is unknown.")
 
 
 @pytest.mark.parametrize(("kind", "expected"), [

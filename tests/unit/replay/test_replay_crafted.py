@@ -29,6 +29,7 @@ def _two_clients() -> tuple[Schema, Schema]:
     return plain, Schema((plain.columns[0], replace(plain.columns[1], comment="x")))
 
 
+@pytest.mark.slow
 def test_clients_that_take_turns_need_no_stack(tmp_path: Path) -> None:
     log = CraftedLog()
     clients = _two_clients()

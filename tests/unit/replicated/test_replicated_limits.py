@@ -38,6 +38,7 @@ async def fill(node, count):
         assert not (await node.write(inserts((key, "x" * 40_000)))).HasField("error")
 
 
+@pytest.mark.slow
 @in_loop
 async def test_the_largest_responses_arrive_and_only_the_newest_are_remembered(tmp_path):
     async with group(tmp_path, 1, options=ROOMY) as (node,):

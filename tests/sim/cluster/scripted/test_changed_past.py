@@ -225,6 +225,15 @@ def test_a_restore_to_other_tablets_is_not_taken_for_dropped_ranges(cluster, cli
     assert len(mirror.rows()) == 10
 
 
+@on_one_server
+def test_a_table_that_a_restore_has_removed_is_not_just_called_dropped(cluster, client, tmp_path):
+    copy_directories(cluster, tmp_path / "physical")
+    (mirror := Mirror()).catch_up(table := new_table(client))
+    copy_directories(cluster, tmp_path / "physical", back=True)
+    with pytest.raises(KuduNotFound, match=r"or a restored or rebuilt catalog lacks it.*the only copy"):
+        mirror.catch_up(table)
+
+
 @pytest.mark.parametrize("cluster", [SimulatedCluster(2)], ids=["two tablet servers"])
 def test_a_copy_keeps_the_rows_that_a_rebuilt_catalog_lacks_and_resumes_when_they_return(cluster, client, tmp_path):
     table, mirror = create_ranged(client, "t", [(0, 10), (10, 20)], replicas=1), Mirror()

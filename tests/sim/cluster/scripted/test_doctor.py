@@ -1,14 +1,22 @@
 """`cluster doctor` on broken clusters: the commands that it prints, run as printed, make them healthy."""
 from __future__ import annotations
 
+import asyncio
+import itertools
 import re
 import shlex
+import time
 
 import pytest
 from support.commands import run_ours, succeeds
+from support.servers.ranged_tables import create_ranged
 from support.waiting import wait_until
 
 from kudu_servers.local.tables import create_table
+from kudu_storage.admin import survey
+from kudu_storage.admin.doctor.diagnosis import diagnose
+from kudu_storage.admin.doctor.examination import examine
+from kudu_storage.admin.placement import tablets_of
 from sim.cluster.local_cluster import SimulatedCluster
 
 ODD_NAME = "-it's $(a) table"
@@ -72,3 +80,23 @@ def test_the_advice_repairs_the_loss_of_three_of_five_servers(cluster, client):
         write(later, ODD_NAME, [20])
         write(later, "single", [0])
         assert sorted(later.table(ODD_NAME).scanner().open().read_all_tuples()) == [(key,) for key in range(21)]
+
+
+def test_ddl_during_each_survey_raises_no_alarm(cluster, client, monkeypatch):
+    def roll_range(day):
+        alterer = client.new_table_alterer(table)
+        alterer.add_range_partition({"id": day + 1}, {"id": day + 2})
+        alterer.drop_range_partition({"id": day}, {"id": day + 1})
+        alterer.alter()
+        time.sleep(0.2)     # The replicas of the dropped range are deleted.
+
+    async def tablets_before_ddl(*arguments):
+        tablets = await tablets_of(*arguments)
+        await asyncio.to_thread(roll_range, next(days))
+        return tablets
+
+    table, days = create_ranged(client, "days", [(0, 1)]), itertools.count()
+    monkeypatch.setattr(survey, "tablets_of", tablets_before_ddl)
+    with cluster.connect() as own:
+        assert diagnose(own.run(examine(own.cluster, 30))) == []
+    assert next(days) == 2
