@@ -1,4 +1,5 @@
-"""Checks the product's own invariants inside each server, after every step of Raft and of maintenance.
+"""Checks the product's own invariants inside each server, after every step of Raft, of maintenance and of
+re-replication.
 
 It also writes each replica's Raft state to the journal whenever the replica has acted on it. model/raft_history.py
 checks from there what spans replicas and restarts.

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from sim.cluster.disk_journal import Change, UnsyncedChanges
 from sim.cluster.kernel import kernel
 from sim.cluster.runner import worker_environment
 from sim.cluster.world import EPOCH_S, World, now
@@ -143,6 +144,34 @@ def test_a_power_loss_keeps_what_was_synced_and_may_take_back_the_rest(world: Wo
     synced = b"a" * 600
     assert seen == {"log", "name", "new name", synced, synced + b"b" * 600, synced + bytes(600), synced + b"b" * 424,
                     synced + b"b" * 424 + bytes(176)}
+
+
+@simulated
+def test_a_power_loss_may_take_one_sector_out_of_a_write_into_preallocated_space(world: World) -> None:
+    disk, seen = world.own_host.add_disk("disk"), set()
+    for seed in range(100):
+        disk.replace()
+        with open(disk.path / "log", "w+b", buffering=0) as log:
+            log.truncate(1536)
+            disk.sync()
+            log.write(b"b" * 1536)
+        disk.lose_power(random.Random(seed))
+        seen.add((disk.path / "log").read_bytes()[::512])
+    assert seen == {b"bbb", b"\0bb", b"b\0b", b"bb\0", b"b\0\0", b"\0\0\0"}
+
+
+@simulated
+def test_the_journal_shows_each_change_until_it_is_synced(world: World) -> None:
+    disk = world.own_host.add_disk("disk")
+    unsynced = UnsyncedChanges(kernel.disk_at(os.fsencode(disk.path)))
+    with open(disk.path / "log", "wb", buffering=0) as log:
+        log.write(b"a")
+        assert {(entry.change, entry.thread) for entry in unsynced.update().all()} == {
+            (Change.CREATED, kernel.journal_thread()), (Change.CHANGED, kernel.journal_thread())}
+        os.fsync(log.fileno())
+    assert [entry.change for entry in unsynced.update().all()] == [Change.CREATED]
+    disk.sync()
+    assert not unsynced.update().all() and kernel.disk_at(b"/elsewhere") == -1
 
 
 if __name__ == "__main__":

@@ -120,6 +120,18 @@ def test_lists_are_sorted_for_servers() -> None:
     assert [struct.unpack("<i", cell)[0] for cell in message.in_list.values] == [-1, 2, 3]
 
 
+def test_copied_columns_keep_their_type_size_and_nullability() -> None:
+    kudu = kudu_storage.client
+    first, second = kudu.schema_builder(), kudu.schema_builder()
+    first.add_column("id", kudu.int64, nullable=False)
+    first.add_column("price", kudu.decimal).precision(9).scale(2)
+    first.add_column("code", kudu.varchar).length(3)
+    original = first.set_primary_keys(["id"]).build()
+    for name in original.names:
+        second.copy_column(original[name])
+    assert second.set_primary_keys(["id"]).build() == original
+
+
 # -- pruning -----------------------------------------------------------------------------------------------------------
 def partitioned() -> tuple[Schema, PartitionSchema, list[Partition]]:
     builder = schema_builder()

@@ -445,6 +445,20 @@ def test_tasks_continue_after_a_truncation(tmp_path: Path) -> None:
     run(main())
 
 
+def test_waiters_that_are_first_made_for_a_replaced_writer_serve_the_new_one(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with await Log.aopen(tmp_path, create=True) as log:
+            log.append_many([b"1", b"2"]).wait()
+            replaced = log.writer
+            log.truncate_after(1)
+            replaced.waiter_factory(replaced)       # as an await does that began just before the truncation
+            waiters = log._awaiting._waiters
+            assert waiters._writer is log.writer is not replaced
+            assert (await log.append(b"new")).last.index == 2
+
+    run(main())
+
+
 def test_threads_and_tasks_share_a_log(tmp_path: Path) -> None:
     async def main() -> None:
         async with await Log.aopen(tmp_path, create=True, segment_size="32KiB") as log:

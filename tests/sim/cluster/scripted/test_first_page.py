@@ -38,7 +38,9 @@ def test_the_first_page_agrees_with_ksck_while_servers_die_and_return(cluster):
     add_tables(cluster)
     master, holder = cluster.masters[0], cluster.leader("single")
     first, second = (server for server in cluster.tservers if server is not holder)
-    assert page_once_it_agrees_with_ksck(cluster, "HEALTHY")["health"]["since_at"] is None
+    health = page_once_it_agrees_with_ksck(cluster, "HEALTHY")["health"]
+    assert health["since_at"] is None
+    assert health["summary"] == "All servers respond, and every tablet has all its replicas."
 
     cluster.kill(first)
     server, table = page_once_it_agrees_with_ksck(cluster, "DEGRADED")["trouble"]
