@@ -5,6 +5,7 @@ Most seeds trigger no bug, so a seed first runs with all bugs that are still hid
 from __future__ import annotations
 
 import contextlib
+import functools
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -56,8 +57,16 @@ def runner_with(names: Sequence[str]) -> Iterator[Runner]:
 
 
 def run_with(plan: Plan, names: Sequence[str]) -> Result:
+    if not names:
+        return _run_without_bugs(plan.to_json())
     with runner_with(names) as runner:
         return runner.run(plan)
+
+
+@functools.lru_cache(maxsize=1)     # Each bug that fails a seed asks for the same run.
+def _run_without_bugs(plan_json: str) -> Result:
+    with Runner() as runner:
+        return runner.run(Plan.from_json(plan_json))
 
 
 def hunt(names: Sequence[str], plans: Iterable[Plan], cpu_s_max: float, *, run: RunWithBugs = run_with,

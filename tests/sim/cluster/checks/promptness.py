@@ -28,6 +28,7 @@ from sim.cluster.world import note, now
 _STALL_S_MAX = 0.0002       # Threads that stall for longer would hide a timer.
 _PROMPT_S = 0.12            # Several syncs and round trips, but far less than any interval of heartbeats.
 _QUIET_HEARTBEATS = 6
+_EVENTS_MAX = 50            # A few rounds of the table's two tablets have far fewer.
 
 
 @contextlib.contextmanager
@@ -65,12 +66,12 @@ def healthy_cluster_is_prompt_and_quiet(run: Run) -> None:
     run.counts["prompt failovers"] += 1
 
 
-def _read_past_a_write(user: User, table: Table, stream: kudu.ChangeStream) -> int:
-    """Returns the number of checkpoints up to the one that covers the write."""
+def _read_past_a_write(user: User, table: Table, stream: kudu.ChangeStream) -> None:
     write_some(user, table, user.open(table), "frame")
     written = user.client.cluster.latest_timestamp
-    checkpoints = (event for event in stream if isinstance(event, Checkpoint))
-    return next(count for count, checkpoint in enumerate(checkpoints, 1) if checkpoint.timestamp > written)
+    events = itertools.islice(stream, _EVENTS_MAX)
+    if not any(isinstance(event, Checkpoint) and event.timestamp > written for event in events):
+        raise Violation("a change stream does not reach a write")
 
 
 def _stream_follows_writes(user: User, table: Table, stream: kudu.ChangeStream) -> None:
