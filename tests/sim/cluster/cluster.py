@@ -1,6 +1,7 @@
 """The masters and tablet servers of a simulation, each on a host of its own and supervised as systemd would."""
 from __future__ import annotations
 
+import math
 import random
 import signal
 import threading
@@ -72,6 +73,9 @@ class Server:
             self._cluster.fail(f"a server crashed with status {status}\n{self}")
         if self.process is process and self.should_run:
             note(f"{self} exited by itself with status {status}")
+            self._cluster.exits_left -= 1
+            if self._cluster.exits_left < 0:
+                self._cluster.fail(f"a server keeps exiting after the faults have ended\n{self}")
             time.sleep(RESTART_AFTER_S)
             if self.process is process and self.should_run:
                 self.start()
@@ -117,10 +121,12 @@ class CommandResult(NamedTuple):
 class Cluster:
     """Attributes:
         masters, tservers: The current members. Operators add to these lists and remove from them.
+        exits_left: How often servers may still exit by themselves. Each start costs CPU time.
     """
 
     def __init__(self, world: World, launcher: Launcher, settings: Settings, fail: Callable[[str], None]) -> None:
         self.world, self.launcher, self.settings, self.fail = world, launcher, settings, fail
+        self.exits_left = math.inf
         self._counts = dict.fromkeys(_PORTS, 0)
         self.masters = [self.new_server("master") for _ in range(settings.master_count)]
         self.tservers = [self.new_server("tserver") for _ in range(settings.tserver_count)]

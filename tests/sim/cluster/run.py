@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 CLIENT_HOST_COUNT = 3
 START_TIMEOUT_S = 120
+_EXITS_WHEN_CALM_MAX = 30
 ACTIONS_END_TIMEOUT_S = 3600
 
 
@@ -153,6 +154,7 @@ class Run:
         self._sleep_until(began_s + self.plan.duration_s)
         note("all faults end")
         self._calm.set()
+        self.cluster.exits_left = _EXITS_WHEN_CALM_MAX
         for thread in threads:
             deadline_s = self.elapsed_s() + ACTIONS_END_TIMEOUT_S
             while thread.is_alive() and (left_s := deadline_s - self.elapsed_s()) > 0:      # time may be skipped
