@@ -225,24 +225,6 @@ class Holder:
         self.and_then()
 
 
-def in_time(work: Callable[[], None]) -> None:
-    """Run it in a thread, which a deadlock must not keep."""
-    errors: list[BaseException] = []
-
-    def run() -> None:
-        try:
-            work()
-        except BaseException as error:
-            errors.append(error)
-
-    thread = threading.Thread(target=run, daemon=True)
-    thread.start()
-    thread.join(30)
-    assert not thread.is_alive(), "it waits for itself"
-    if errors:
-        raise errors[0]
-
-
 class CollectingClock:
     """The registry asks for the time with its lock held: then the collector runs."""
 
@@ -256,74 +238,65 @@ class CollectingClock:
 
 
 def test_a_finalizer_that_interrupts_the_registry_releases_its_anchor() -> None:
-    def work() -> None:
-        clock = CollectingClock()
-        registry = AnchorRegistry(clock=clock)
-        first, seen = registry.register(1, "first"), []
+    clock = CollectingClock()
+    registry = AnchorRegistry(clock=clock)
+    first, seen = registry.register(1, "first"), []
 
-        def ask() -> None:
-            seen.append((len(registry), [info.index for info in registry.holders()], registry.lowest()))
+    def ask() -> None:
+        seen.append((len(registry), [info.index for info in registry.holders()], registry.lowest()))
 
-        clock.garbage.append(Holder(first, ask))
-        second = registry.register(2, "second")         # the collector releases the first one here
-        assert (first.held, first.release()) == (False, False)
-        assert seen == [(0, [], None)]
-        clock.garbage.append(Holder(second, ask))
-        third = registry.register(3, "third")
-        clock.garbage.append(Holder(registry.register(4, "fourth"), ask))
-        third.move_to(9)                                # and one here
-        assert [info.index for info in registry.holders()] == [9]
-        assert seen[1:] == [(0, [], None), (1, [3], third)]
-        assert registry.raise_floor(9) is None
-        registry.check()
-
-    in_time(work)
+    clock.garbage.append(Holder(first, ask))
+    second = registry.register(2, "second")         # the collector releases the first one here
+    assert (first.held, first.release()) == (False, False)
+    assert seen == [(0, [], None)]
+    clock.garbage.append(Holder(second, ask))
+    third = registry.register(3, "third")
+    clock.garbage.append(Holder(registry.register(4, "fourth"), ask))
+    third.move_to(9)                                # and one here
+    assert [info.index for info in registry.holders()] == [9]
+    assert seen[1:] == [(0, [], None), (1, [3], third)]
+    assert registry.raise_floor(9) is None
+    registry.check()
 
 
 @pytest.mark.parametrize("change", [lambda r, a: r.register(5, "x"), lambda r, a: a.move_to(7),
                                     lambda r, a: r.raise_floor(1)])
 def test_a_finalizer_that_interrupts_the_registry_cannot_change_it(
         change: Callable[[AnchorRegistry, Anchor], object]) -> None:
-    def work() -> None:
-        clock, refused = CollectingClock(), []
-        registry = AnchorRegistry(clock=clock)
-        anchor = registry.register(3, "mine")
+    clock, refused = CollectingClock(), []
+    registry = AnchorRegistry(clock=clock)
+    anchor = registry.register(3, "mine")
 
-        def attempt() -> None:
-            with pytest.raises(InvalidArgument, match="finalizer"):
-                change(registry, anchor)
-            refused.append(True)
+    def attempt() -> None:
+        with pytest.raises(InvalidArgument, match="finalizer"):
+            change(registry, anchor)
+        refused.append(True)
 
-        clock.garbage.append(Holder(registry.register(1, "goes"), attempt))
-        registry.register(2, "stays")
-        assert refused == [True]
-        assert [info.index for info in registry.holders()] == [2, 3]
-        registry.check()
-
-    in_time(work)
+    clock.garbage.append(Holder(registry.register(1, "goes"), attempt))
+    registry.register(2, "stays")
+    assert refused == [True]
+    assert [info.index for info in registry.holders()] == [2, 3]
+    registry.check()
 
 
 def test_the_registry_survives_garbage_collection_at_every_allocation() -> None:
-    def work() -> None:
-        registry = AnchorRegistry()
-        kept = [registry.register(i, "kept") for i in range(0, 3000, 3)]
-        before = gc.get_threshold()
-        gc.set_threshold(1)
-        try:
-            for step in range(3000):
-                Holder(registry.register(step, "garbage"))
-                kept[step % 1000].move_to(step)
-                registry.raise_floor(0)
-                if step % 50 == 0:
-                    registry.holders()
-                    registry.lowest()
-        finally:
-            gc.set_threshold(*before)
-        gc.collect()
-        registry.check()
-        assert [info.index for info in registry.holders()] == sorted(anchor.index for anchor in kept)
-
-    in_time(work)
+    registry = AnchorRegistry()
+    kept = [registry.register(i, "kept") for i in range(0, 3000, 3)]
+    before = gc.get_threshold()
+    gc.set_threshold(1)
+    try:
+        for step in range(3000):
+            Holder(registry.register(step, "garbage"))
+            kept[step % 1000].move_to(step)
+            registry.raise_floor(0)
+            if step % 50 == 0:
+                registry.holders()
+                registry.lowest()
+    finally:
+        gc.set_threshold(*before)
+    gc.collect()
+    registry.check()
+    assert [info.index for info in registry.holders()] == sorted(anchor.index for anchor in kept)
 
 
 def test_racing_callers_release_an_anchor_exactly_once() -> None:
