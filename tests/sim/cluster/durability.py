@@ -65,12 +65,18 @@ def _checked(promise: _Promise, function: Callable[..., Any]) -> Callable[..., A
         left, thread = _unsynced(path), kernel.journal_thread()
         own = [entry for entry in left - before if entry.thread == thread and entry.change not in promise.may_return]
         inodes = _inodes(path.glob(promise.covers)) if promise.covers else ()
-        earlier = [entry for entry in left & before if entry.change == Change.CHANGED and entry.inode in inodes]
+        earlier = [entry for entry in left & before
+                   if entry.change == Change.CHANGED and entry.inode in inodes and not _cuts_off_zeros(entry)]
         with checking():
             assert not own and not earlier, f"{function.__qualname__} leaves changes unsynced: {(own + earlier)[:3]}"
         return result
 
     return checked
+
+
+def _cuts_off_zeros(entry: Entry) -> bool:
+    """An idle log gives back its preallocated space without a sync, because nothing is lost if the zeros return."""
+    return entry.offset + entry.size == entry.old_file_size and not entry.payload
 
 
 def _unsynced(path: Path) -> set[Entry]:
