@@ -8,7 +8,9 @@ cdef class ApplierBase:
     cdef public object inside           # what runs within the state machine: a task, or THIS_CALLBACK
     cdef readonly object _log, _loop
     cdef public object _on_failed
-    cdef public bint _is_async
+    cdef readonly list _batches         # the committed batches that were read and are not fully applied
+    cdef Py_ssize_t _delivered_count    # of the first one's operations
+    cdef public bint _is_waiting        # for the log's disk, or for a coroutine of apply()
     cdef public bint _busy              # a time slice is scheduled, or something is awaited
     cdef public bint _closed
     cdef public bint _held              # a reader is using the state
@@ -17,5 +19,5 @@ cdef class ApplierBase:
     cdef double _spent_s                # time spent applying since the last yield to the loop
 
     cdef int _apply_cached(self) except -1
-    cdef list _results(self, list operations)
-    cdef int _deliver(self, list runs, list results) except -1
+    cpdef object _apply_until(self, double until_s, list results)
+    cpdef int _deliver(self, list results) except -1

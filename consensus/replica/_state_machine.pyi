@@ -1,17 +1,17 @@
 from asyncio import AbstractEventLoop, Future
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
 
 from consensus.member._log_port import Applicable
-from consensus.member.rounds import Failure
 from consensus.raft.messages import Payload, Run
 from consensus.replica.state_machine import ApplyLog, StateMachine
 
 THIS_CALLBACK: Final[object]
+TIME_SLICE_S: Final[float]
 
 class ApplierBase:
-    """Applies committed batches. A subclass provides _fetch() for cache misses, and _await() for an asynchronous state
-    machine."""
+    """Applies committed batches. A subclass provides _fetch() for cache misses, _await() for a coroutine, and
+    _failure_of() for an exception."""
 
     machine: StateMachine
     applied: int
@@ -21,7 +21,8 @@ class ApplierBase:
     _log: ApplyLog
     _loop: AbstractEventLoop
     _on_failed: Callable[[BaseException], None]
-    _is_async: bool
+    _batches: list[Applicable]
+    _is_waiting: bool
     _busy: bool
     _closed: bool
     _held: bool
@@ -37,8 +38,7 @@ class ApplierBase:
     def _resume(self) -> None:
         """Continue in the loop's next iteration, if more operations are committed."""
     def _become_idle(self) -> None: ...
-    def _apply(self, found: Applicable) -> None: ...
-    def _finish(self, found: Applicable, results: list[Any]) -> None: ...
-
-def failure_of(error: BaseException) -> Failure:
-    """Wrap an exception from apply() for delivery to the proposer."""
+    def _apply_until(self, until_s: float, results: list[Any]) -> Coroutine[Any, Any, Any] | None:
+        """Add results until the batch ends, the time is over, or apply() returns a coroutine, which is returned."""
+    def _deliver(self, results: list[Any]) -> int:
+        """Count the next operations as applied, and pass their results on."""

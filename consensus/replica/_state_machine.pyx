@@ -1,16 +1,25 @@
 # cython: boundscheck=True, nonecheck=True, wraparound=True, embedsignature=False
 """The native base of MachineApplier (state_machine.py), which applies each committed batch to a user's state machine.
 
-Hooks that the subclass provides: _fetch() for operations that the log cache lacks, and _await() for an asynchronous
-state machine. Runs on one loop's thread and opens nothing.
+Hooks that the subclass provides: _fetch() for operations that the log cache lacks, _await() for a coroutine that apply()
+returns, and _failure_of() for its exceptions. Runs on one loop's thread and opens nothing.
 """
-from consensus.member.rounds cimport Failure
 from kudu_storage._native.base.follow_ups cimport begin_callback, follow_up, run_follow_ups
 from kudu_storage._native.base.loop_time cimport loop_time, own_time
 
 import asyncio
+from collections.abc import Coroutine
 
-cdef double SLICE_S = 0.005
+cdef extern from "Python.h":
+    """
+    #define MAY_BE_AWAITED(value) (Py_TYPE(value)->tp_as_async && Py_TYPE(value)->tp_as_async->am_await)
+    """
+    bint _may_be_awaited "MAY_BE_AWAITED" (object value)
+    bint PyCoro_CheckExact(object value)
+
+cdef double SLICE_S = 0.005, QUICK_S = 0.0001
+cdef Py_ssize_t STRIDE_MAX = 8      # operations between two readings of the clock
+TIME_SLICE_S = SLICE_S
 THIS_CALLBACK = object()
 
 
@@ -20,6 +29,7 @@ cdef class ApplierBase:
         self.applied = self.committed = applied
         self.commits_until = commits_until
         self._log = log
+        self._batches = []
         self._loop = loop
         self._time = own_time(loop)
         self._on_applied = on_applied
@@ -47,12 +57,14 @@ cdef class ApplierBase:
             self._loop.call_soon(self._apply_slice)
 
     def _become_idle(self):
-        self._busy = False
+        self._busy = self._is_waiting = False
         idle, self._idle = self._idle, None
         if idle is not None and not idle.done():
             idle.set_result(None)
 
     def _apply_slice(self):
+        if self._is_waiting:        # A result has scheduled this slice, and the slice before has then begun to wait.
+            return
         if self._closed or self._held:
             self._become_idle()
             return
@@ -70,61 +82,70 @@ cdef class ApplierBase:
 
     cdef int _apply_cached(self) except -1:
         cdef double begun_s = loop_time(self._time) - self._spent_s
+        cdef list results
         while self.applied < self.committed:
             if self._spent_s > SLICE_S:      # yield (state_machine.A2), even if each result triggers another commit
                 self._resume()
                 break
-            found = self._log.applicable(self.applied + 1, self.committed)
-            if found is None:
-                self._fetch()
+            if not self._batches:
+                found = self._log.applicable(self.applied + 1, self.committed)
+                if found is None:
+                    self._fetch()
+                    break
+                self._batches.append(found)
+            results = []
+            coroutine = self._apply_until(begun_s + SLICE_S, results)
+            if coroutine is not None:
+                self._await(coroutine, results)
                 break
-            if self._is_async:
-                self._await([found])
-                break
-            self._deliver(found.runs, self._results(found.operations))
+            self._deliver(results)
             self._spent_s = loop_time(self._time) - begun_s
         return 0
 
     # -- applying ------------------------------------------------------------------------------------------------------
-    def _apply(self, found):
-        self._deliver(found.runs, self._results(found.operations))
-
-    def _finish(self, found, list results not None):
-        self._deliver(found.runs, results)
-
-    cdef list _results(self, list operations):
-        """Call the user's apply() for each operation. No other Python code runs per operation."""
-        cdef list results = []
+    cpdef object _apply_until(self, double until_s, list results):
+        """Call apply() for the first batch's operations that have no result yet. No other Python code runs for each."""
+        cdef list operations = self._batches[0].operations
+        cdef Py_ssize_t at, first = self._delivered_count + len(results), check_at = first + (not results), stride = 1
+        cdef double now_s, checked_s = 0
         apply = self.machine.apply
         self.inside = THIS_CALLBACK
         try:
-            for operation in operations:
+            for at in range(first, len(operations)):
+                if at == check_at:      # Reading the clock would add a tenth to the time of quick operations.
+                    now_s = loop_time(self._time)
+                    if now_s > until_s:
+                        break
+                    stride = min(2 * stride, STRIDE_MAX) if now_s - checked_s < QUICK_S else 1
+                    check_at, checked_s = at + stride, now_s
+                operation = operations[at]
                 try:
-                    results.append(None if operation.payload is None else apply(operation))
+                    result = None if operation.payload is None else apply(operation)
                 except (Exception, asyncio.CancelledError) as error:
-                    results.append(failure_of(error))
+                    result = self._failure_of(error)
+                if _may_be_awaited(result) and (PyCoro_CheckExact(result) or isinstance(result, Coroutine)):
+                    return result
+                results.append(result)
         finally:
             self.inside = None
-        return results
+        return None
 
-    cdef int _deliver(self, list runs, list results) except -1:
-        cdef tuple run = runs[-1]
-        cdef int64_t last = run[2]
-        cdef Py_ssize_t at = 0, count
+    cpdef int _deliver(self, list results) except -1:
+        cdef list runs = self._batches[0].runs
+        cdef int64_t first = self.applied + 1, last = self.applied + len(results)
+        cdef Py_ssize_t at = 0, count, total_count = len(self._batches[0].operations)
+        if len(results) < total_count:
+            runs = [(run[0], max(run[1], first), min(run[2], last), *run[3:])
+                    for run in runs if run[2] >= first and run[1] <= last]
         if last > self.commits_until:
             self._log.append_commits([run for run in runs if <int64_t> run[2] > self.commits_until])
         self.applied = last
+        self._delivered_count += len(results)
+        if self._delivered_count == total_count:
+            del self._batches[0]
+            self._delivered_count = 0
         for run in runs:
             count = <int64_t> run[2] - <int64_t> run[1] + 1
             self._on_applied(run[0], run[1], results if len(runs) == 1 else results[at:at + count])
             at += count
         return 0
-
-
-def failure_of(error):
-    if not isinstance(error, asyncio.CancelledError):
-        return Failure(error)
-    # A proposer that received the CancelledError itself would think that it had been cancelled.
-    failure = RuntimeError("apply() was cancelled because something that it awaited was cancelled")
-    failure.__cause__ = error
-    return Failure(failure)

@@ -4,11 +4,13 @@ For compatibility, a payload may be any buffer and a timeout any kind of number.
 """
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Iterable
 from typing import Any
 
 from consensus.raft.timing import Timing
-from kudu_storage.errors import InvalidArgument, WrongType
+from consensus.replica.state_machine import StateMachine
+from kudu_storage.errors import InvalidArgument, Unsupported, WrongType
 
 
 def payload_of(payload: Any, what: str = "a payload") -> bytes:
@@ -73,6 +75,16 @@ def check_machine(machine: Any) -> None:
     missing: Callable[[str], bool] = lambda name: not callable(getattr(machine, name, None))  # noqa: E731
     if missing("apply") or missing("has_snapshots"):
         raise WrongType(f"sm must be a StateMachine, not {_kind(machine)}")
+    for name in ("apply", "restore"):
+        if inspect.isgeneratorfunction(method := getattr(machine, name, None)) or inspect.isasyncgenfunction(method):
+            raise WrongType(f"sm.{name}() is a generator, so its body would never run", advice="return, do not yield")
+
+
+def check_restorable(machine: Any) -> None:
+    """Check that a snapshot could be restored. Otherwise log GC would remove the only usable copy of the state."""
+    restore = getattr(machine, "restore", None)
+    if not callable(restore) or getattr(restore, "__func__", None) is StateMachine.restore:
+        raise Unsupported("this state machine does not support snapshots, because it has no restore()")
 
 
 def _kind(value: object) -> str:

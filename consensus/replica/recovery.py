@@ -38,6 +38,7 @@ class Found(NamedTuple):
     timestamp: int              # the highest in the log
     first_index: int            # of the log, or of the next operation if the log is empty
     oldest: Config | None = None        # before the first change of configuration in the log
+    bytes_after_snapshot: int = 0       # of the log
 
 
 def tablet_id_of(group: str) -> str:
@@ -80,10 +81,17 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
             scan = scan_log(log.path)
         oldest = _members_of(scan, names)
         return Found(log, metadata, snapshot, recovered_from(metadata, begin, scan, log, names), scan.timestamp,
-                     log.first_index, oldest)
+                     log.first_index, oldest, _bytes_after(log, begin.index))
     except BaseException:
         log.close()
         raise
+
+
+def _bytes_after(log: Log, index: int) -> int:
+    """Estimate the size of the operations after `index`, as if those of a segment all had the same size."""
+    return sum(one.bytes * (one.last_index - max(index, one.first_index - 1)) // (one.last_index - one.first_index + 1)
+               for one in log.segments()
+               if one.first_index is not None and one.last_index is not None and one.last_index > index)
 
 
 def _is_lost(wal: str, committed: Config) -> bool:

@@ -33,7 +33,7 @@ from consensus.raft.configuration import Config
 from consensus.raft.inputs import CopyDone
 from consensus.raft.progress import Sending
 from consensus.raft.timing import MS, Timing
-from consensus.replica.arguments import check_group, check_machine, check_timing, payload_of
+from consensus.replica.arguments import check_group, check_machine, check_restorable, check_timing, payload_of
 from consensus.replica.calls import ReplicaCalls
 from consensus.replica.changes import checked_members
 from consensus.replica.copies import CopySender
@@ -185,6 +185,7 @@ class RaftReplica(ReplicaCalls):
             await self._abandon_open(opening)
             raise
         try:
+            await self._restore(found)
             member = self._use(found)
             self._transport.on_copy = self._install
             self._transport.on_failure = self._failures.failed
@@ -219,11 +220,15 @@ class RaftReplica(ReplicaCalls):
     def _open_log(self, path: str, begin: OpId) -> Log:
         return Log.open(path, begin=begin, **self._log_options)
 
-    def _use(self, found: Found) -> Member:
+    async def _restore(self, found: Found) -> None:
         self._log = found.log
         if found.snapshot is not None:
-            self.machine.restore(found.snapshot.data)
-        self._snapshots.use(found.log, self._loop, found.snapshot, found.first_index)
+            restored: Any = self.machine.restore(found.snapshot.data)       # type: ignore[func-returns-value]
+            if inspect.isawaitable(restored):
+                await restored
+
+    def _use(self, found: Found) -> Member:
+        self._snapshots.use(found.log, self._loop, found.snapshot, found.first_index, found.bytes_after_snapshot)
         return self._assemble(found)
 
     def _assemble(self, found: Found) -> Member:
@@ -354,6 +359,7 @@ class RaftReplica(ReplicaCalls):
             DiskError: The snapshot cannot be written.
         """
         self._require_running()
+        check_restorable(self.machine)
         return await self._snapshots.take()
 
     async def _capture(self) -> StateSnapshot:
@@ -419,6 +425,9 @@ class RaftReplica(ReplicaCalls):
             found = await self._reopened(snapshot, config)
             if self._life is not Life.COPYING:
                 self._log = found.log       # close() waits for it
+                return
+            await self._restore(found)
+            if self._life is not Life.COPYING:
                 return
             member = self._use(found)
         except BaseException as error:

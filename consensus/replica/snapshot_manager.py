@@ -42,13 +42,14 @@ class SnapshotManager:
         self._task: asyncio.Task[OpId] | None = None
         self._anchor: Anchor | None = None
 
-    def use(self, log: Log, loop: AbstractEventLoop, snapshot: StateSnapshot | None, first_index: int) -> None:
-        """Start using a newly opened log and its snapshot."""
+    def use(self, log: Log, loop: AbstractEventLoop, snapshot: StateSnapshot | None, first_index: int,
+            logged_bytes: int = 0) -> None:
+        """Start using a newly opened log and its snapshot, after which earlier runs have added `logged_bytes`."""
         self._log = log
         self._loop = loop
         self.index = 0 if snapshot is None else snapshot.last.index
         self.first_index = first_index
-        self.due_at_bytes = self._every_bytes
+        self.due_at_bytes = self._every_bytes - logged_bytes
         self._anchor = log.anchor(max(self.index, first_index, 1), "snapshot")
 
     def release_anchor(self) -> None:

@@ -3,32 +3,38 @@
 A1  Each operation after the snapshot is applied once, in index order. Every replica applies the same sequence (R7), so
     what apply() returns or raises must depend on the operations alone.
 A2  Applying delays nothing else: it runs after the callback that committed, yields to the event loop after 5 ms (but at
-    least one batch), and leaves log cache misses to an executor.
-A3  Each applied operation gets a COMMIT in the log, with one append per batch. Operations that had a COMMIT when the
-    log was opened do not get another.
+    least one operation), and leaves log cache misses to an executor.
+A3  Each applied operation gets a COMMIT in the log, with one append per batch or time slice. Operations that had a
+    COMMIT when the log was opened do not get another.
+A4  An exception that the machine's surroundings cause is not a result. The applier fails at that operation, which the
+    next start applies again.
 """
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import inspect
+import logging
 from asyncio import AbstractEventLoop
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Protocol
 
 from consensus.member._log_port import Applicable
 from consensus.member.log_port import NativeRun
-from consensus.replica._state_machine import ApplierBase, failure_of
+from consensus.member.rounds import Failure
+from consensus.replica._state_machine import TIME_SLICE_S, ApplierBase
+from consensus.replica.apply_errors import is_deterministic
 from kudu_storage._native.wal.operations import Operation
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, ReplicaClosed, Unsupported
+
+_log = logging.getLogger(__name__)
 
 
 class StateMachine:
     """The base class of a replicated state machine.
 
-    Override `apply()`, and optionally `snapshot()` and `restore()`. `apply()` may be a coroutine function, in which
-    case each operation is awaited before the next is applied.
+    Override `apply()`, and optionally `snapshot()` and `restore()`. Each of them may return a coroutine, as an
+    `async def` does. It is awaited before the next operation is applied.
     """
 
     def apply(self, op: Operation) -> Any:
@@ -38,7 +44,7 @@ class StateMachine:
             op: The operation, with `payload` (bytes), `index`, `term` and `timestamp` (hybrid time).
 
         Returns:
-            The result for the proposer, who also receives any exception raised here.
+            The result for the proposer, who also receives any deterministic exception raised here.
         """
         raise NotImplementedError
 
@@ -49,6 +55,14 @@ class StateMachine:
     def restore(self, data: bytes) -> None:
         """Replace the state with that of a snapshot."""
         raise Unsupported("this state machine does not support snapshots")
+
+    def is_deterministic_error(self, error: Exception) -> bool:
+        """Return whether every member's `apply()` raises this error for the operation, so that it is its result.
+
+        Otherwise this member stops, and applies the operation again at its next start. By default that is the case for
+        errors of the machine, such as a full or failing disk, a lack of memory or a broken connection.
+        """
+        return is_deterministic(error)
 
     @classmethod
     def has_snapshots(cls) -> bool:
@@ -81,7 +95,7 @@ class MachineApplier(ApplierBase):
                  on_failed: Callable[[BaseException], None]) -> None:
         super().__init__(machine, log, loop, applied, commits_until, on_applied, on_failed)
         self._task: asyncio.Task[None] | None = None
-        self._is_async = inspect.iscoroutinefunction(machine.apply)
+        self._logged_errnos: set[int] = set()
 
     def abort(self, first: OpId, last: OpId) -> None:
         """Nothing was prepared, so there is nothing to undo."""
@@ -113,9 +127,24 @@ class MachineApplier(ApplierBase):
         if self._task is not None:
             self._task.cancel()
 
+    def _failure_of(self, error: BaseException) -> Failure:
+        """Wrap an exception of apply() for its proposer. Raises it if it is this member's own (A4)."""
+        if isinstance(error, asyncio.CancelledError):
+            # A proposer that received the CancelledError itself would think that it had been cancelled.
+            failure = RuntimeError("apply() was cancelled because something that it awaited was cancelled")
+            failure.__cause__ = error
+            return Failure(failure)
+        if not getattr(self.machine, "is_deterministic_error", is_deterministic)(error):
+            raise error
+        if isinstance(error, OSError) and error.errno and error.errno not in self._logged_errnos:
+            self._logged_errnos.add(error.errno)
+            _log.warning("apply() raised %s, which counts as the result of its operation; if other members may not "
+                         "raise it too, override is_deterministic_error(): %s", type(error).__name__, error)
+        return Failure(error)
+
     # -- log cache misses ----------------------------------------------------------------------------------------------
     def _fetch(self) -> None:
-        self._busy = True
+        self._busy = self._is_waiting = True
         self._log.fetch_applicable(self.applied + 1, self.committed).add_done_callback(self._fetched)
 
     def _fetched(self, done: asyncio.Future[list[Applicable]]) -> None:
@@ -127,38 +156,34 @@ class MachineApplier(ApplierBase):
             return
         if error is not None:
             self._on_failed(error)
-            return
-        found = done.result()
-        if self._held:
-            return                      # fetched again afterwards
-        if not found:
+        elif not done.result():
             self._on_failed(Collected(f"cannot apply operation {self.applied + 1}: it is not in the log"))
-        elif self._is_async:
-            self._await(found)
         else:
-            try:
-                for piece in found:
-                    self._apply(piece)
-            except Exception as failed:
-                self._on_failed(failed)
-                return
-            except BaseException as failed:
-                self._on_failed(failed)
-                raise
-            self._resume()
+            self._batches.extend(done.result())
+            if not self._held:
+                self._resume()
 
     # -- an asynchronous machine ---------------------------------------------------------------------------------------
-    def _await(self, found: list[Applicable]) -> None:
-        self._busy = True
-        self._task = self._loop.create_task(self._apply_async(found))
+    def _await(self, coroutine: Coroutine[Any, Any, Any], results: list[Any]) -> None:
+        self._busy = self._is_waiting = True
+        self._task = self._loop.create_task(self._apply_async(coroutine, results))
+        self._task.add_done_callback(lambda _: coroutine.close())       # It may be cancelled before its first step.
 
-    async def _apply_async(self, found: list[Applicable]) -> None:
+    async def _apply_async(self, coroutine: Coroutine[Any, Any, Any] | None, results: list[Any]) -> None:
+        """Finish the time slice in which apply() has returned this coroutine."""
+        until_s, task = self._loop.time() + TIME_SLICE_S, self._task
+        assert task is not None
         try:
-            for piece in found:
-                self.inside = self._task
-                results = await _results_async(self.machine.apply, piece.operations)
-                self.inside = None
-                self._finish(piece, results)
+            while coroutine is not None:
+                self.inside = task
+                try:
+                    results.append(await coroutine)
+                except (Exception, asyncio.CancelledError) as error:
+                    if isinstance(error, asyncio.CancelledError) and task.cancelling():
+                        raise
+                    results.append(self._failure_of(error))
+                coroutine = self._apply_until(until_s, results)
+            self._deliver(results)
         except Exception as error:
             self._on_failed(error)
             return
@@ -170,21 +195,3 @@ class MachineApplier(ApplierBase):
             self._become_idle()
         if not self._closed and not self._held:
             self._resume()
-
-
-async def _results_async(apply: Callable[[Operation], Any], ops: list[Operation]) -> list[Any]:
-    results: list[Any] = []
-    for op in ops:
-        if op.payload is None:
-            results.append(None)
-            continue
-        try:
-            results.append(await apply(op))
-        except asyncio.CancelledError as error:
-            task = asyncio.current_task()
-            if task is not None and task.cancelling():
-                raise               # this task itself is being cancelled
-            results.append(failure_of(error))
-        except Exception as error:
-            results.append(failure_of(error))
-    return results

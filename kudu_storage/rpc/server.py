@@ -255,7 +255,7 @@ class ServerConnection(Serving):
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         else:
-            self.answer(request, result)
+            self._respond_with(request, result)
 
     def _settled(self, request: Request, done: asyncio.Future[Answer]) -> None:
         if request.answered:
@@ -265,7 +265,7 @@ class ServerConnection(Serving):
             return
         error = done.exception()
         if error is None:
-            self.answer(request, done.result())
+            self._respond_with(request, done.result())
         elif isinstance(error, Exception):
             self.refuse_for(request, error)
         else:
@@ -281,7 +281,14 @@ class ServerConnection(Serving):
         except Exception as error:
             self.refuse_for(request, error)
             return
-        self.answer(request, response)
+        self._respond_with(request, response)
+
+    def _respond_with(self, request: Request, response: Answer) -> None:
+        """The caller gets an error if the handler's result is no message, such as None."""
+        try:
+            self.answer(request, response)
+        except Exception as error:
+            self.refuse_for(request, error)
 
     def refuse_for(self, request: Request, error: Exception) -> None:
         """Send the error response for a handler's exception."""

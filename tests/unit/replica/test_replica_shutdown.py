@@ -5,6 +5,7 @@ import asyncio
 import contextlib
 import os
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -90,7 +91,8 @@ def test_what_apply_awaits_may_be_cancelled(tmp_path: Path) -> None:
 def test_an_applier_closed_before_its_first_step_raises_nothing() -> None:
     class OneOperation:
         def applicable(self, first: int, last: int) -> Any:
-            return Applicable([], [(1, first, first, 0, 1, None)])  # type: ignore[list-item]
+            return Applicable([SimpleNamespace(payload=b"")],
+                              [(1, first, first, 0, 1, None)])  # type: ignore[list-item]
 
     class Never(StateMachine):
         async def apply(self, op: Any) -> None: ...

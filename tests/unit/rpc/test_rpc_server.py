@@ -255,6 +255,21 @@ def refusing(error: Exception) -> Any:
     return handler
 
 
+@pytest.mark.parametrize("result", [None, "text", 7])
+@pytest.mark.parametrize("kind", ["function", "coroutine", "future"])
+def test_a_result_that_is_no_message_is_an_error_at_once(kind: str, result: object) -> None:
+    async def main() -> None:
+        client, served, _ = pair({"Wrong": {
+            "function": lambda request: result, "coroutine": lambda request: asyncio.sleep(1, result),
+            "future": lambda request: asyncio.ensure_future(asyncio.sleep(1, result))}[kind]})
+        with pytest.raises(RemoteError):
+            await client.call(method("Wrong"), b"", timeout_s=5)
+        served.check()
+        await client.close()
+
+    run(main(), expect_reports=True)
+
+
 def test_a_handler_exception_is_reported_by_its_type() -> None:
     async def fails_later(request: Request) -> bytes:
         await asyncio.sleep(1)
