@@ -111,9 +111,10 @@ def _full_disk(run: Run, rng: random.Random, census: Census) -> Iterator[_Ailmen
     server = rng.choice(run.cluster.tservers)
     disks = rng.choice(([server.wal_disk], server.data_disks or [server.wal_disk]))
     note(f"{', '.join(map(str, disks))}: no byte is free")
-    for disk in disks:
-        disk.free_bytes = 0
-    time.sleep(_NOTICE_SHORTAGE_S)
+    while any(disk.free_bytes > 0 for disk in disks):      # The server may delete files meanwhile.
+        for disk in disks:
+            disk.free_bytes = 0
+        time.sleep(_NOTICE_SHORTAGE_S)
     yield _sharing(census, server)
     for disk in disks:
         disk.clear_shortage()
