@@ -527,17 +527,31 @@ class RemoteError(RpcError):
         code: The ErrorStatusPB.RpcErrorCodePB. A number that this version does not know is preserved.
         extensions: Serialized application errors, by extension number (100 and up).
         unsupported_flags: The required feature flags that the peer does not support.
+        original: The error of this package that the peer's handler raised, such as `NotLeader` or `Timeout`, with its
+            attributes. It is None for other errors, and from other implementations or earlier releases.
     """
 
     kind = "remote_error"
-    fields = (*KuduStorageError.fields, "code", "extensions", "unsupported_flags")
+    fields = (*KuduStorageError.fields, "code", "extensions", "unsupported_flags", "original")
 
     def __init__(self, detail: str, *, code: int, extensions: Mapping[int, bytes] | None = None,
-                 unsupported_flags: tuple[int, ...] = (), **place: Any) -> None:
+                 unsupported_flags: tuple[int, ...] = (), original: KuduStorageError | None = None,
+                 **place: Any) -> None:
         super().__init__(detail, **place)
         self.code = code
         self.extensions = dict(extensions or {})
         self.unsupported_flags = unsupported_flags
+        self.original = original
+
+    @property
+    def maybe_applied(self) -> bool:
+        """Whether the request may have taken effect, so that a retry could repeat it.
+
+        It is False if the RPC did not run, or if the handler raised a replica's error that says so.
+        """
+        if isinstance(self.original, ReplicaError):
+            return isinstance(self.original, Timeout) and self.original.maybe_applied
+        return not isinstance(self, (ServerTooBusy, NoSuchMethod, RequestRefused))
 
 
 class ServerTooBusy(RemoteError):

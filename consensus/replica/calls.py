@@ -24,9 +24,10 @@ from consensus.raft.state import State
 from consensus.raft.status import Status
 from consensus.raft.timing import Timing
 from consensus.replica._calls import TIMEOUT_S, ReplicaBase
-from consensus.replica.changes import ConfigPlan, known_name, names_of, wanted_changes
+from consensus.replica.changes import ConfigPlan, known_name, names_of, wanted_changes, why_redundant
 from consensus.replica.first_start import absent_members
 from consensus.replica.membership import Membership
+from consensus.replica.removal import RemovalWatch
 from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.state_machine import MachineApplier
 from consensus.replica.status import Life, ReplicaStatus, Transferred
@@ -57,6 +58,7 @@ class ReplicaCalls(ReplicaBase):
     _transport: Network
     _members: Membership
     _failures: PeerFailures
+    _removal: RemovalWatch
     _watchers: Watchers
     _snapshots: SnapshotManager
     _applier: MachineApplier
@@ -195,6 +197,8 @@ class ReplicaCalls(ReplicaBase):
         while after is Refusal.LEARNER_IS_EMPTY and self._loop.time() < begun_s + patience_s:
             await asyncio.sleep(self._timing.heartbeat_us / 8e6)  # it may not have responded to this leader yet
             after = config_after(member.raft.state, checked, cas)
+        if after is Refusal.BAD_CONFIG and (why := why_redundant(checked, member.raft.state.configs.committed)):
+            raise RequestDenied(why, reason=after.name)
         if isinstance(after, Refusal):
             raise self._denied(after)
         if not dry_run:
@@ -310,7 +314,7 @@ class ReplicaCalls(ReplicaBase):
             self.name, self.state, s.role, s.term, self.leader, s.committed_config, s.pending_config, s.last,
             s.durable_index, s.commit_index, self._applier.applied, s.all_replicated_index, self._snapshots.index,
             self._snapshots.first_index, s.failed_elections, peers,
-            None if self.failure is None else str(self.failure), self._failures.all())
+            None if self.failure is None else str(self.failure), self._failures.all(), self._removal.is_removed)
 
     def __repr__(self) -> str:
         if self._member is None:

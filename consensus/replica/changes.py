@@ -76,6 +76,14 @@ def checked_changes(changes: tuple[Change, ...], config: Config, address_of: Cal
     return found
 
 
+def why_redundant(changes: tuple[Change, ...], config: Config) -> str:
+    """Return why an addition is not needed, as when it is repeated after a timeout, or "" if all are."""
+    for change in changes:
+        if change.change_type is ChangeType.ADD and (peer := config.peer(change.peer_id)) is not None:
+            return f"{peer.peer_id} is already a member of the group" + (f", at {peer.address}" if peer.address else "")
+    return ""
+
+
 def known_name(name: str, config: Config) -> str:
     """Return the member's name in `config`, which is its UUID if an earlier release added it."""
     uuid = uuid_of_name(name)

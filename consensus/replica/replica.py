@@ -39,6 +39,7 @@ from consensus.replica.changes import checked_members
 from consensus.replica.copies import CopySender
 from consensus.replica.membership import Membership
 from consensus.replica.recovery import Found, first_config, open_replica, tablet_id_of
+from consensus.replica.removal import RemovalWatch
 from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.snapshots import StateSnapshot, snapshot_path
 from consensus.replica.snapshots import decode as decode_snapshot
@@ -143,6 +144,7 @@ class RaftReplica(ReplicaCalls):
         self._trail = TrailFile(trail_path(self.folder, self.tablet_id), f"replica {me} of {self.tablet_id}")
         self._members = Membership(peers, by_wire, self.folder, self.tablet_id, self._disk, self._trail, self._failures,
                                    self._spawn)
+        self._removal = RemovalWatch(me, lambda: self._running, self._trail.note)
         self.threadsafe = ThreadsafeCalls(self, lambda: getattr(self, "_loop", None))
         """The same methods as blocking calls, for other threads."""
 
@@ -199,6 +201,8 @@ class RaftReplica(ReplicaCalls):
             await self._close_files()
             raise
         self._run(member)
+        if isinstance(self._transport, KrpcTransport):
+            self._spawn(self._removal.run(self._transport.committed_config_of, self._timing.election_timeout_us / 1e6))
 
     def _require_starting(self) -> None:
         """Raise ReplicaClosed if close() was called meanwhile. It waits for start() to release its resources."""

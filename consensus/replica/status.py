@@ -28,7 +28,8 @@ class ReplicaStatus:
 
     `state` is "starting", "replaying" (operations committed earlier are being applied), "running", "copying" (the
     leader's snapshot is replacing the log), "failed" or "closed". `leader` is None if no leader was heard from for an
-    election timeout. `failures` has the last failure of each peer, on followers too.
+    election timeout. `failures` has the last failure of each peer, on followers too. `is_removed` says that a peer has
+    committed a config without this replica.
     """
 
     name: str
@@ -49,6 +50,7 @@ class ReplicaStatus:
     peers: tuple[PeerLag, ...]
     failure: str | None
     failures: tuple[PeerFailure, ...] = ()
+    is_removed: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,6 +26,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from consensus.raft.configuration import Config
 from consensus.raft.inputs import SendFailed, SendFailure
 from consensus.raft.messages import (
     Message,
@@ -41,6 +42,7 @@ from consensus.raft.messages import (
 from consensus.raft.timing import Timing
 from consensus.transport import wire
 from consensus.transport.addresses import join_address, split_address
+from consensus.transport.configs import config_from
 from consensus.transport.failure_messages import why_failed, why_not_copied
 from consensus.transport.fast_path_wire import FastPathWire, IncomingCall
 from consensus.transport.heartbeats import Heartbeats
@@ -52,6 +54,7 @@ from consensus.transport.routes import Deliver, OnConnection, Route
 from consensus.transport.service import SERVICE, ConsensusService
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import BadFrame, InvalidArgument, RemoteError, RpcBackpressure, RpcError
+from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import ClientConnection, OnDone, Reply
 from kudu_storage.rpc.core.framing import COPY_BYTES_MAX, Method, Payload
 from kudu_storage.rpc.options import ConnectionOptions, ServerOptions
@@ -63,6 +66,7 @@ OnFailure = Callable[[str, str], None]
 _UPDATE: Final = Method(SERVICE, "UpdateConsensus")
 _VOTE: Final = Method(SERVICE, "RequestConsensusVote")
 _RUN_ELECTION: Final = Method(SERVICE, "RunLeaderElection")
+_GET_STATE: Final = Method(SERVICE, "GetConsensusState")
 _START_COPY: Final = Method(SERVICE, "StartTabletCopy")
 
 
@@ -173,6 +177,7 @@ class Endpoint:
         server = Server(self.registry, self._server_options)
         try:
             await server.start(*self._bind)
+            server.keep_port_from_children()
             self._server = server
             self._bind = server.addresses[0]
         finally:
@@ -275,6 +280,17 @@ class KrpcTransport:
             if not self._call(peer, _START_COPY, request, partial(self._asked, peer), self._options.update_timeout_s):
                 self._asked_to_copy.add(peer)
 
+    async def committed_config_of(self, peer: str) -> Config | None:
+        """Ask a peer for its committed config. Returns None if it does not respond with one."""
+        request = pb.GetConsensusStateRequestPB(dest_uuid=self.names.wire(peer), tablet_ids=[self.tablet_id.encode()])
+        done: asyncio.Future[Reply | RpcError] = self._loop.create_future()
+        if self._call(peer, _GET_STATE, request.SerializeToString(), partial(_complete, done),
+                      self._options.vote_timeout_s) is None and isinstance(outcome := await done, Reply):
+            with suppress(BadFrame):
+                for tablet in wire.parse(pb.GetConsensusStateResponsePB, outcome.message).tablets:
+                    return config_from(tablet.cstate.committed_config, self.names)
+        return None
+
     def reply(self, call: IncomingCall, message: UpdateResponse | VoteResponse) -> None:
         """Respond to a delivered request. The response is dropped if the peer is gone."""
         if type(message) is UpdateResponse:
@@ -363,6 +379,11 @@ class KrpcTransport:
             self._failed(peer, outcome)
         else:
             self._notify(peer, response)
+
+
+def _complete(done: asyncio.Future[Reply | RpcError], outcome: Reply | RpcError) -> None:
+    if not done.done():
+        done.set_result(outcome)
 
 
 def _ignore(_: Reply | RpcError) -> None:

@@ -10,6 +10,7 @@ from typing import Any, Final, NoReturn, Self
 from kudu_storage.changes.events import Event
 from kudu_storage.changes.rounds import Rounds
 from kudu_storage.common.arguments import seconds
+from kudu_storage.common.pacer import Pacer
 from kudu_storage.errors import InvalidArgument, WrongType
 
 # How often a stream without changes yields a checkpoint, so that the stored one does not expire.
@@ -28,6 +29,7 @@ class ChangeStream:
         self._executor = ThreadPoolExecutor(1, "kudu change stream")
         self._lock = threading.RLock()      # held during a step
         self._is_closed = False
+        self._pacer = Pacer()
 
     def _step(self) -> None:
         """Make some progress, which may queue events. A wait for changes ends after about a second."""
@@ -60,6 +62,8 @@ class ChangeStream:
         return self
 
     async def __anext__(self) -> Event:
+        if self._pacer.is_due():
+            await self._pacer.pause()
         while self._needs_step:
             await self._in_thread(self._step_if_needed, self._executor)
         if self._is_closed or not self._rounds.events:

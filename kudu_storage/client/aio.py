@@ -33,6 +33,7 @@ from kudu_storage.client.row_writer import RowWriter
 from kudu_storage.client.scanner import BaseScanner
 from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read_token
 from kudu_storage.common.listing import unlisted
+from kudu_storage.common.pacer import Pacer
 from kudu_storage.errors import TabletClosed, WrongLoop
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.partial_row import Record
@@ -399,12 +400,15 @@ class Batches(Generic[_Batch]):
         self._scan, self._made_of = scan, made_of
         self._loop = asyncio.get_running_loop()
         self._is_over = False
+        self._pacer = Pacer()
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> _Batch:
         _require_loop(self._loop)
+        if self._pacer.is_due():
+            await self._pacer.pause()
         block = await self._scan.next_batch()
         if block is None:
             self._is_over = True

@@ -13,6 +13,7 @@ from kudu_storage.changes.rounds import Rounds
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_feed import ChangeFeed
 from kudu_storage.client.keep_alive_thread import keep_alive_thread_of
+from kudu_storage.common.pacer import Pacer
 
 if TYPE_CHECKING:
     from kudu_storage.client import aio
@@ -79,6 +80,7 @@ class AsyncChangeStream:
         self._client, self._loop = table.client, asyncio.get_running_loop()
         self._feed = _feed_of(table, since, follow, timeout, poll_interval)
         self._turn = asyncio.Lock()         # held during a step
+        self._pacer = Pacer()
         self._is_closed = False
 
     def __aiter__(self) -> Self:
@@ -86,6 +88,8 @@ class AsyncChangeStream:
 
     async def __anext__(self) -> Event:
         rounds = self._feed.rounds
+        if self._pacer.is_due():
+            await self._pacer.pause()
         async with self._turn:
             while not (rounds.events or rounds.has_ended or self._is_closed):
                 _ = self._client.cluster        # raises for a closed client, and on another event loop

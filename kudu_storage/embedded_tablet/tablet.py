@@ -13,6 +13,7 @@ B6  Opening, creating and closing are atomic with respect to signals: a handler'
 """
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -40,6 +41,7 @@ from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.fs.tenancy import Tenant, open_tenant
 from kudu_storage.replay.recovered_rows import recover_rows
+from kudu_storage.replay.rowsets_on_disk import age_of_history
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import Record, WriteOperation
@@ -60,6 +62,7 @@ from kudu_storage.tablet_lifecycle.maintained import MaintainedTablet, Scheduler
 from kudu_storage.tablet_lifecycle.open_checks import check_group
 from kudu_storage.wal.log import Log, check_log_options
 
+_log = logging.getLogger(__name__)
 _LOG_OPTIONS = frozenset({"durability", "segment_size", "compression", "queue_size", "cache_size", "retention"})
 _TABLET_OPTIONS = frozenset({"block_cache_size", "rowset_size", "maintenance", "history_seconds", "max_cell_size",
                              "max_key_size"})
@@ -177,8 +180,9 @@ class Tablet(TabletReading):
             block_cache_size (int | str): The capacity of the block cache.
             rowset_size (int | str): The approximate size of a new rowset's files.
             history_seconds (int): The `--tablet_history_max_age_sec` of the server that made the tablet, which no
-                file records; -1 means forever. A table's own setting takes precedence. Without either, snapshots go
-                back as far as the files allow, and no history is dropped.
+                file records; -1 means forever. A table's own setting takes precedence, with a warning; see
+                `set_history_seconds()`. Without either, snapshots go back as far as the files allow, and no history is
+                dropped.
             max_cell_size (int | str): The limit for a cell of a new row; 64 KiB by default, as on a server.
             max_key_size (int | str): The limit for an encoded primary key; 16 KiB by default, as on a server.
 
@@ -239,6 +243,7 @@ class Tablet(TabletReading):
         try:
             superblock = openable_superblock(files, uuid)
             check_group(superblock, tenant.directories, roots)
+            _warn_if_overruled(settings.history_seconds, superblock)
             log = Log.open(files.wal_dir, tablet_id=files.tablet_id, schema=superblock.schema,
                            schema_version=superblock.schema_version, disk=disk, **_log_options(options))
         except BaseException:
@@ -382,6 +387,14 @@ class Tablet(TabletReading):
         if not isinstance(alterer, SchemaAlterer):
             raise WrongType(f"{alterer!r:.80} is not a table alterer", advice="new_table_alterer()")
         return self._maintenance.alter(alterer, timeout=seconds(timeout))
+
+    def set_history_seconds(self, history_seconds: int, *, timeout: float | None = None) -> None:
+        """Durably change the time for which overwritten row versions are kept; -1 means forever.
+
+        A longer time does not bring back versions that were already dropped. This is an alteration of the table, with
+        the timeout and the errors of `alter()`.
+        """
+        self._maintenance.set_history_seconds(checked_history_seconds(history_seconds), timeout=seconds(timeout))
 
     # -- writing -------------------------------------------------------------------------------------------------------
     def new_session(self, flush_mode: str = "manual", timeout: float | None = None, *, buffer_size: int | str = "64MiB",
@@ -535,7 +548,7 @@ class ReadOnlyTablet(TabletView, Tablet):
 
 refuse(ReadOnlyTablet, methods=(
     "new_session", "apply_arrow", "upsert_arrow", "insert_arrow", "new_table_alterer", "alter", "flush", "compact",
-    "hold_files"), properties=("maintenance", "maintained"))
+    "hold_files", "set_history_seconds"), properties=("maintenance", "maintained"))
 
 
 class TableAlterer(SchemaAlterer):
@@ -560,6 +573,13 @@ def _check_options(options: Mapping[str, Any]) -> None:
         raise InvalidArgument(f"unknown option {unknown[0]!r}", advice=", ".join(sorted(known)))
     _Settings.of(options)
     check_log_options(**_log_options(options))
+
+
+def _warn_if_overruled(history_seconds: int | None, superblock: Superblock) -> None:
+    kept_seconds = age_of_history(superblock, history_seconds).seconds
+    if history_seconds not in (None, kept_seconds):
+        _log.warning("tablet %s: history_seconds=%d has no effect, because the table has its own setting of %d; "
+                     "call set_history_seconds() to change that", superblock.tablet_id, history_seconds, kept_seconds)
 
 
 def _log_options(options: Mapping[str, Any]) -> dict[str, Any]:

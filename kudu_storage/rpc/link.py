@@ -23,6 +23,7 @@ import struct
 from typing import Any, Final, Protocol
 
 from kudu_storage.common.limits import KIB
+from kudu_storage.process.parent_sockets import keep_from_children
 from kudu_storage.rpc.core.stream import Outgoing, Stream
 
 LINGER_S: Final = 1.0
@@ -124,6 +125,7 @@ class SocketLink(Stream):
 
     def __init__(self, loop: asyncio.AbstractEventLoop, sock: socket.socket, owner: LinkOwner) -> None:
         prepare(sock)
+        keep_from_children(sock)
         super().__init__(loop, sock, owner)
         local, peer = sock.getsockname(), sock.getpeername()
         self.local_text, self.peer_text = address_text(local), address_text(peer)

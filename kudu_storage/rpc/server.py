@@ -16,19 +16,21 @@ May not touch: files. Runs on the event loop.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import inspect
 import logging
 import socket
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionLost, InternalError, KuduStorageError, NegotiationFailed, RpcError
+from kudu_storage.process.parent_sockets import keep_from_children
 from kudu_storage.rpc.blocking_work import run_aside
-from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.rpc.core.codes import RpcCode, extensions_for
 from kudu_storage.rpc.core.framing import Buffer, encode_error, parse_request
 from kudu_storage.rpc.core.inbound_call import Serving
 from kudu_storage.rpc.core.stream import Outgoing
@@ -251,11 +253,28 @@ class ServerConnection(Serving):
         if isinstance(result, asyncio.Future):      # a task for it would cost more than the rest of the call
             result.add_done_callback(partial(self._settled, request))
         elif inspect.isawaitable(result):
-            task = self._loop.create_task(self._wait_for(result, request))
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            self._start(self._wait_for(result, request))
         else:
             self._respond_with(request, result)
+
+    def _finish_together(self, requests: Requests, result: object) -> None:
+        """Handle what a handler of several requests has returned, if that is not None."""
+        if inspect.iscoroutine(result):
+            self._start(self._wait_for_together(result, requests))
+
+    async def _wait_for_together(self, handling: Awaitable[object], requests: Requests) -> None:
+        try:
+            await handling
+        except Exception as error:
+            if requests.answered:
+                self._report_bug(requests, error)
+            else:
+                requests.set_exception(error)
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+        task = self._loop.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     def _settled(self, request: Request, done: asyncio.Future[Answer]) -> None:
         if request.answered:
@@ -296,7 +315,7 @@ class ServerConnection(Serving):
             self.refuse(request, error.code, error.detail, error.extensions)
             return
         if isinstance(error, KuduStorageError) and not isinstance(error, InternalError):
-            self.refuse(request, RpcCode.ERROR_APPLICATION, str(error))
+            self.refuse(request, RpcCode.ERROR_APPLICATION, str(error), extensions_for(error))
             return
         self._report_bug(request, error)
         if not request.answered:
@@ -505,9 +524,16 @@ class Server:
             connection.abort()
         await self._wait_until_gone(None)
 
+    def keep_port_from_children(self) -> None:
+        """Close the listening sockets in each child of a fork, so that the port is free even after a crash."""
+        for sock in self._listening:
+            keep_from_children(sock)
+
     def _stop_listening(self) -> None:
         for sock in self._listening:
             self._loop.remove_reader(sock)
+            with contextlib.suppress(OSError):
+                sock.shutdown(socket.SHUT_RDWR)     # This frees the port although a forked child has the socket too.
             sock.close()
         self._listening.clear()
 

@@ -8,11 +8,12 @@ A handler is called on the event loop with a Request. It must not block, and ret
     a future of the first two        the response is sent when it is done
     an awaitable of the first two    it runs as a task; for handlers that wait
 It may raise CallRefused with a code of its choice. Any other error of this package is sent as ERROR_APPLICATION with
-its text. Any other exception is sent without its text, which may contain secrets, and goes to the loop's exception
-handler.
+its text, class and attributes. Any other exception is sent without its text, which may contain secrets, and goes to the
+loop's exception handler.
 
 A method can also handle several requests at a time (`Service(together=...)`). Its handler is called with the Requests
 that arrived in one read, and responds by `set_result` or `set_exception`. No Python runs here for each of them.
+A coroutine that it returns runs as a task.
 
 S1  Each request gets at most one response. A second one is a bug, and raises InternalError.
 S2  A response to a peer that has disconnected is dropped.
@@ -41,7 +42,7 @@ __all__ = ["LATER", "Answer", "CallRefused", "Handler", "Later", "Peer", "Reques
 _Message = TypeVar("_Message", bound=Message)
 Answer: TypeAlias = Payload | Response
 Handler: TypeAlias = "Callable[[Request], Answer | Later | Awaitable[Answer]]"
-TogetherHandler: TypeAlias = "Callable[[Requests], None]"
+TogetherHandler: TypeAlias = "Callable[[Requests], object]"
 # A handler's trace of an RPC (call_log.py): its tablet, and each step with its time by the loop's clock.
 Steps: TypeAlias = list[tuple[str, float]]
 Trace: TypeAlias = tuple[str, Sequence[tuple[str, float]]]

@@ -1,9 +1,8 @@
 """Awaiting append tokens: one eventfd, signalled once per group commit, resolves the futures of durable operations.
 
-A log is awaited from one event loop at a time. This module is imported when the first token is awaited, so a program
-without asyncio does not load it. Invariants:
-E1  Arming the log's notification and registering the future with the loop happen atomically under the lock. A caller
-    from another loop therefore sees the future, and is rejected.
+This module is imported when the first token is awaited, so a program without asyncio does not load it. Invariants:
+E1  Every loop with waiting futures polls the eventfd, through a descriptor of its own. The loop that reads it passes
+    the notification on to the others, so a loop that is blocked or stopped delays no other.
 E2  Futures are resolved, and readers removed, only in their loop's thread.
 E3  A descriptor is closed only when the log no longer writes to it and its loop no longer polls it.
 
@@ -22,7 +21,6 @@ from typing import TypeVar
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve, wake
 from kudu_storage._native.wal.writer import LogWriter
-from kudu_storage.errors import InvalidArgument
 
 _T = TypeVar("_T")
 
@@ -32,9 +30,9 @@ class _Binding(FutureQueue):
 
     fd = -1
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, sibling: _Binding | None) -> None:
         super().__init__(loop)
-        self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC) if sibling is None else os.dup(sibling.fd)
         self.pid = os.getpid()
 
     @property
@@ -85,7 +83,8 @@ class LoopWaiters(Waiters):
         # One that its owner may take again: within it the collector may run, and close a log without references.
         self._lock = threading.RLock()
         super().__init__(self._lock, asyncio.get_running_loop)
-        self._binding: _Binding | None = None       # these two under the lock
+        self._bindings: dict[asyncio.AbstractEventLoop, _Binding] = {}      # these three under the lock
+        self._binding: _Binding | None = None       # the one whose descriptor the writer has
         self._writer: LogWriter | None = None       # None: the log is closed
         self.attach(writer)
 
@@ -98,25 +97,35 @@ class LoopWaiters(Waiters):
             writer.set_async(-1 if self._binding is None else self._binding.fd, self)
 
     def _bind(self, loop: asyncio.AbstractEventLoop, writer: LogWriter) -> _Binding:
-        """Make the writer notify this event loop from now on. The caller holds the lock."""
-        before = self._binding
-        if before is not None and before.in_use:
-            raise InvalidArgument("the log's tokens are already awaited in another event loop",
-                                  advice="await them in that loop, or use wait() in a thread")
-        binding = _Binding(loop)
+        """Return this event loop's binding, and make one if it has none. The caller holds the lock."""
+        binding = self._bindings.get(loop)
+        if binding is not None:
+            self._notify_through(binding, writer)
+            return binding
+        binding = _Binding(loop, self._binding)
         try:
             loop.add_reader(binding.fd, self._ready, binding)
         except BaseException:           # a loop that watches no descriptors
             binding.close()
             raise
-        self._binding = binding
-        writer.set_async(binding.fd, self)
-        if before is not None:
-            before.leave()
+        self._bindings[loop] = binding
+        self._keep_only(binding, writer)
         if self._writer is None:            # closed within these lines
             writer.set_async(-1, self)
             binding.leave()
         return binding
+
+    def _notify_through(self, binding: _Binding, writer: LogWriter) -> None:
+        self._binding = binding
+        writer.set_async(binding.fd, self)
+
+    def _keep_only(self, kept: _Binding, writer: LogWriter) -> None:
+        """Leave all other loops in which nothing waits, which would wake up in vain. The caller holds the lock."""
+        self._notify_through(kept, writer)
+        for binding in list(self._bindings.values()):
+            if binding is not kept and not binding.in_use:
+                self._bindings.pop(binding.loop, None)
+                binding.leave()
 
     def _hurry(self, binding: _Binding) -> None:
         binding.hurrying = False
@@ -131,20 +140,31 @@ class LoopWaiters(Waiters):
             writer = self._writer
             if writer is None:          # of a closed log end() settles all
                 return
+            if len(self._bindings) > 1 or binding is not self._binding:
+                self._settle_others(binding, writer)
             settled = binding.take_settled(writer)
         wake(settled)
 
-    def close(self) -> None:
-        """Release the loop and the eventfd. The writer is closed, so every token has succeeded or failed.
+    def _settle_others(self, own: _Binding, writer: LogWriter) -> None:
+        """Pass the notification on to the other loops (E1). The caller holds the lock."""
+        bindings = list(self._bindings.values())
+        self._keep_only(next((binding for binding in bindings if binding.in_use), bindings[-1]), writer)
+        for binding in list(self._bindings.values()):
+            if binding is not own and (settled := binding.take_settled(writer)):
+                with contextlib.suppress(RuntimeError):     # It was closed this moment.
+                    binding.loop.call_soon_threadsafe(wake, settled)
 
-        Safe from any thread and from finalizers. Remaining futures are resolved in the loop's thread.
+    def close(self) -> None:
+        """Release the loops and the eventfd. The writer is closed, so every token has succeeded or failed.
+
+        Safe from any thread and from finalizers. Remaining futures are resolved in their loop's thread.
         """
         with self._lock:
             writer, self._writer = self._writer, None
-            binding, self._binding = self._binding, None
+            bindings, self._bindings, self._binding = self._bindings, {}, None
             if writer is not None:
                 writer.set_async(-1, self)
-        if binding is not None:
+        for binding in bindings.values():
             binding.leave()
 
 
@@ -177,8 +197,3 @@ def _notify(signalled: asyncio.Future[None]) -> None:
 async def aside(function: Callable[[], _T], executor: Executor | None = None) -> _T:
     """Run a blocking function in an executor, by default the event loop's, and return its result."""
     return await asyncio.get_running_loop().run_in_executor(executor, function)
-
-
-async def yield_to_loop() -> None:
-    """Yield to the event loop."""
-    await asyncio.sleep(0)

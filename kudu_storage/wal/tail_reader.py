@@ -10,20 +10,23 @@ May not touch: files, except to read them.
 from __future__ import annotations
 
 import math
+import os
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, Final
 
+from kudu_storage._native.base.uninterrupted import threads_are_greenlets
 from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.writer import LogWriter, seconds_of
+from kudu_storage.common.pacer import Pacer
 from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWritten, WaitTimeout
 from kudu_storage.wal.abandoned import waiting_thread
 
 if TYPE_CHECKING:
     from kudu_storage.wal.log import Log
 
-# Bytes that are read at once in an event loop, before other tasks get their turn.
+# Bytes that are read at once in an event loop.
 _PART_BYTES: Final = 64 << 10
 # How long an abandoned thread may delay its program's exit.
 _SLICE_S: Final = 0.25
@@ -41,6 +44,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         self._now: Iterator[Entry] | None = None        # entries that are there
         self._part: deque[Entry] = deque()      # the same, for an event loop
         self._busy = False                      # a task awaits the next one
+        self._pacer = Pacer()
 
     def close(self) -> None:
         """Release the log. Further iteration ends at once."""
@@ -125,7 +129,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
             while True:
                 left = max(until - time.monotonic(), 0)
                 try:
-                    writer.wait_written(self._index, min(left, _SLICE_S))
+                    _wait_written(writer, self._index, min(left, _SLICE_S))
                     return True
                 except WaitTimeout:
                     if left <= _SLICE_S or thread.is_abandoned():
@@ -144,6 +148,8 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         self._busy = True
         try:
             while True:
+                if self._pacer.is_due():
+                    await self._pacer.pause()
                 log = self._log
                 if log is None:
                     raise StopAsyncIteration
@@ -163,13 +169,12 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
             self._busy = False
 
     async def _read_part(self, log: Log) -> None:
-        from kudu_storage.wal.log_waiters import aside, yield_to_loop
+        from kudu_storage.wal.log_waiters import aside
 
         entries = self._entries(log, _PART_BYTES)
         try:
             if log._writer.cached(self._index) is not None:
                 self._part.extend(list(entries))        # all or none: what fails halfway may have been replaced
-                await yield_to_loop()                # a follower that always finds something can be cancelled, too
             else:
                 self._part.extend(await aside(lambda: list(entries)))
         except (Collected, NotYetWritten) as error:
@@ -187,3 +192,22 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         except LogClosed:
             # A truncation may take a while: not in the loop's thread.
             return await aside(lambda: self._is_replaced(log, writer))
+
+
+def _wait_written(writer: LogWriter, index: int, timeout_s: float) -> None:
+    """Like LogWriter.wait_written(), but other greenlets run meanwhile if gevent or eventlet has patched threads."""
+    if not threads_are_greenlets():
+        writer.wait_written(index, timeout_s)
+        return
+    import selectors  # The patched module has the selector that yields.
+
+    fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+    try:
+        if not writer.notify_written(fd, index):
+            with selectors.DefaultSelector() as selector:
+                selector.register(fd, selectors.EVENT_READ)
+                selector.select(timeout_s)
+    finally:
+        writer.forget(fd)
+        os.close(fd)
+    writer.wait_written(index, 0)

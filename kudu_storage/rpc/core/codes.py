@@ -2,9 +2,22 @@
 from __future__ import annotations
 
 from enum import IntEnum
+from typing import Final
 
-from kudu_storage.errors import NoSuchMethod, RemoteError, RequestRefused, ServerTooBusy, ServerUnavailable
+from kudu_storage.common.value_json import decode_value, encode_value
+from kudu_storage.errors import (
+    BadFrame,
+    KuduStorageError,
+    NoSuchMethod,
+    RemoteError,
+    RequestRefused,
+    ServerTooBusy,
+    ServerUnavailable,
+)
 from kudu_storage.rpc.core.framing import Buffer, parse_error
+
+# The extension of ErrorStatusPB that holds a handler's error as plain data. Kudu skips it.
+_ORIGINAL_FIELD: Final = 2001
 
 
 class RpcCode(IntEnum):
@@ -53,6 +66,11 @@ def is_fatal(code: int) -> bool:
     return code in _FATAL
 
 
+def extensions_for(error: KuduStorageError) -> dict[int, Buffer]:
+    """Return the extensions that become the caller's `RemoteError.original`."""
+    return {_ORIGINAL_FIELD: encode_value(error)}
+
+
 def remote_error(data: Buffer, what: str = "") -> RemoteError:
     """Return the exception for an ErrorStatusPB in response to the RPC `what`. Raises BadFrame."""
     status = parse_error(data)
@@ -60,5 +78,15 @@ def remote_error(data: Buffer, what: str = "") -> RemoteError:
     detail += f"{code_name(status.code)}: {status.message}"
     if status.unsupported_flags:
         detail += f" ({', '.join(map(str, status.unsupported_flags))})"
-    return _CLASSES.get(status.code, RemoteError)(detail, code=status.code, extensions=status.extensions,
-                                                 unsupported_flags=status.unsupported_flags)
+    extensions = dict(status.extensions)
+    original = _original(extensions.pop(_ORIGINAL_FIELD, None))
+    return _CLASSES.get(status.code, RemoteError)(detail, code=status.code, extensions=extensions,
+                                                 unsupported_flags=status.unsupported_flags, original=original)
+
+
+def _original(data: bytes | None) -> KuduStorageError | None:
+    try:
+        found = None if data is None else decode_value(data)
+    except BadFrame:
+        return None
+    return found if isinstance(found, KuduStorageError) else None

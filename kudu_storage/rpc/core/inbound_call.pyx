@@ -133,7 +133,9 @@ def serve_alone(handler, Request request not None):
     cdef Requests requests = Requests.__new__(Requests)
     requests.like(request)
     requests.call_ids, requests.messages = [request.call_id], [bytes(request.message)]
-    handler(requests)
+    result = handler(requests)
+    if result is not None:
+        requests.peer._finish_together(requests, result)
     return LATER
 
 
@@ -275,7 +277,9 @@ cdef class Serving(Side):
             self.running[requests.call_ids[0]] = requests
         self.admit(len(requests.call_ids), requests.size_bytes)
         try:
-            self.together[requests.service, requests.method](requests)
+            result = self.together[requests.service, requests.method](requests)
+            if result is not None:
+                self._finish_together(requests, result)
         except Exception as error:
             if requests.answered:
                 self._report_bug(requests, error)

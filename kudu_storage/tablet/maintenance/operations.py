@@ -25,6 +25,7 @@ May not touch: the log, except through its LogOwner.
 from __future__ import annotations
 
 import contextlib
+import copy
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -240,11 +241,24 @@ class Maintenance:
             WaitTimeout, NoSpace: Nothing was changed. The same holds for the other errors of flush_memory().
             TabletFailed: The change is in the log, and reopening the tablet completes it.
         """
+        self._alter(lambda: self._change_of(alterer), timeout)
+        return self._rows.schema
+
+    def set_history_seconds(self, seconds: int, *, timeout: float | None = None) -> None:
+        """Change the table's history retention. As in Kudu, that is an alteration, and it raises as alter()."""
+        self._alter(lambda: self._history_change(seconds), timeout)
+
+    def _history_change(self, seconds: int) -> SchemaChange | None:
+        view, config = self._rows.view, copy.deepcopy(self.extra_config)
+        config.history_max_age_sec = seconds
+        return None if config == self.extra_config else SchemaChange(view.schema, view.schema_version + 1, None, config)
+
+    def _alter(self, make_change: Callable[[], SchemaChange | None], timeout: float | None) -> None:
         if not isinstance(self._leader, SoleLeader):
             raise Unsupported("the schema of a replicated tablet can only be changed through Raft")
         with self.alone():
             self._leader.require_writable()
-            change = self._change_of(alterer)
+            change = make_change()
             if change is not None:
                 self._flush_all_memory()
                 with self._leader.quiesced(timeout):
@@ -252,7 +266,6 @@ class Maintenance:
                     self._metadata.note_column_ids(column.id or 0 for column in change.schema)
                     self._leader.alter(Alteration(change, self._record_schema, self._metadata.take_mem_rowset_id))
         self.clean_up()
-        return self._rows.schema
 
     def apply_alteration(self, change: SchemaChange) -> None:
         """Apply a schema change that Raft has committed. Call it from the applying thread, so no write runs meanwhile.

@@ -66,6 +66,12 @@ class SchemaChange:
     table_name: str | None = None
     extra_config: pb.TableExtraConfigPB | None = None
 
+    @property
+    def history_seconds(self) -> int | None:
+        """The table's own history retention from this change on, or None if the change sets none."""
+        config = self.extra_config
+        return config.history_max_age_sec if config is not None and config.HasField("history_max_age_sec") else None
+
     @classmethod
     def of_request(cls, request: pb.AlterSchemaRequestPB) -> SchemaChange:
         """Convert an AlterSchemaRequestPB. Raises BadFormat, Unsupported."""

@@ -251,6 +251,8 @@ class TabletRows:
         for store in self._view.memory:
             store.rows.add_layout(RowLayout(change.schema))
         self.use(replace(self._view, layout=RowLayout(change.schema), schema_version=change.version))
+        if change.history_seconds is not None:
+            self.keep_history(change.history_seconds)
 
     def use(self, view: View) -> None:
         """Switch to a view with a new schema. The caller holds `applying`, and no operation is in flight."""

@@ -38,6 +38,8 @@ def alter_schema(tablet_id: str, change: SchemaChange, op_id: OpId, timestamp: i
     change.schema.to_pb(request.schema)
     if change.table_name is not None:
         request.new_table_name = change.table_name
+    if change.extra_config is not None:
+        request.new_extra_config.CopyFrom(change.extra_config)
     return bytes(message.SerializeToString())
 
 

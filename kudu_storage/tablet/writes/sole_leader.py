@@ -452,6 +452,8 @@ class SoleLeader:
             self._former.append((former.schema, former.client))
             self._mapped = None
             rows.use(altered)
+        if change.history_seconds is not None:
+            rows.keep_history(change.history_seconds)
         return alter_commit(op_id)
 
     # -- the log -------------------------------------------------------------------------------------------------------

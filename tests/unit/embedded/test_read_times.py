@@ -102,3 +102,37 @@ def test_history_dropped_before_the_clock_went_back_is_not_read(known_by: str, t
         tablet.count(at=before)
     with pytest.raises(InvalidArgument, match="history mark"):
         replay(path, at=before, data_dirs=[path])
+
+
+@pytest.mark.parametrize("is_reopened", [False, True])
+def test_the_history_of_an_existing_table_can_be_changed(is_reopened, tmp_path, monkeypatch, caplog):
+    def is_readable_after(seconds, at):
+        shift_clock(monkeypatch, seconds)
+        insert(tablet, tablet.count())
+        tablet.flush()
+        tablet.compact()
+        try:
+            return tablet.count(at=at) > 0
+        except InvalidArgument:
+            return False
+
+    Tablet.create(tmp_path, schema(), history_seconds=10).close()
+    tablet = Tablet.open(tmp_path, create=schema(), history_seconds=3600, maintenance="manual")
+    assert "history_seconds=3600 has no effect" in caplog.text and "set_history_seconds()" in caplog.text
+    insert(tablet, 0)
+    expired = tablet.now()
+    assert not is_readable_after(60, expired)
+
+    tablet.set_history_seconds(3600)
+    kept = tablet.now()
+    if is_reopened:
+        tablet.close()
+        caplog.clear()
+        tablet = Tablet.open(tmp_path, history_seconds=3600, maintenance="manual")
+        assert not caplog.text
+    assert is_readable_after(600, kept)
+    tablet.set_history_seconds(10)
+    assert not is_readable_after(60, kept)
+    with pytest.raises(InvalidArgument):
+        tablet.set_history_seconds(-2)
+    tablet.close()

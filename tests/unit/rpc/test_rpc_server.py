@@ -795,3 +795,23 @@ def test_large_requests_are_received_in_turns_and_a_stalled_sender_loses_its_tur
         other.close()
 
     run(main())
+
+
+@pytest.mark.parametrize("request_id", [b"", b"\n\x01a\x10\x01\x18\x01 \x01"], ids=["together", "alone"])
+def test_a_handler_of_several_requests_may_be_a_coroutine(request_id) -> None:
+    async def shout(requests):
+        await asyncio.sleep(0)
+        if not all(requests.messages):
+            raise NotFound("there is nothing to shout")
+        requests.set_result([message.upper() for message in requests.messages])
+
+    async def main() -> None:
+        connection, _, server = pair(together={"Shout": shout})
+        assert (await connection.call(method("Shout"), b"a", request_id=request_id)).message == b"A"
+        with pytest.raises(RemoteError) as caught:
+            await connection.call(method("Shout"), b"", request_id=request_id)
+        assert isinstance(caught.value.original, NotFound)
+        await connection.close()
+        await server.stop(0)
+
+    run(main())

@@ -8,7 +8,6 @@ import gc
 import os
 import sys
 import threading
-import time
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any
@@ -19,7 +18,7 @@ from support.waiting import until
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage._native.wal.writer import Append
-from kudu_storage.errors import InvalidArgument, LogClosed, LogPoisoned, NoSpace
+from kudu_storage.errors import LogClosed, LogPoisoned, NoSpace
 
 DEADLINE_S = 60.0
 
@@ -193,28 +192,23 @@ def test_a_log_can_be_used_by_one_event_loop_after_another(tmp_path: Path) -> No
         assert [e.index for e in log.read()] == [1, 2, 3]
 
 
-def test_a_token_pending_in_one_loop_is_refused_in_another_and_settled_by_wait(tmp_path: Path) -> None:
+def test_a_loop_that_is_blocked_delays_no_token_of_another_loop(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, disk=disk) as log:
-        async def other(token: Append) -> None:
-            with pytest.raises(InvalidArgument, match="another event loop"):
-                await token
+        async def other(number: int) -> None:
+            asyncio.get_running_loop().call_soon(disk.release)
+            await log.append(b"other")
 
         async def main() -> None:
-            await log.append(b"first")
             disk.hold("write")
-            try:
-                token = log.append(b"x")
-                task = asyncio.ensure_future(_wait(token))
-                await asyncio.sleep(0)      # the task begins to wait, in this loop
-                await until(lambda: disk.waiting)
-                await asyncio.to_thread(lambda: asyncio.run(other(token)))
-            finally:
-                disk.release()
-            await task
-            assert await asyncio.to_thread(token.wait, 30) is token
+            task = asyncio.ensure_future(_wait(log.append(b"x")))
+            await asyncio.sleep(0)      # the task begins to wait, in this loop
+            await until(lambda: disk.waiting)
+            join(in_loops(1, other))
+            assert (await task).done
 
         run(main())
+        assert list(log.payloads()) == [b"x", b"other"]
 
 
 @pytest.fixture
@@ -244,49 +238,34 @@ def join(threads: list[threading.Thread]) -> None:
 
 
 @pytest.mark.usefixtures("switching")
-def test_of_event_loops_that_race_to_await_a_token_only_one_is_accepted(tmp_path: Path) -> None:
+def test_event_loops_that_race_to_await_tokens_are_all_served(tmp_path: Path) -> None:
     for turn in range(60):
-        disk, start = RecordingDisk(), threading.Barrier(3)
-        reported, refused = [], []
+        disk, start, waiting, served = RecordingDisk(), threading.Barrier(3), threading.Barrier(4), []
 
         with Log.open(tmp_path / str(turn), create=True, disk=disk) as log:
-            async def main(number: int, log: Log = log, reported: list[int] = reported, refused: list[int] = refused,
-                           start: threading.Barrier = start) -> None:
+            async def main(number: int, log=log, served=served, start=start, waiting=waiting) -> None:
                 token = log.append(b"x")
                 start.wait()
-                try:
-                    await token
-                    reported.append(number)
-                except InvalidArgument:
-                    refused.append(number)
+                asyncio.get_running_loop().call_soon(waiting.wait)
+                served.append((await token).last.index)
 
             disk.hold("write")
             threads = in_loops(3, main)
-            end = time.monotonic() + DEADLINE_S
-            while len(refused) < 2 and time.monotonic() < end:
-                os.sched_yield()
+            waiting.wait()
             disk.release()
             join(threads)
-            assert (len(reported), len(refused)) == (1, 2)
-            run(_wait(log.append(b"and the log serves the next one")))
+            assert sorted(served) == [1, 2, 3]
 
 
 @pytest.mark.usefixtures("switching")
 def test_event_loops_that_take_turns_lose_no_token_and_no_descriptor(tmp_path: Path) -> None:
     gc.collect()
-    descriptors, refused = len(os.listdir("/proc/self/fd")), 0
+    descriptors = len(os.listdir("/proc/self/fd"))
     for durability in ("os", "fsync"):
         with Log.open(tmp_path / durability, create=True, durability=durability) as log:
             async def main(number: int, log: Log = log) -> None:
-                nonlocal refused
                 for _ in range(150):
-                    token = log.append(b"%d" % number)
-                    try:
-                        await token
-                    except InvalidArgument:
-                        refused += 1
-                        token.wait(DEADLINE_S)
-                    assert token.done
+                    assert (await log.append(b"%d" % number)).done
 
             join(in_loops(4, main))
             assert log.last.index == 600
