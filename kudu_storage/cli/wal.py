@@ -109,7 +109,7 @@ def segment_line(segment: SegmentReport) -> str:
 @click.argument("path", type=_EXISTING)
 @_REPORT
 def stat(path: str, report: str) -> None:
-    """Print statistics of a log directory or one segment: sizes, entry types, batch sizes, compression and rate."""
+    """Print statistics of a log directory or one segment: sizes, entry types, compression, rate and consumers' lag."""
     from kudu_storage.wal.tools.stat import stat as run
 
     result = run(path)

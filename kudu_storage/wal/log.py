@@ -12,10 +12,11 @@ import errno
 import os
 import secrets
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, TypeVar
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base.payload import payload_list
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.truncations import Truncations
@@ -32,16 +33,20 @@ from kudu_storage.errors import (
     DiskError,
     InvalidArgument,
     KuduStorageError,
+    LogBackpressure,
     NoSpace,
     NotYetWritten,
     OutOfMemory,
+    WaitTimeout,
     WrongType,
 )
 from kudu_storage.process.process_end import Finalizer
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import Awaiting, aside
+from kudu_storage.wal.consumer_positions import ConsumerPositions
 from kudu_storage.wal.log_batches import Maker, Part, entry_bytes, prepare, read_batches
+from kudu_storage.wal.log_consumers import LogConsumers
 from kudu_storage.wal.log_directory import LogDirectory, directory_path, ensure_directory
 from kudu_storage.wal.log_gc import ClosedSegments, Collector
 from kudu_storage.wal.log_index import clear_above
@@ -50,21 +55,22 @@ from kudu_storage.wal.log_recovery import Recovered, recover, sync_file
 from kudu_storage.wal.log_truncation import truncate_segments
 from kudu_storage.wal.log_view import LogView
 from kudu_storage.wal.options import FSYNC, OS, LogOptions, check_log_options, check_types
-from kudu_storage.wal.readable_log import ReadableLog
 from kudu_storage.wal.reader import list_segments
 from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, SegmentFacts
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
-from kudu_storage.wal.tail_reader import LogFollower
+from kudu_storage.wal.tail_reader import LogFollower, wait_written
 
 __all__ = ["Log", "check_log_options"]
 
 _TABLET_ID_CHARACTERS_MAX: Final = 256
 _INDEX_MAX: Final = 1 << 62
+# A wait for room looks again after this time, because entries that fail for lack of space never get written.
+_ROOM_POLL_S: Final = 0.05
 _T = TypeVar("_T")
 
 
 @unlisted("anchors")
-class Log(ReadableLog, LogAppender):
+class Log(LogConsumers, LogAppender):
     """A write-ahead log in Kudu's format, stored in one directory. Open or create one with `Log.open()`."""
 
     def __init__(self, directory: LogDirectory, options: LogOptions, header: SegmentHeader, recovered: Recovered,
@@ -83,10 +89,18 @@ class Log(ReadableLog, LogAppender):
         self._find = self._reading.find                 # of closed segments, those that were asked before
         self.anchors = AnchorRegistry(floor=self.first_index)
         self._collector = Collector(self.anchors, options.retention, self._reading, directory.disk)
+        self._consumers = ConsumerPositions(directory.path, self.anchors, directory.disk, self.first_index,
+                                            recovered.last.index + 1)
+        self._waits_for_room = options.waits_for_room
+        self._stop_gc = threading.Event()
         self._awaiting = Awaiting(writer)
         self._closed = False
         self._changing = False                          # under the mutex: its holder changes the files
         self._finalizer = Finalizer(self, _close_quietly, writer, directory)
+        if options.auto_gc:
+            from kudu_storage.wal.auto_gc import start_auto_gc  # It imports logging, which other logs do without.
+
+            start_auto_gc(self.gc, self._stop_gc)
 
     # -- opening -------------------------------------------------------------------------------------------------------
     @classmethod
@@ -94,7 +108,8 @@ class Log(ReadableLog, LogAppender):
              segment_size: int | str = 8 * MIB, compression: str = "lz4", queue_size: int | str = 4 * MIB,
              cache_size: int | str = 16 * MIB, retention: RetentionPolicy | None = None, tablet_id: str | None = None,
              schema: Schema | None = None, schema_version: int = 0, begin: OpId | None = None,
-             disk: Disk | None = None, read_only: bool = False) -> Log:
+             disk: Disk | None = None, read_only: bool = False, auto_gc: bool = False,
+             when_full: str = "raise") -> Log:
         """Open a log for appending and reading.
 
         Args:
@@ -104,7 +119,7 @@ class Log(ReadableLog, LogAppender):
                 like "os", with a sync at that interval.
             segment_size: Bytes, or a string such as "16KiB"; from 16 KiB to 1 GiB.
             compression: The codec of new segments: "lz4", "snappy", "zlib" or "none".
-            queue_size: The limit on appended but unwritten data. Beyond it, appending raises LogBackpressure.
+            queue_size: The limit on appended but unwritten data. See `when_full`.
             cache_size: The limit on recent entries kept in memory.
             retention: The policy for what `gc()` keeps.
             tablet_id: 32 hexadecimal digits. The log of another tablet is rejected. Defaults to the existing log's id,
@@ -116,6 +131,8 @@ class Log(ReadableLog, LogAppender):
             disk: The `kudu_storage.fs.Disk` that all writes go through. Defaults to a new one.
             read_only: Open a fixed view of the files, which `refresh()` updates. It writes nothing and takes no lock,
                 so another process may write the log meanwhile. Of the other options, only `tablet_id` is allowed.
+            auto_gc: Run `gc()` once a second, in a thread.
+            when_full: What appending does if the queue is full: "raise" LogBackpressure, or "wait" for room.
 
         Raises:
             NotFound: There is no log at `path`, and `create` is false.
@@ -130,10 +147,13 @@ class Log(ReadableLog, LogAppender):
             if create or begin is not None:
                 raise InvalidArgument("cannot create a log with read_only=True", path=place,
                                       advice="open an existing log, or leave out read_only=True")
+            if auto_gc:
+                raise InvalidArgument("a log with read_only=True cannot run log GC", path=place)
             check_types(tablet_id=(tablet_id, str))
             return ReadOnlyLog(place, None if tablet_id is None else tablet_id.encode())
         options = check_log_options(durability=durability, segment_size=segment_size, compression=compression,
-                                  queue_size=queue_size, cache_size=cache_size, retention=retention)
+                                  queue_size=queue_size, cache_size=cache_size, retention=retention, auto_gc=auto_gc,
+                                  when_full=when_full)
         check_types(tablet_id=(tablet_id, str), schema=(schema, Schema), disk=(disk, Disk))
         if tablet_id is not None and not (tablet_id.isascii() and tablet_id.isprintable()
                                           and 0 < len(tablet_id) <= _TABLET_ID_CHARACTERS_MAX):
@@ -182,6 +202,9 @@ class Log(ReadableLog, LogAppender):
                 self._closed = True
                 self._finalizer.detach()
                 try:
+                    if os.getpid() == self._pid:
+                        self._stop_gc.set()
+                        self._consumers.wait_for_commits()
                     _close_writer(self._writer)
                 finally:
                     self._reading.close()
@@ -222,7 +245,8 @@ class Log(ReadableLog, LogAppender):
         """Queue kudu.consensus.CommitMsg messages, or their bytes, as one batch. The token has the last operation's id.
         """
         if len(messages) == 1 and type(messages[0]) is bytes:       # as after each write of a tablet
-            return self._writer.append_entries(entry_bytes(2, messages[0]))
+            return self.append_entries(entry_bytes(2, messages[0])) if self._waits_for_room \
+                else self._writer.append_entries(entry_bytes(2, messages[0]))
         return self._append_typed(2, messages, False)
 
     def _append_typed(self, kind: int, messages: tuple[Any, ...], replace: bool) -> Append:
@@ -235,7 +259,41 @@ class Log(ReadableLog, LogAppender):
         """Queue a serialised LogEntryBatchPB of either REPLICATEs, as `append_replicate()` does, or COMMITs."""
         if not isinstance(batch, bytes):
             raise WrongType(f"a serialized batch must be bytes, not {type(batch).__name__}")
+        if self._waits_for_room:
+            return self._with_room(lambda writer, body: writer.append_entries(body, replace=replace), batch)
         return self._writer.append_entries(batch, replace=replace)
+
+    def _append_many_with_room(self, payloads: list[Any]) -> Append:
+        return self._with_room(LogWriter.append_many, payloads)
+
+    def _with_room(self, append: Callable[[LogWriter, _T], Append], batch: _T) -> Append:
+        while True:
+            writer = self._writer
+            with contextlib.suppress(LogBackpressure):
+                return append(writer, batch)
+            writer.hurry()
+            with contextlib.suppress(WaitTimeout):
+                wait_written(writer, writer.written_index + 1, _ROOM_POLL_S)
+
+    async def aappend(self, payload: Any) -> Append:
+        """Append an entry and await its token. If the queue is full, wait for room without blocking the event loop."""
+        return await self.aappend_many([payload])
+
+    async def aappend_many(self, payloads: Iterable[Any]) -> Append:
+        """Like `aappend()`, for a batch."""
+        from kudu_storage.wal.log_waiters import written
+
+        batch = payload_list(payloads)
+        while True:
+            writer = self._writer
+            try:
+                token = writer.append_many(batch)
+            except LogBackpressure:
+                writer.hurry()
+                with contextlib.suppress(WaitTimeout):
+                    await written(writer, writer.written_index + 1, _ROOM_POLL_S)
+            else:
+                return await token
 
     def flush(self, timeout: float | None = None) -> None:
         """Wait until everything appended so far is acknowledged.
@@ -316,6 +374,7 @@ class Log(ReadableLog, LogAppender):
             "path": self._path, "last": str(self.last), "durable": str(self.durable), "first_index": self.first_index,
             "segments": len(segments), "cut_bytes": self._recovered.cut_bytes,
             "closed_bytes": sum(f.bytes for f in segments if not f.is_open), "anchors": len(self.anchors), **state,
+            "consumers": {name: lag._asdict() for name, lag in self.consumers().items()},
         }
 
     def __repr__(self) -> str:
@@ -433,7 +492,7 @@ class Log(ReadableLog, LogAppender):
         return int(state["written_index"] if self._options.durability == OS else state["durable_index"])
 
     def truncate_after(self, index: int) -> None:
-        """Durably remove all entries above `index`. The next entry gets `index + 1`.
+        """Durably remove all entries above `index`. The next entry gets `index + 1`, and consumers move back to it.
 
         Raises:
             Collected: `index + 1` is below the first retained entry.
@@ -464,6 +523,7 @@ class Log(ReadableLog, LogAppender):
             with self._atomic_step():
                 # Record the cut before and after it: a reader that starts in between must notice the second record.
                 self._reading.truncations.add(index)
+                self._consumers.move_back(index + 1)
                 try:
                     self._cut(index)
                 except BaseException as error:
@@ -536,7 +596,8 @@ class ReadOnlyLog(LogView, Log):
 
 refuse(ReadOnlyLog, methods=(
     "append", "append_many", "append_replicate", "append_commit", "append_entries", "flush", "sync", "set_schema",
-    "anchor", "gc", "gc_plan", "truncate_after"), properties=("writer",))
+    "anchor", "gc", "gc_plan", "truncate_after", "aappend", "aappend_many", "consumer", "drop_consumer"),
+    properties=("writer",))
 
 
 # -- pieces ------------------------------------------------------------------------------------------------------------

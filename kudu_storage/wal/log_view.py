@@ -30,6 +30,7 @@ from kudu_storage.errors import (
     ReadOnly,
 )
 from kudu_storage.wal.anchors import AnchorRegistry
+from kudu_storage.wal.consumer_positions import ConsumerLag, consumer_files, lags_of
 from kudu_storage.wal.log_reader import LogReading, Source
 from kudu_storage.wal.log_recovery import Found, surveyed
 from kudu_storage.wal.missing_log import is_log, no_log
@@ -219,6 +220,10 @@ class LogView(ReadableLog):
         """The OpId of the view's last entry, or 0.0 for an empty log."""
         return self._now.last
 
+    def consumers(self) -> dict[str, ConsumerLag]:
+        """Return the current position of each consumer, and its lag behind the view's end."""
+        return lags_of(consumer_files(self._path), self.first_index, self.last.index)
+
     @property
     def durable(self) -> OpId:
         """The same as `last`, because the files do not show what a writer has acknowledged."""
@@ -235,7 +240,8 @@ class LogView(ReadableLog):
     def stats(self) -> dict[str, Any]:
         state, segments = self._view()
         return {"path": self._path, "last": str(self.last), "first_index": self.first_index, "segments": len(segments),
-                "closed_bytes": sum(f.bytes for f in segments if not f.is_open), **state}
+                "closed_bytes": sum(f.bytes for f in segments if not f.is_open), **state,
+                "consumers": {name: lag._asdict() for name, lag in self.consumers().items()}}
 
     def __repr__(self) -> str:
         state = "closed" if self._closed else f"{self.first_index}..{self.last.index}"

@@ -33,6 +33,8 @@ class LogOptions:
     queued_bytes_max: int
     cache_bytes_max: int
     retention: RetentionPolicy
+    auto_gc: bool = False
+    waits_for_room: bool = False
 
     @property
     def codec(self) -> int:
@@ -42,7 +44,8 @@ class LogOptions:
 
 def check_log_options(*, durability: str = "fsync", segment_size: int | str = SEGMENT_BYTES_MIN,
                       compression: str = "none", queue_size: int | str = 0, cache_size: int | str = 0,
-                      retention: RetentionPolicy | None = None) -> LogOptions:
+                      retention: RetentionPolicy | None = None, auto_gc: bool = False,
+                      when_full: str = "raise") -> LogOptions:
     """Parse these options of Log.open(). Raises InvalidArgument for invalid ones."""
     mode, interval = _durability(durability)
     if not isinstance(compression, str) or compression not in CODECS:
@@ -55,8 +58,11 @@ def check_log_options(*, durability: str = "fsync", segment_size: int | str = SE
     if max(queue, cache) > _MEMORY_MAX:
         raise InvalidArgument(f"queue_size ({queue} bytes) or cache_size ({cache} bytes) is larger than a process "
                               "can allocate")
-    check_types(retention=(retention, RetentionPolicy))
-    return LogOptions(durability, mode, interval, size, compression, queue, cache, retention or RetentionPolicy())
+    check_types(retention=(retention, RetentionPolicy), auto_gc=(auto_gc, bool))
+    if when_full not in ("raise", "wait"):
+        raise InvalidArgument(f"unknown when_full mode {when_full!r}", advice='"raise" or "wait"')
+    return LogOptions(durability, mode, interval, size, compression, queue, cache, retention or RetentionPolicy(),
+                      auto_gc, when_full == "wait")
 
 
 def check_types(**arguments: tuple[object, type]) -> None:

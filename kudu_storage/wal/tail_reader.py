@@ -54,6 +54,11 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
     async def aclose(self) -> None:
         self.close()
 
+    def begin_after(self, index: int, truncation_count: int) -> LogFollower:
+        """Continue as if this reader had returned entry `index` when the log had been truncated so many times."""
+        self._index, self._truncations = index + 1, truncation_count
+        return self
+
     # -- both ----------------------------------------------------------------------------------------------------------
     def _begin(self, log: Log) -> None:
         log._require_open()
@@ -129,7 +134,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
             while True:
                 left = max(until - time.monotonic(), 0)
                 try:
-                    _wait_written(writer, self._index, min(left, _SLICE_S))
+                    wait_written(writer, self._index, min(left, _SLICE_S))
                     return True
                 except WaitTimeout:
                     if left <= _SLICE_S or thread.is_abandoned():
@@ -194,7 +199,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
             return await aside(lambda: self._is_replaced(log, writer))
 
 
-def _wait_written(writer: LogWriter, index: int, timeout_s: float) -> None:
+def wait_written(writer: LogWriter, index: int, timeout_s: float) -> None:
     """Like LogWriter.wait_written(), but other greenlets run meanwhile if gevent or eventlet has patched threads."""
     if not threads_are_greenlets():
         writer.wait_written(index, timeout_s)

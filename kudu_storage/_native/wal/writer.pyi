@@ -42,6 +42,7 @@ class LogAppender:
     """The native base class of `Log`, which implements appending."""
 
     _writer: LogWriter
+    _waits_for_room: bool
     def append(self, payload: Buffer) -> Append:
         """Queue one entry and return its token at once, without waiting for the disk."""
     def append_many(self, payloads: Iterable[Buffer]) -> Append:

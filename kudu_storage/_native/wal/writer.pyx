@@ -917,6 +917,7 @@ cdef class LogWriter:
 cdef class LogAppender:
     """The native base class of Log, which appends a batch without a Python frame."""
     cdef public LogWriter _writer
+    cdef public bint _waits_for_room        # if the queue is full; the subclass has _append_many_with_room()
 
     def append(self, payload):
         """Queue one opaque entry. Returns at once a token: `.wait(timeout=)`, or await it.
@@ -926,13 +927,26 @@ cdef class LogAppender:
         """
         if self._writer is None:
             raise _not_opened()
+        if self._waits_for_room:
+            try:
+                return self._writer.append_one(payload)
+            except LogBackpressure:
+                pass
+            return self._append_many_with_room([payload])
         return self._writer.append_one(payload)
 
     def append_many(self, payloads):
         """Queue opaque entries as one batch, acknowledged together. As append()."""
         if self._writer is None:
             raise _not_opened()
-        return self._writer.append_many(payloads if type(payloads) is list else payload_list(payloads))
+        cdef list batch = payloads if type(payloads) is list else payload_list(payloads)
+        if self._waits_for_room:
+            try:
+                return self._writer.append_many(batch)
+            except LogBackpressure:
+                pass
+            return self._append_many_with_room(batch)
+        return self._writer.append_many(batch)
 
 
 cdef object _not_opened():

@@ -13,8 +13,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
+from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, Truncated
+from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
 from kudu_storage.wal.missing_log import is_log, no_log
+from kudu_storage.wal.number_file import NumberFile
 from kudu_storage.wal.reader import Segment, SegmentFile, list_segments, open_segment
 from kudu_storage.wal.tools.verify import Checked, check_file, check_segment, was_collected
 
@@ -62,8 +65,8 @@ class _Plan:
 def repair(directory: str | os.PathLike[str], out: str | os.PathLike[str]) -> RepairReport:
     """Copy the intact prefix of the log in `directory` to `out`, which must be empty or not exist.
 
-    Index chunks are not copied, because they are rebuilt from the segments. Raises NotFound, InvalidArgument,
-    DiskError.
+    Index chunks are not copied, because they are rebuilt from the segments. The positions of consumers are. Raises
+    NotFound, InvalidArgument, DiskError.
     """
     files = list_segments(directory)
     if not files and not is_log(directory):
@@ -99,6 +102,8 @@ def repair(directory: str | os.PathLike[str], out: str | os.PathLike[str]) -> Re
                 last_index = checked.tally.last_replicate.index
     if files and not pieces:
         return repair(directory, out)           # none of those that were listed is left
+    for name, position in consumer_files(os.fspath(directory)).items():
+        NumberFile(consumer_path(target, name)).write(position.number, Disk())
     _sync_directory(target)
     return RepairReport(tuple(pieces))
 

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 from kudu_storage._native.wal.entry import EntryTally
 from kudu_storage.common.hybrid_time import to_micros
+from kudu_storage.wal.consumer_positions import ConsumerLag, consumer_files, lags_of
 from kudu_storage.wal.missing_log import is_log, no_log
 from kudu_storage.wal.report import SegmentReport
 from kudu_storage.wal.tools.verify import check_file, log_files
@@ -41,6 +42,7 @@ class LogStat:
     batch_sizes: dict[int, int] = field(default_factory=dict)
     min_timestamp: int | None = None
     max_timestamp: int | None = None
+    consumers: dict[str, ConsumerLag] = field(default_factory=dict)
 
     def add(self, report: SegmentReport, tally: EntryTally | None) -> None:
         """Add one segment to the totals."""
@@ -82,6 +84,7 @@ class LogStat:
             "largest_batch_bytes": self.largest_batch_bytes,
             "batch_sizes": {str(size): self.batch_sizes[size] for size in sorted(self.batch_sizes)},
             "index_steps_back": self.replaced, "ops_per_second": self.ops_per_second,
+            "consumers": {name: lag._asdict() for name, lag in self.consumers.items()},
         }
 
     def lines(self) -> list[str]:
@@ -96,6 +99,8 @@ class LogStat:
                f"steps back    {self.replaced} (operations that replace older ones)"]
         if rate:
             out.append(f"rate          {rate:.1f} operations/s by their timestamps")
+        out += [f"consumer      {name}: next index {lag.position}, {lag.lag} entries behind"
+                for name, lag in self.consumers.items()]
         out.append("batch sizes   decompressed bytes, up to")
         out += [f"  {size:>12}  {self.batch_sizes[size]}" for size in sorted(self.batch_sizes)]
         return out
@@ -114,6 +119,9 @@ def stat(path: str | os.PathLike[str]) -> LogStat:
         if checked.report.status == "removed":
             continue                    # by the log's writer, since the directory was listed
         result.add(checked.report, checked.tally)
+    if os.path.isdir(path):
+        held = [(s.min_index, s.max_index) for s in result.segments if s.min_index and s.max_index] or [(1, 0)]
+        result.consumers = lags_of(consumer_files(os.fspath(path)), held[0][0], held[-1][1])
     return result
 
 

@@ -1,0 +1,140 @@
+"""The stored positions of a log's consumers, and the anchors that retain their entries. Does blocking I/O.
+
+A consumer's position is the index of the first entry that it has not committed. It is in a hidden file of the log's
+directory (number_file.py), which Kudu ignores. Only the process that has the log open writes these files.
+
+C1  An anchor moves forward only after the position is durable, so a crash never leads to entries that are gone.
+C2  No position is above the next index. Positions move back before a truncation, and when a log that has lost its tail
+    is opened. Otherwise a consumer would skip the entries that reuse those indexes.
+"""
+from __future__ import annotations
+
+import os
+import re
+import threading
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage.common.arguments import text
+from kudu_storage.errors import DiskError, InvalidArgument, NotFound
+from kudu_storage.wal.anchors import Anchor, AnchorRegistry
+from kudu_storage.wal.log_recovery import sync_file
+from kudu_storage.wal.number_file import NumberFile
+
+_PREFIX: Final = ".kudu-storage.consumer."
+_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,31}")
+
+
+class ConsumerLag(NamedTuple):
+    """How far a consumer is behind.
+
+    Attributes:
+        position: The index of the first entry that it has not committed.
+        lag: The number of entries from there to the log's end.
+    """
+
+    position: int
+    lag: int
+
+
+def consumer_path(directory: str, name: str) -> str:
+    """Return the path of a consumer's file. Raises InvalidArgument or WrongType for an invalid name."""
+    if not _NAME.fullmatch(text(name, "a consumer's name")):
+        raise InvalidArgument(f"{name!r:.80} is not a valid name for a consumer",
+                              advice="at most 32 ASCII letters, digits, underscores, dashes and dots")
+    return os.path.join(directory, _PREFIX + name)
+
+
+def consumer_files(directory: str) -> dict[str, NumberFile]:
+    """Read the files of a log's consumers, by name. Raises DiskError."""
+    try:
+        names = sorted(name.removeprefix(_PREFIX) for name in os.listdir(directory) if name.startswith(_PREFIX))
+        return {name: NumberFile(consumer_path(directory, name)) for name in names if _NAME.fullmatch(name)}
+    except OSError as error:
+        raise DiskError(f"cannot read the positions of the log's consumers: {error.strerror}",
+                        path=error.filename or directory) from error
+
+
+def lags_of(files: dict[str, NumberFile], first_index: int, last_index: int) -> dict[str, ConsumerLag]:
+    positions = {name: file.number or first_index for name, file in files.items()}
+    return {name: ConsumerLag(position, max(last_index + 1 - position, 0)) for name, position in positions.items()}
+
+
+class ConsumerPositions:
+    """The consumers of an open log. It is thread-safe."""
+
+    def __init__(self, directory: str, anchors: AnchorRegistry, disk: Disk, first_index: int, next_index: int) -> None:
+        self._directory, self._registry, self._disk = directory, anchors, disk
+        self._lock = threading.RLock()
+        self._files = consumer_files(directory)
+        self._anchors: dict[str, Anchor] = {}
+        self._uncertain: set[str] = set()       # A commit has failed, so the file may hold a higher position.
+        for name, file in self._files.items():
+            # A file without a record was being created, or is corrupt. Its consumer begins at the first entry.
+            if not 0 < file.number <= next_index:
+                file.write(next_index if file.number else first_index, disk)
+            else:
+                sync_file(file.path, disk)      # A process may have died between the write and the sync (W8).
+            self._anchors[name] = anchors.register(max(file.number, first_index), f"consumer {name}")
+        if self._files:
+            disk.sync_dir(directory)
+
+    def files(self) -> dict[str, NumberFile]:
+        return self._files.copy()
+
+    def position(self, name: str, first_position: Callable[[], int]) -> int:
+        """Return a consumer's position. A new one is stored with `first_position()`, while log GC cannot run."""
+        with uninterrupted, self._lock:
+            if name not in self._files:
+                file, position = NumberFile(consumer_path(self._directory, name)), first_position()
+                file.write(position, self._disk)
+                self._anchors[name] = self._registry.register(position, f"consumer {name}")
+                self._files[name] = file
+            return self._files[name].number
+
+    def commit(self, name: str, position: int, is_current: Callable[[], bool]) -> bool:
+        """Durably move a position forward. Returns False, and does nothing, unless `is_current()`.
+
+        That is asked where no truncation can move the position back, and where close() waits (C2).
+        """
+        with uninterrupted, self._lock:
+            if not is_current():
+                return False
+            file = self._file(name)
+            if position > file.number:
+                self._uncertain.add(name)
+                file.write(position, self._disk)
+                self._uncertain.discard(name)
+                self._anchors[name].move_to(max(position, self._anchors[name].index))
+            return True
+
+    def move_back(self, next_index: int) -> None:
+        """Durably lower the positions above `next_index` (C2)."""
+        with self._lock:
+            for name, file in self._files.items():
+                if file.number > next_index or name in self._uncertain:
+                    self._anchors[name].move_to(min(self._anchors[name].index, next_index))
+                    file.write(min(file.number, next_index), self._disk)
+
+    def drop(self, name: str) -> None:
+        """Durably remove a consumer. Raises NotFound or DiskError."""
+        with uninterrupted, self._lock:
+            path = self._file(name).path
+            if os.path.exists(path):        # It does not if only the sync failed before.
+                self._disk.unlink(path)
+            self._disk.sync_dir(self._directory)
+            del self._files[name]
+            self._anchors.pop(name).release()
+
+    def wait_for_commits(self) -> None:
+        """Return when no commit that began earlier is still writing."""
+        with self._lock:
+            pass
+
+    def _file(self, name: str) -> NumberFile:
+        if name not in self._files:
+            raise NotFound(f"the log has no consumer named {name!r}", path=self._directory,
+                           advice=", ".join(self._files) or None)
+        return self._files[name]

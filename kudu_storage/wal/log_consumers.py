@@ -1,0 +1,103 @@
+"""The methods of `Log` for durable consumers: the public ones, and those that a Consumer calls.
+
+An entry is identified by its index and its timestamp, so a commit is refused if a truncation has replaced the entry.
+"""
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+from typing import TYPE_CHECKING
+
+from kudu_storage._native.wal.entries import Entry
+from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.errors import Collected, LogLocked, NotYetWritten
+from kudu_storage.wal.consumer import Consumer, take_turn
+from kudu_storage.wal.consumer_positions import ConsumerLag, ConsumerPositions, consumer_path, lags_of
+from kudu_storage.wal.log_reader import LogReading
+from kudu_storage.wal.readable_log import ReadableLog
+from kudu_storage.wal.tail_reader import LogFollower
+
+
+class LogConsumers(ReadableLog):
+    """A base class of Log, whose attributes it uses."""
+
+    _consumers: ConsumerPositions
+    _mutex: threading.RLock
+    _reading: LogReading
+
+    if TYPE_CHECKING:
+        _writer: LogWriter
+
+        def get(self, index: int) -> Entry: ...
+
+        def tail(self, from_index: int | None = None, timeout: float | None = None) -> LogFollower: ...
+
+        def _require_directory(self) -> None: ...
+
+    def consumer(self, name: str, *, from_index: int | None = None, timeout: float | None = None) -> Consumer:
+        """Return an iterator like `tail()` that begins after the last entry committed under this name.
+
+        A consumer is stored when it is first asked for. From then on log GC keeps its uncommitted entries, also while
+        nothing reads them and after a restart, until `drop_consumer()`.
+
+        Args:
+            name: At most 32 ASCII letters, digits, underscores, dashes and dots.
+            from_index: Where a new consumer begins. By default, that is the first retained entry.
+            timeout: Seconds to wait for the turn to read, or for the next entry; None means no limit. A loop ends
+                without an error when it expires, and another loop continues where that one ended.
+        """
+        return Consumer(self, name, from_index, timeout)
+
+    def consumers(self) -> dict[str, ConsumerLag]:
+        """Return the position and the lag of each consumer, by name."""
+        return lags_of(self._consumers.files(), self.first_index, self._writer.written_index)
+
+    def drop_consumer(self, name: str) -> None:
+        """Forget a consumer, so that log GC may remove its entries.
+
+        Raises:
+            NotFound: There is no such consumer.
+            LogLocked: The consumer is being read. Close it first.
+        """
+        self._require_open()
+        path = consumer_path(self._path, name)
+        with self._mutex:
+            self._require_open()
+            self._require_directory()
+            turn = take_turn(path) if os.path.exists(path) else contextlib.nullcontext()
+            if turn is None:
+                raise LogLocked(f"consumer {name} is being read", path=self._path, advice="close its reader first")
+            with turn:
+                self._consumers.drop(name)
+
+    def _consumer_position(self, name: str, from_index: int | None) -> int:
+        self._require_open()
+        with self._mutex:
+            self._require_open()
+            self._require_directory()
+            return self._consumers.position(name, lambda: self._start(from_index, self._writer.written_index))
+
+    def _commit_consumer(self, name: str, index: int, timestamp: int) -> None:
+        def is_current() -> bool:
+            self._require_open()
+            self._require_directory()
+            return self._reading.truncations.count == count
+
+        while True:
+            count = self._require_entry(index, timestamp)
+            if self._consumers.commit(name, index + 1, is_current):
+                return
+
+    def _tail_after(self, index: int, timestamp: int, timeout: float | None) -> LogFollower:
+        return self.tail(None, timeout).begin_after(index, self._require_entry(index, timestamp))
+
+    def _require_entry(self, index: int, timestamp: int) -> int:
+        """Raise NotYetWritten if an entry that was read has been truncated since. Returns the number of truncations."""
+        self._require_open()
+        with self._mutex, contextlib.suppress(Collected):       # No truncation is under way.
+            count = self._reading.truncations.count
+            if index > self._writer.written_index or self.get(index).timestamp != timestamp:
+                raise NotYetWritten(f"entry {index} was truncated or replaced after it was read", path=self._path,
+                                    advice="read again from the consumer's position")
+        return count
