@@ -48,6 +48,7 @@ CURRENT_NAMES: Final = {
              "extras own_process process_end process_lock shadowing tracebacks weak_members"),
     "kudu_storage.changes.stream": "kudu_storage.changes.iterator",
     "kudu_storage.client.administration": "kudu_storage.admin",
+    "kudu_storage.client.event_loop": "kudu_storage.rpc.event_loop",
     "kudu_storage.copies": "kudu_storage.tablet_copy_files",
     "kudu_storage.embedded": "kudu_storage.embedded_tablet",
     "kudu_storage.lifecycle": "kudu_storage.tablet_lifecycle",

@@ -23,8 +23,8 @@ from contextlib import suppress
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
-from kudu_storage.client.event_loop import EventLoop
 from kudu_storage.errors import CalledWithin
+from kudu_storage.rpc.event_loop import EventLoop
 
 _Result = TypeVar("_Result")
 # Whether some work is done. Whatever makes it true calls SharedLoop._notify() afterwards.
