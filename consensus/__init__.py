@@ -15,6 +15,7 @@ from kudu_storage.errors import (
     ReplicaClosed,
     ReplicaFailed,
     RequestDenied,
+    ResultUnavailable,
     Timeout,
     WithinStateMachine,
     WrongLoop,
@@ -22,21 +23,25 @@ from kudu_storage.errors import (
 from kudu_storage.former_names import keep_importable
 
 if TYPE_CHECKING:
+    from consensus.client.client import ReplicaClient, connect
     from consensus.local import LocalCluster
     from consensus.master import Master
+    from consensus.replica.monitoring import asgi_app, wsgi_app
     from consensus.replica.replica import RaftReplica
     from consensus.replica.state_machine import StateMachine
     from consensus.transport.memory import MemoryNetwork
     from consensus.tserver.server import TabletServer
 
 __all__ = ["Aborted", "LocalCluster", "Master", "MemoryNetwork", "NotLeader", "ProposalsFull", "RaftReplica",
-           "ReplicaClosed", "ReplicaFailed", "RequestDenied", "StateMachine", "TabletServer", "Timeout",
-           "WithinStateMachine", "WrongLoop"]
+           "ReplicaClient", "ReplicaClosed", "ReplicaFailed", "RequestDenied", "ResultUnavailable", "StateMachine",
+           "TabletServer", "Timeout", "WithinStateMachine", "WrongLoop", "asgi_app", "connect", "wsgi_app"]
 
 _MODULES = ("raft", "tablet_copy", "transport")
 _LAZY = {"RaftReplica": "consensus.replica.replica", "StateMachine": "consensus.replica.state_machine",
          "MemoryNetwork": "consensus.transport.memory", "TabletServer": "consensus.tserver.server",
-         "Master": "consensus.master", "LocalCluster": "consensus.local"}
+         "Master": "consensus.master", "LocalCluster": "consensus.local",
+         "ReplicaClient": "consensus.client.client", "connect": "consensus.client.client",
+         "asgi_app": "consensus.replica.monitoring", "wsgi_app": "consensus.replica.monitoring"}
 
 keep_importable(__name__)
 

@@ -549,7 +549,7 @@ class RemoteError(RpcError):
 
         It is False if the RPC did not run, or if the handler raised a replica's error that says so.
         """
-        if isinstance(self.original, ReplicaError):
+        if isinstance(self.original, ReplicaError) and not isinstance(self.original, ResultUnavailable):
             return isinstance(self.original, Timeout) and self.original.maybe_applied
         return not isinstance(self, (ServerTooBusy, NoSuchMethod, RequestRefused))
 
@@ -943,6 +943,12 @@ class Timeout(ReplicaError, TimeoutError):
 
     def __str__(self) -> str:
         return KuduStorageError.__str__(self)
+
+
+class ResultUnavailable(ReplicaError):
+    """The request was applied, but its result cannot be delivered: it is not plain data, or is no longer kept."""
+
+    kind = "result_unavailable"
 
 
 class RequestDenied(ReplicaError, ValueError):

@@ -29,6 +29,7 @@ class ReplicaBase:
 
         `outcome` receives a list with the result or exception of each operation, or one exception for all of them.
         """
+    def _submit_requests(self, outcome: Outcome, requests: list[bytes], timeout: float | None) -> None: ...
     def _reject_reentry(self) -> None:
         """Raise WithinStateMachine if the caller is the state machine itself, which would deadlock."""
     def _applied(self, term: int, first: int, results: list[Any]) -> None: ...

@@ -8,7 +8,7 @@ from libc.math cimport INFINITY
 from libc.stdint cimport int64_t
 
 from consensus.member._member cimport MemberBase
-from consensus.replica._state_machine cimport ApplierBase
+from consensus.replica._state_machine cimport ApplierBase, is_request
 from consensus.member.rounds cimport Call, new_call
 
 import asyncio
@@ -17,7 +17,7 @@ from consensus.replica._state_machine import THIS_CALLBACK
 from consensus.member.timeouts import seconds_of
 from consensus.replica.arguments import payload_of, payloads_of
 from consensus.replica.status import Life
-from kudu_storage.errors import WithinStateMachine
+from kudu_storage.errors import InvalidArgument, WithinStateMachine
 
 TIMEOUT_S = 10.0
 cdef object RUNNING = Life.RUNNING
@@ -65,6 +65,12 @@ cdef class ReplicaBase:
         call.each = True
         _propose(self._running_member(), call, data, timeout)
 
+    def _submit_requests(self, outcome, list requests not None, timeout):
+        """Like `submit_each_for()`, for the requests of clients. Their results are the responses."""
+        cdef Call call = new_call(outcome, len(requests), True)
+        call.each = True
+        _propose(self._running_member(), call, requests[:], timeout, True)
+
     cdef object _submit(self, list payloads, bint many, timeout):
         cdef MemberBase member = self._running_member()
         future = self._loop.create_future()
@@ -105,10 +111,13 @@ cdef list _own_list(payloads):
     return (<list> payloads)[:]
 
 
-cdef int _propose(MemberBase member, Call call, list payloads, timeout) except -1:
+cdef int _propose(MemberBase member, Call call, list payloads, timeout, bint are_requests=False) except -1:
     cdef int64_t size_bytes = 0
     if timeout is not None and (type(timeout) is not float or not 0 <= <double> timeout < INFINITY):
         timeout = seconds_of(timeout)
     for payload in payloads:
         size_bytes += len(payload)
+        if not are_requests and is_request(<bytes> payload):
+            raise InvalidArgument("the payload begins with the 16 bytes that mark the request of a client",
+                                  advice="put a byte of your own before data that comes from outside")
     return member.admit(call, payloads, size_bytes, timeout)

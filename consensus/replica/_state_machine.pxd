@@ -2,6 +2,9 @@
 from libc.stdint cimport int64_t
 
 
+cdef bint is_request(bytes payload) noexcept      # client_wire.is_request()
+
+
 cdef class ApplierBase:
     cdef readonly object machine
     cdef readonly int64_t applied, committed, commits_until

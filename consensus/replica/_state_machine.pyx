@@ -2,13 +2,19 @@
 """The native base of MachineApplier (state_machine.py), which applies each committed batch to a user's state machine.
 
 Hooks that the subclass provides: _fetch() for operations that the log cache lacks, _await() for a coroutine that apply()
-returns, and _failure_of() for its exceptions. Runs on one loop's thread and opens nothing.
+returns, _failure_of() for its exceptions, and _apply_request() for a client's request.
+Runs on one loop's thread and opens nothing.
 """
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.string cimport memcmp
+
 from kudu_storage._native.base.follow_ups cimport begin_callback, follow_up, run_follow_ups
 from kudu_storage._native.base.loop_time cimport loop_time, own_time
 
 import asyncio
 from collections.abc import Coroutine
+
+from consensus.transport.client_wire import REQUEST_HEADER, REQUEST_PREFIX
 
 cdef extern from "Python.h":
     """
@@ -21,6 +27,13 @@ cdef double SLICE_S = 0.005, QUICK_S = 0.0001
 cdef Py_ssize_t STRIDE_MAX = 8      # operations between two readings of the clock
 TIME_SLICE_S = SLICE_S
 THIS_CALLBACK = object()
+cdef bytes PREFIX = REQUEST_PREFIX
+cdef Py_ssize_t HEADER_BYTES = REQUEST_HEADER.size
+
+
+cdef bint is_request(bytes payload) noexcept:
+    return PyBytes_GET_SIZE(payload) >= HEADER_BYTES \
+        and memcmp(PyBytes_AS_STRING(payload), PyBytes_AS_STRING(PREFIX), PyBytes_GET_SIZE(PREFIX)) == 0
 
 
 cdef class ApplierBase:
@@ -119,10 +132,16 @@ cdef class ApplierBase:
                     stride = min(2 * stride, STRIDE_MAX) if now_s - checked_s < QUICK_S else 1
                     check_at, checked_s = at + stride, now_s
                 operation = operations[at]
-                try:
-                    result = None if operation.payload is None else apply(operation)
-                except (Exception, asyncio.CancelledError) as error:
-                    result = self._failure_of(error)
+                payload = operation.payload
+                if payload is None:
+                    result = None
+                elif is_request(<bytes?> payload):
+                    result = self._apply_request(operation)
+                else:
+                    try:
+                        result = apply(operation)
+                    except (Exception, asyncio.CancelledError) as error:
+                        result = self._failure_of(error)
                 if _may_be_awaited(result) and (PyCoro_CheckExact(result) or isinstance(result, Coroutine)):
                     return result
                 results.append(result)

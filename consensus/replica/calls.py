@@ -5,8 +5,11 @@ replica.py has the other half, its life cycle. Runs in the event loop in which t
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import inspect
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from typing import Any, Final
 
@@ -24,21 +27,25 @@ from consensus.raft.state import State
 from consensus.raft.status import Status
 from consensus.raft.timing import Timing
 from consensus.replica._calls import TIMEOUT_S, ReplicaBase
+from consensus.replica.arguments import payload_of
 from consensus.replica.changes import ConfigPlan, known_name, names_of, wanted_changes, why_redundant
 from consensus.replica.first_start import absent_members
+from consensus.replica.leadership import Leadership
 from consensus.replica.membership import Membership
 from consensus.replica.removal import RemovalWatch
 from consensus.replica.snapshot_manager import SnapshotManager
-from consensus.replica.state_machine import MachineApplier
+from consensus.replica.state_machine import MachineApplier, StateMachine
 from consensus.replica.status import Life, ReplicaStatus, Transferred
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import (
     KuduStorageError,
+    NotLeader,
     ReplicaClosed,
     ReplicaFailed,
     RequestDenied,
     Timeout,
+    Unsupported,
 )
 
 # A transfer without a timeout fails after this many election timeouts.
@@ -49,6 +56,7 @@ class ReplicaCalls(ReplicaBase):
     """The request methods of a RaftReplica, whose attributes they use. The submit methods are in the base class."""
 
     name: str
+    machine: StateMachine
     failure: BaseException | None
     _life: Life
     _loop: asyncio.AbstractEventLoop
@@ -59,6 +67,7 @@ class ReplicaCalls(ReplicaBase):
     _members: Membership
     _failures: PeerFailures
     _removal: RemovalWatch
+    _read_index_of: Callable[[str, float], Awaitable[int | None]] | None        # None with a user's own transport
     _watchers: Watchers
     _snapshots: SnapshotManager
     _applier: MachineApplier
@@ -95,11 +104,16 @@ class ReplicaCalls(ReplicaBase):
         return await self.submit_many(payloads, timeout)
 
     # -- reads ---------------------------------------------------------------------------------------------------------
-    async def read_barrier(self, timeout: float | None = TIMEOUT_S) -> int:
+    async def read_barrier(self, timeout: float | None = TIMEOUT_S, *, on_follower: bool = False) -> int:
         """Wait until the state machine has applied everything that was acknowledged before this call.
 
         A read of the state machine is then linearizable. The leader confirms its leadership with a majority and relies
         on no clock.
+
+        Args:
+            timeout: Seconds to wait, or None to wait indefinitely.
+            on_follower: Let any member serve the read. A follower asks the leader for the index, and waits through
+                elections.
 
         Returns:
             The log index that was waited for.
@@ -108,9 +122,87 @@ class ReplicaCalls(ReplicaBase):
             NotLeader: This replica is not the leader.
             Timeout: The barrier was not reached in time. Nothing was changed.
         """
-        return await self._require_running().read_barrier(seconds_of(timeout))
+        if not on_follower:
+            return await self._require_running().read_barrier(seconds_of(timeout))
+        return await self._barrier_within(timeout, "no leader confirmed the read")
+
+    async def query(self, payload: bytes = b"", timeout: float | None = TIMEOUT_S) -> Any:
+        """Return the result of the state machine's `query()`, as a linearizable read on any member.
+
+        An exception raised by `query()` is raised here, and so are those of `read_barrier(on_follower=True)`.
+        """
+        payload = payload_of(payload)
+        await self.read_barrier(timeout, on_follower=True)
+        return await (await self._begin_query(payload))
+
+    async def ready(self, timeout: float | None = None) -> None:
+        """Wait until the group has a leader, and this replica has applied what was acknowledged before this call.
+
+        Raises:
+            Timeout: The timeout expired. By default there is none.
+        """
+        await self._barrier_within(timeout, "the replica did not catch up with a leader")
+
+    async def _barrier_anywhere(self) -> int:
+        patience_s = self._timing.election_timeout_us / 1e6
+        while True:
+            await self._until(lambda: self.leader is not None)
+            member = self._require_running()
+            # The replica is not closed, if a snapshot from the leader has replaced its member.
+            with contextlib.suppress(NotLeader, Timeout, ReplicaClosed):
+                if member.is_leader:
+                    return await member.read_barrier(None)
+                if self._read_index_of is None:
+                    raise Unsupported("this replica's transport cannot ask the leader about a read")
+                index = await self._read_index_of(member.leader or "", patience_s)
+                if index is not None:
+                    await member.until_applied(index)
+                    return index
+            await asyncio.sleep(self._timing.heartbeat_us / 8e6)
+
+    async def _begin_query(self, payload: bytes) -> Awaitable[Any]:
+        """Raise the replica's errors, and return what gives the state machine's answer. Await that at once."""
+        async def answer() -> Any:
+            result = self.machine.query(payload)
+            return await result if inspect.isawaitable(result) else result
+
+        self._require_running()
+        await self._applier.between_operations()
+        return answer()
+
+    async def _barrier_within(self, timeout: float | None, failure: str) -> int:
+        with contextlib.suppress(NotLeader):        # A leader's snapshot is being installed.
+            self._require_running()
+        try:
+            async with asyncio.timeout(seconds := seconds_of(timeout)):
+                return await self._barrier_anywhere()
+        except Timeout:
+            raise
+        except TimeoutError:
+            raise Timeout(f"{failure} within {seconds:g} s", maybe_applied=False) from None
+
+    async def _until(self, condition: Callable[[], bool]) -> None:
+        """Wait for a condition about the role or the leader, also while a leader's snapshot is being installed."""
+        while True:
+            try:
+                return await self._watchers.until(condition, None, "")
+            except NotLeader:
+                await asyncio.sleep(self._timing.heartbeat_us / 8e6)
 
     # -- leadership and configuration ----------------------------------------------------------------------------------
+    def leadership(self) -> AbstractAsyncContextManager[int]:
+        """Return a context manager for work that only the leader does: `async with replica.leadership() as term`.
+
+        Entering it waits until this replica is the leader and has applied all earlier operations. When it stops being
+        the leader, the block is cancelled. Another leader may have begun shortly before that, so give `term` to other
+        systems as a fencing token.
+
+        Raises:
+            NotLeader: The block was cancelled, because the replica has lost its leadership.
+            ReplicaClosed, ReplicaFailed: The replica has stopped.
+        """
+        return Leadership(self)
+
     async def transfer_leadership(self, to: str | None = None, timeout: float | None = TIMEOUT_S) -> Transferred:
         """Transfer leadership to another voter, and wait until a new leader is known.
 

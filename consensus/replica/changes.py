@@ -21,16 +21,18 @@ from kudu_storage.errors import InvalidArgument, WrongType
 _MEMBERS: Final = '{"a": "db-1:7051", ...}'
 
 
-def checked_members(me: str, peers: Mapping[str, str], by_wire: bool) -> dict[str, str]:
-    """Validate and return the member list given at startup. Raises InvalidArgument or WrongType."""
-    check_name(me)
+def checked_members(me: str | None, peers: Mapping[str, str], by_wire: bool) -> dict[str, str]:
+    """Validate and return the member list given at startup. Raises InvalidArgument or WrongType.
+
+    `me` is None for a client. Its list may be a member's own, with a wildcard address that means this machine.
+    """
     members = _mapping(peers, "peers")
     if len(members) > PEERS_MAX:
         raise InvalidArgument(f"the group would have {len(members)} members; the limit is {PEERS_MAX}")
     places: dict[tuple[str, int], str] = {}
     for name, address in members.items():
         check_name(name)
-        members[name] = _checked_address(name, address, by_wire, may_listen=name == me)
+        members[name] = _checked_address(name, address, by_wire, may_listen=me in (name, None))
         if by_wire:
             _check_unique_address(places, name, address)
     return members

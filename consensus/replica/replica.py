@@ -36,10 +36,12 @@ from consensus.raft.timing import MS, Timing
 from consensus.replica.arguments import check_group, check_machine, check_restorable, check_timing, payload_of
 from consensus.replica.calls import ReplicaCalls
 from consensus.replica.changes import checked_members
+from consensus.replica.client_service import ClientService
 from consensus.replica.copies import CopySender
 from consensus.replica.membership import Membership
 from consensus.replica.recovery import Found, first_config, open_replica, tablet_id_of
 from consensus.replica.removal import RemovalWatch
+from consensus.replica.request_table import RequestTable
 from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.snapshots import StateSnapshot, snapshot_path
 from consensus.replica.snapshots import decode as decode_snapshot
@@ -51,6 +53,8 @@ from consensus.replica.trail import TrailFile, trail_path
 from consensus.transport import Endpoint, KrpcTransport
 from consensus.transport.configs import config_from, config_to
 from consensus.transport.extras import GROUP_ID_FIELD, encode_field
+from consensus.transport.memory import MemoryTransport
+from consensus.transport.names import check_name
 from consensus.transport.snapshot_transfer import CopyingTransport
 from kudu_storage._native.messages.consensus_ops import fixed64_field
 from kudu_storage.common import arguments
@@ -76,6 +80,7 @@ class RaftReplica(ReplicaCalls):
     _transport: Network
     _log: Log                               # these once its files are open
     _applier: MachineApplier
+    _requests: RequestTable
 
     def __init__(self, dir: str | os.PathLike[str], *, me: str, peers: Mapping[str, str], sm: StateMachine,
                  group: str = "default", join: bool = False, transport: Network | None = None,
@@ -110,11 +115,14 @@ class RaftReplica(ReplicaCalls):
         check_timing(timing or TIMING)
         # Within one process, members need no addresses.
         by_wire = transport is None or isinstance(transport, KrpcTransport)
+        check_name(me)
         peers = checked_members(me, peers, by_wire)
         self.name = me
         """This replica's name in its group."""
         self.folder = arguments.directory(dir, "dir must be the path of a directory")
         """The replica's directory."""
+        self.group = group
+        """The group's name."""
         self.tablet_id = tablet_id_of(group)
         """The group's id in file names and RPCs."""
         self.machine = sm
@@ -144,6 +152,8 @@ class RaftReplica(ReplicaCalls):
         self._trail = TrailFile(trail_path(self.folder, self.tablet_id), f"replica {me} of {self.tablet_id}")
         self._members = Membership(peers, by_wire, self.folder, self.tablet_id, self._disk, self._trail, self._failures,
                                    self._spawn)
+        self._service: ClientService | None = None
+        self._read_index_of = None
         self._removal = RemovalWatch(me, lambda: self._running, self._trail.note)
         self.threadsafe = ThreadsafeCalls(self, lambda: getattr(self, "_loop", None))
         """The same methods as blocking calls, for other threads."""
@@ -201,8 +211,17 @@ class RaftReplica(ReplicaCalls):
             await self._close_files()
             raise
         self._run(member)
-        if isinstance(self._transport, KrpcTransport):
-            self._spawn(self._removal.run(self._transport.committed_config_of, self._timing.election_timeout_us / 1e6))
+        if self._life is Life.RUNNING:
+            self._serve(self._transport)
+
+    def _serve(self, transport: object) -> None:
+        """Start what the transport offers beyond the messages of Raft."""
+        if isinstance(transport, KrpcTransport):
+            self._service = ClientService(self, transport)
+            self._read_index_of = self._service.read_index_of
+            self._spawn(self._removal.run(transport.committed_config_of, self._timing.election_timeout_us / 1e6))
+        elif isinstance(transport, MemoryTransport):
+            transport.on_read_index, self._read_index_of = self.read_barrier, transport.read_index_of
 
     def _require_starting(self) -> None:
         """Raise ReplicaClosed if close() was called meanwhile. It waits for start() to release its resources."""
@@ -226,7 +245,9 @@ class RaftReplica(ReplicaCalls):
 
     async def _restore(self, found: Found) -> None:
         self._log = found.log
+        self._requests = RequestTable()
         if found.snapshot is not None:
+            self._requests.restore(found.snapshot.requests)
             restored: Any = self.machine.restore(found.snapshot.data)       # type: ignore[func-returns-value]
             if inspect.isawaitable(restored):
                 await restored
@@ -242,7 +263,7 @@ class RaftReplica(ReplicaCalls):
         def applier_on(port: ReplicaLog) -> MachineApplier:
             self._applier = MachineApplier(self.machine, port, self._loop, applied=self._snapshots.index,
                                     commits_until=found.recovered.commit_index, on_applied=self._applied,
-                                    on_failed=self._fail)
+                                    on_failed=self._fail, requests=self._requests)
             return self._applier
 
         self._member = member = Member(
@@ -302,6 +323,8 @@ class RaftReplica(ReplicaCalls):
             return
         self._trail.note("closed")
         self._life = Life.CLOSED
+        if self._service is not None:
+            self._service.close()
         await self._transport.stop()
         if self._installing is not None:
             await asyncio.wait([self._installing])
@@ -376,6 +399,7 @@ class RaftReplica(ReplicaCalls):
             config = config_to(state.configs.committed, self._transport.names).SerializeToString()
             config += encode_field("group_id", state.origin.group_id)
             last = state.terms.opid_at(index) if index else MINIMUM_OPID
+            requests = self._requests.encode()
             self._applier.inside = asyncio.current_task()
             try:
                 data: Any = self.machine.snapshot()
@@ -383,7 +407,7 @@ class RaftReplica(ReplicaCalls):
                     data = await data
             finally:
                 self._applier.inside = None
-        return StateSnapshot(last, config, payload_of(data, "the result of snapshot()"))
+        return StateSnapshot(last, config, payload_of(data, "the result of snapshot()"), requests)
 
     # -- copies --------------------------------------------------------------------------------------------------------
     def spool(self) -> SpoolFile:

@@ -2,7 +2,7 @@
 
     bytes  what
         8  "kuduraft"
-        4  version, 1
+        4  version: 2 if clients have sent requests, and otherwise 1
         8  term     \\  of the last operation that is in it
         8  index    /
         4  bytes of the configuration that was committed then, a RaftConfigPB
@@ -10,6 +10,7 @@
         4  CRC-32C of all of that
         .  the configuration, the state
         4  CRC-32C of these
+In version 2, the state begins with the 8-byte size of the table of requests (request_table.py), and that table.
 Numbers are little-endian. Log GC may remove the operations up to `index`, but only once the file is durable.
 """
 from __future__ import annotations
@@ -26,6 +27,7 @@ from kudu_storage.fs.files.pb_container import replace_file
 
 _MAGIC: Final = b"kuduraft"
 _HEAD: Final = struct.Struct("<8sIqqIQ")
+_SIZE: Final = struct.Struct("<Q")
 _CRC: Final = struct.Struct("<I")
 CONFIG_BYTES_MAX: Final = 1 << 20
 
@@ -36,11 +38,14 @@ class StateSnapshot(NamedTuple):
     last: OpId
     config: bytes
     data: bytes
+    requests: bytes = b""
 
 
 def encode(snapshot: StateSnapshot) -> bytes:
-    head = _HEAD.pack(_MAGIC, 1, *snapshot.last, len(snapshot.config), len(snapshot.data))
-    body = snapshot.config + snapshot.data
+    requests = snapshot.requests and _SIZE.pack(len(snapshot.requests)) + snapshot.requests
+    head = _HEAD.pack(_MAGIC, 2 if requests else 1, *snapshot.last, len(snapshot.config),
+                      len(requests) + len(snapshot.data))
+    body = b"".join((snapshot.config, requests, snapshot.data))
     return b"".join((head, _CRC.pack(crc32c(head)), body, _CRC.pack(crc32c(body))))
 
 
@@ -73,8 +78,8 @@ def decode(data: bytes, path: str | None = None) -> StateSnapshot:
     magic, version, term, index, config_bytes, data_bytes = _HEAD.unpack_from(data)
     if magic != _MAGIC:
         raise ForeignFile("the file is not a state machine snapshot", path=path)
-    if version != 1:
-        raise NewerVersion(f"the snapshot has format version {version}; this release supports only version 1",
+    if version not in (1, 2):
+        raise NewerVersion(f"the snapshot has format version {version}; this release supports only versions 1 and 2",
                            path=path)
     if _CRC.unpack_from(data, size)[0] != crc32c(data[:size]):
         raise BadChecksum("the snapshot is corrupt: the checksum of its header does not match", path=path, offset=0)
@@ -86,7 +91,14 @@ def decode(data: bytes, path: str | None = None) -> StateSnapshot:
     if _CRC.unpack_from(data, end)[0] != crc32c(data[begin:end]):
         raise BadChecksum("the snapshot is corrupt: the checksum of its contents does not match",
                           path=path, offset=begin)
-    return StateSnapshot(OpId(term, index), data[begin:begin + config_bytes], data[begin + config_bytes:end])
+    table_begin = table_end = begin + config_bytes
+    if version == 2:
+        table_begin += _SIZE.size
+        table_end = table_begin + int.from_bytes(data[table_end:table_begin], "little")
+        if table_end > end:
+            raise Truncated("the snapshot is too short for its table of requests", path=path)
+    return StateSnapshot(OpId(term, index), data[begin:begin + config_bytes], data[table_end:end],
+                         data[table_begin:table_end])
 
 
 def snapshot_path(directory: str, tablet_id: str) -> str:

@@ -8,6 +8,7 @@ A3  Each applied operation gets a COMMIT in the log, with one append per batch o
     COMMIT when the log was opened do not get another.
 A4  An exception that the machine's surroundings cause is not a result. The applier fails at that operation, which the
     next start applies again.
+A5  A client's request is applied at most once (request_table.py). Its result is the response to that client.
 """
 from __future__ import annotations
 
@@ -23,6 +24,8 @@ from consensus.member.log_port import NativeRun
 from consensus.member.rounds import Failure
 from consensus.replica._state_machine import TIME_SLICE_S, ApplierBase
 from consensus.replica.apply_errors import is_deterministic
+from consensus.replica.request_table import RequestKey, RequestTable
+from consensus.transport.client_wire import REQUEST_HEADER, encode_response, error_outcome, result_outcome
 from kudu_storage._native.wal.operations import Operation
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, ReplicaClosed, Unsupported
@@ -33,8 +36,8 @@ _log = logging.getLogger(__name__)
 class StateMachine:
     """The base class of a replicated state machine.
 
-    Override `apply()`, and optionally `snapshot()` and `restore()`. Each of them may return a coroutine, as an
-    `async def` does. It is awaited before the next operation is applied.
+    Override `apply()`, and optionally `snapshot()`, `restore()` and `query()`. Each of them may return a coroutine, as
+    an `async def` does. Except for that of `query()`, it is awaited before the next operation is applied.
     """
 
     def apply(self, op: Operation) -> Any:
@@ -47,6 +50,10 @@ class StateMachine:
             The result for the proposer, who also receives any deterministic exception raised here.
         """
         raise NotImplementedError
+
+    def query(self, payload: bytes) -> Any:
+        """Answer a linearizable read, which begins between two operations. This must not change the state."""
+        raise Unsupported("this state machine does not support queries", advice="override StateMachine.query()")
 
     def snapshot(self) -> bytes:
         """Return the entire state in the form that `restore()` accepts. Without snapshots the log grows forever."""
@@ -88,14 +95,17 @@ class MachineApplier(ApplierBase):
         commits_until: the log already has COMMITs up to this index.
         on_applied: called with (term, first index, results) for each run of operations of one term.
         on_failed: called if the state machine cannot continue.
+        requests: the requests of clients that the state machine has applied.
     """
 
     def __init__(self, machine: StateMachine, log: ApplyLog, loop: AbstractEventLoop, *, applied: int,
                  commits_until: int, on_applied: Callable[[int, int, list[Any]], None],
-                 on_failed: Callable[[BaseException], None]) -> None:
+                 on_failed: Callable[[BaseException], None], requests: RequestTable | None = None) -> None:
         super().__init__(machine, log, loop, applied, commits_until, on_applied, on_failed)
         self._task: asyncio.Task[None] | None = None
         self._logged_errnos: set[int] = set()
+        self._requests = RequestTable() if requests is None else requests
+        self._readers: list[asyncio.Future[None]] = []      # They wait for the end of a time slice.
 
     def abort(self, first: OpId, last: OpId) -> None:
         """Nothing was prepared, so there is nothing to undo."""
@@ -121,8 +131,23 @@ class MachineApplier(ApplierBase):
             if not self._closed:
                 self._resume()
 
+    async def between_operations(self) -> None:
+        """Return when no operation is partly applied. That holds until the caller's next wait."""
+        while self._task is not None and not self._closed:
+            self._readers.append(self._loop.create_future())
+            await self._readers[-1]
+        if self._closed:
+            raise ReplicaClosed("the replica has stopped, and an operation may be only partly applied")
+
+    def _wake_readers(self) -> None:
+        readers, self._readers = self._readers, []
+        for reader in readers:
+            if not reader.done():
+                reader.set_result(None)
+
     def close(self) -> None:
         self._closed = True
+        self._wake_readers()
         self._become_idle()
         if self._task is not None:
             self._task.cancel()
@@ -141,6 +166,36 @@ class MachineApplier(ApplierBase):
             _log.warning("apply() raised %s, which counts as the result of its operation; if other members may not "
                          "raise it too, override is_deterministic_error(): %s", type(error).__name__, error)
         return Failure(error)
+
+    # -- the requests of clients (A5) ----------------------------------------------------------------------------------
+    def _apply_request(self, operation: Operation) -> bytes | Coroutine[Any, Any, bytes]:
+        assert operation.payload is not None
+        key = self._requests.admit(operation.payload, operation.index)
+        if isinstance(key, bytes):
+            return encode_response(operation.index, key)
+        try:
+            result = self.machine.apply(operation._after(REQUEST_HEADER.size))
+        except (Exception, asyncio.CancelledError) as error:
+            result = self._failure_of(error)
+        if type(result) is not bytes and isinstance(result, Coroutine):
+            return self._respond_later(key, operation.index, result)
+        return self._respond(key, operation.index, result)
+
+    async def _respond_later(self, key: RequestKey, index: int, applying: Coroutine[Any, Any, Any]) -> bytes:
+        return self._respond(key, index, await self._result_of(applying))
+
+    def _respond(self, key: RequestKey, index: int, result: Any) -> bytes:
+        outcome = error_outcome(result.error) if type(result) is Failure else result_outcome(result)
+        self._requests.remember(key, outcome)
+        return encode_response(index, outcome)
+
+    async def _result_of(self, applying: Coroutine[Any, Any, Any]) -> Any:
+        try:
+            return await applying
+        except (Exception, asyncio.CancelledError) as error:
+            if isinstance(error, asyncio.CancelledError) and self._task is not None and self._task.cancelling():
+                raise
+            return self._failure_of(error)
 
     # -- log cache misses ----------------------------------------------------------------------------------------------
     def _fetch(self) -> None:
@@ -192,6 +247,7 @@ class MachineApplier(ApplierBase):
             raise
         finally:
             self._task = self.inside = None
+            self._wake_readers()        # They run before the next time slice, which is scheduled below.
             self._become_idle()
         if not self._closed and not self._held:
             self._resume()

@@ -34,7 +34,11 @@ class Calls(Protocol):
 
     async def propose_many(self, payloads: Iterable[bytes], timeout: float | None) -> list[Any]: ...
 
-    async def read_barrier(self, timeout: float | None) -> int: ...
+    async def read_barrier(self, timeout: float | None, *, on_follower: bool) -> int: ...
+
+    async def query(self, payload: bytes, timeout: float | None) -> Any: ...
+
+    async def ready(self, timeout: float | None) -> None: ...
 
     async def wait_for_leader(self, timeout: float | None) -> str: ...
 
@@ -66,9 +70,17 @@ class ThreadsafeCalls:
         """Propose several operations as one batch. See `RaftReplica.propose_many()`."""
         return self.run(lambda: self._replica.propose_many(payloads, timeout), timeout)
 
-    def read_barrier(self, timeout: float | None = TIMEOUT_S) -> int:
+    def read_barrier(self, timeout: float | None = TIMEOUT_S, *, on_follower: bool = False) -> int:
         """Wait until a read of the state machine is linearizable. See `RaftReplica.read_barrier()`."""
-        return self.run(lambda: self._replica.read_barrier(timeout), timeout)
+        return self.run(lambda: self._replica.read_barrier(timeout, on_follower=on_follower), timeout)
+
+    def query(self, payload: bytes = b"", timeout: float | None = TIMEOUT_S) -> Any:
+        """Return the result of a linearizable read. See `RaftReplica.query()`."""
+        return self.run(lambda: self._replica.query(payload, timeout), timeout)
+
+    def ready(self, timeout: float | None = None) -> None:
+        """Wait until the replica has caught up with a leader. See `RaftReplica.ready()`."""
+        self.run(lambda: self._replica.ready(timeout), timeout)
 
     def wait_for_leader(self, timeout: float | None = TIMEOUT_S) -> str:
         """Wait until the replica knows a leader, and return its name."""

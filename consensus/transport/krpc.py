@@ -283,13 +283,20 @@ class KrpcTransport:
     async def committed_config_of(self, peer: str) -> Config | None:
         """Ask a peer for its committed config. Returns None if it does not respond with one."""
         request = pb.GetConsensusStateRequestPB(dest_uuid=self.names.wire(peer), tablet_ids=[self.tablet_id.encode()])
-        done: asyncio.Future[Reply | RpcError] = self._loop.create_future()
-        if self._call(peer, _GET_STATE, request.SerializeToString(), partial(_complete, done),
-                      self._options.vote_timeout_s) is None and isinstance(outcome := await done, Reply):
+        reply = await self.ask(peer, _GET_STATE, request.SerializeToString(), self._options.vote_timeout_s)
+        if reply is not None:
             with suppress(BadFrame):
-                for tablet in wire.parse(pb.GetConsensusStateResponsePB, outcome.message).tablets:
+                for tablet in wire.parse(pb.GetConsensusStateResponsePB, reply.message).tablets:
                     return config_from(tablet.cstate.committed_config, self.names)
         return None
+
+    async def ask(self, peer: str, method: Method, payload: Payload, timeout_s: float) -> Reply | None:
+        """Send an RPC that is no message of Raft. Returns None if it fails."""
+        done: asyncio.Future[Reply | RpcError] = self._loop.create_future()
+        if self._call(peer, method, payload, partial(_complete, done), timeout_s) is not None:
+            return None
+        outcome = await done
+        return outcome if isinstance(outcome, Reply) else None
 
     def reply(self, call: IncomingCall, message: UpdateResponse | VoteResponse) -> None:
         """Respond to a delivered request. The response is dropped if the peer is gone."""

@@ -9,6 +9,7 @@ its connections. Payloads are not copied. May not touch: files, sockets.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
@@ -16,7 +17,7 @@ from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import Outgoing, UpdateRequest, UpdateResponse, VoteResponse
 from consensus.transport.names import Names
 from kudu_storage.common.listing import unlisted
-from kudu_storage.errors import ConnectionLost
+from kudu_storage.errors import ConnectionLost, ReplicaError
 
 
 class _Call(NamedTuple):
@@ -80,6 +81,15 @@ class MemoryNetwork:
             raise ConnectionLost(f"{to} cannot be reached", maybe_sent=False)
         await target.on_copy(data)
 
+    async def read_index(self, sender: str, leader: str, timeout_s: float) -> int | None:
+        """Ask a leader for the index that a follower's read must wait for. Returns None if it does not tell."""
+        target = self._here.get(leader)
+        if target is not None and target.on_read_index is not None \
+                and not {(sender, leader), (leader, sender)} & self._blocked:
+            with contextlib.suppress(ReplicaError):
+                return await target.on_read_index(timeout_s)
+        return None
+
 
 class MemoryTransport:
     """One replica's end of a MemoryNetwork. Implements consensus.member.ports.Network."""
@@ -89,6 +99,7 @@ class MemoryTransport:
         self.names = network.names
         self._network = network
         self.on_copy: Callable[[bytes], Awaitable[None]] | None = None
+        self.on_read_index: Callable[[float], Awaitable[int]] | None = None
         self.on_failure: Callable[[str, str], None] | None = None   # never called: a peer can only be gone
         self._deliver: Callable[[str, Any, object], None] | None = None
         self._on_connection: Callable[[str, bool], None] | None = None
@@ -120,6 +131,9 @@ class MemoryTransport:
     async def copy(self, to: str, data: bytes) -> None:
         """Send a snapshot and wait until it is installed. Raises ConnectionLost."""
         await self._network.copy(self.me, to, data)
+
+    async def read_index_of(self, leader: str, timeout_s: float) -> int | None:
+        return await self._network.read_index(self.me, leader, timeout_s)
 
     def take(self, sender: str, message: Any, call: object) -> None:
         if not self._arrived:

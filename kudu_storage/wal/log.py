@@ -283,7 +283,7 @@ class Log(LogConsumers, LogAppender):
         """Like `aappend()`, for a batch."""
         from kudu_storage.wal.log_waiters import written
 
-        batch = payload_list(payloads)
+        batch: list[Any] = payload_list(payloads)
         while True:
             writer = self._writer
             try:

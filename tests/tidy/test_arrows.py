@@ -45,6 +45,7 @@ ARROWS = {
         "transport": "raft",
         "member": "raft transport",
         "replica": "raft transport member",
+        "client": "transport member replica",
     },
     "kudu_servers": {
         "tablet_copy": "",

@@ -42,6 +42,13 @@ cdef class Operation:
     cdef readonly int32_t kind
     cdef readonly bytes payload
 
+    def _after(self, Py_ssize_t size_bytes):
+        """Return this operation without the first bytes of its payload."""
+        cdef Operation made = Operation.__new__(Operation)
+        made.index, made.term, made.timestamp, made.kind = self.index, self.term, self.timestamp, self.kind
+        made.payload = self.payload[size_bytes:]
+        return made
+
     def __repr__(self):
         size = "no payload" if self.payload is None else f"{len(self.payload)} bytes"
         return f"<Operation {self.term}.{self.index} {size}>"

@@ -1,0 +1,1 @@
+"""The client of a replicated state machine: `consensus.connect()`."""
