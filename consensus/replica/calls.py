@@ -161,14 +161,14 @@ class ReplicaCalls(ReplicaBase):
             await asyncio.sleep(self._timing.heartbeat_us / 8e6)
 
     async def _begin_query(self, payload: bytes) -> Awaitable[Any]:
-        """Raise the replica's errors, and return what gives the state machine's answer. Await that at once."""
-        async def answer() -> Any:
+        """Raise the replica's errors, and return an awaitable of the query's result, to be awaited at once."""
+        async def run() -> Any:
             result = self.machine.query(payload)
             return await result if inspect.isawaitable(result) else result
 
         self._require_running()
         await self._applier.between_operations()
-        return answer()
+        return run()
 
     async def _barrier_within(self, timeout: float | None, failure: str) -> int:
         with contextlib.suppress(NotLeader):        # A leader's snapshot is being installed.

@@ -56,9 +56,9 @@ class ClientService:
     async def _query(self, request: Request) -> bytes:
         payload = bytes(request.message)
         index = await self._replica.read_barrier(self._left_s(request), on_follower=True)
-        answering = await self._replica._begin_query(payload)
+        querying = await self._replica._begin_query(payload)
         try:
-            return encode_response(index, result_outcome(await answering))
+            return encode_response(index, result_outcome(await querying))
         except Exception as error:
             return encode_response(index, error_outcome(error))
 

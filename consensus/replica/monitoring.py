@@ -1,6 +1,6 @@
 """A replica's status and Prometheus metrics, as applications that mount in an ASGI or a WSGI server.
 
-They answer requests whose path ends with `/status` or `/metrics`, so they work under any prefix.
+They serve requests whose path ends with `/status` or `/metrics`, so they work under any prefix.
 """
 from __future__ import annotations
 

@@ -52,7 +52,7 @@ class StateMachine:
         raise NotImplementedError
 
     def query(self, payload: bytes) -> Any:
-        """Answer a linearizable read, which begins between two operations. This must not change the state."""
+        """Serve a linearizable read, which begins between two operations. This must not change the state."""
         raise Unsupported("this state machine does not support queries", advice="override StateMachine.query()")
 
     def snapshot(self) -> bytes:

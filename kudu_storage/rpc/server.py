@@ -28,7 +28,6 @@ from typing import Any, Final
 
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionLost, InternalError, KuduStorageError, NegotiationFailed, RpcError
-from kudu_storage.process.parent_sockets import keep_from_children
 from kudu_storage.rpc.blocking_work import run_aside
 from kudu_storage.rpc.core.codes import RpcCode, extensions_for
 from kudu_storage.rpc.core.framing import Buffer, encode_error, parse_request
@@ -40,6 +39,7 @@ from kudu_storage.rpc.link import Link, SocketLink, address_text, os_text
 from kudu_storage.rpc.negotiation import CONNECTION_HEADER, Identity, ServerNegotiation, Work, is_trusted
 from kudu_storage.rpc.negotiation import State as NegotiationState
 from kudu_storage.rpc.options import ServerOptions
+from kudu_storage.rpc.parent_sockets import keep_from_children
 from kudu_storage.rpc.services import Answer, CallRefused, Request, Requests, ServiceRegistry
 from kudu_storage.rpc.tls_link import TlsLink
 

@@ -23,6 +23,12 @@ async def aside(function: Callable[[], _T], executor: Executor | None = None) ->
     return await log_waiters.aside(function, executor)
 
 
+async def sleep(seconds: float) -> None:
+    from kudu_storage.wal import log_waiters
+
+    await log_waiters.sleep(seconds)
+
+
 class Awaiting:
     """The lazily created waiters of one log, which serve its current writer."""
 

@@ -16,7 +16,7 @@ from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
 from kudu_storage.errors import DiskError, InvalidArgument, LogClosed, NotFound, NotYetWritten, WrongType
-from kudu_storage.wal.asyncio_support import aside
+from kudu_storage.wal.asyncio_support import aside, sleep
 from kudu_storage.wal.consumer_positions import consumer_path
 
 # How often a reader that waits for its turn tries the lock. A blocking flock() could be neither cancelled nor timed.
@@ -114,10 +114,8 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
 
     async def __anext__(self) -> Entry:
         if self._follower is None:
-            import asyncio
-
             for pause_s in self._pauses():
-                await asyncio.sleep(pause_s)
+                await sleep(pause_s)
         try:
             follower = self._follower = self._follower or await aside(self._follow)
             if follower is None:

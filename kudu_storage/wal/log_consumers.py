@@ -95,7 +95,7 @@ class LogConsumers(ReadableLog):
     def _require_entry(self, index: int, timestamp: int) -> int:
         """Raise NotYetWritten if an entry that was read has been truncated since. Returns the number of truncations."""
         self._require_open()
-        with self._mutex, contextlib.suppress(Collected):       # No truncation is under way.
+        with self._mutex, contextlib.suppress(Collected):       # No truncation is in progress.
             count = self._reading.truncations.count
             if index > self._writer.written_index or self.get(index).timestamp != timestamp:
                 raise NotYetWritten(f"entry {index} was truncated or replaced after it was read", path=self._path,

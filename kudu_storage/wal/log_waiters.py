@@ -197,3 +197,7 @@ def _notify(signalled: asyncio.Future[None]) -> None:
 async def aside(function: Callable[[], _T], executor: Executor | None = None) -> _T:
     """Run a blocking function in an executor, by default the event loop's, and return its result."""
     return await asyncio.get_running_loop().run_in_executor(executor, function)
+
+
+async def sleep(seconds: float) -> None:
+    await asyncio.sleep(seconds)

@@ -64,7 +64,7 @@ def test_an_exception_of_an_unknown_class_arrives_as_its_base_and_imports_nothin
         decode_value(b'{"$error":[[["builtins","print"],["builtins","SystemExit"]],[],[]]}')
 
 
-def test_damaged_bytes_are_refused_with_one_error():
+def test_corrupt_bytes_are_refused_with_one_error():
     luck, intact = random.Random(1), encode_value([*VALUES, Held("a", owner=1), OSError(1, "x")])
     for _ in range(tries(4000)):
         data = bytearray(intact)

@@ -73,7 +73,7 @@ def test_a_snapshot_without_clients_keeps_the_format_of_earlier_releases():
     assert encode(StateSnapshot(OpId(1, 1), b"", b"state", b"table"))[8] == 2
 
 
-def test_a_damaged_table_is_refused_with_one_error():
+def test_a_corrupt_table_is_refused_with_one_error():
     table, luck = RequestTable(), random.Random(1)
     for index in range(1, 9):
         table.remember(table.admit(request(index % 3, index), index), b"result")

@@ -144,7 +144,7 @@ def test_a_consumer_that_is_ahead_of_a_lost_tail_skips_no_later_entry(tmp_path):
         assert indexes(log.consumer("mail", timeout=0)) == list(range(6, 16))
 
 
-def test_a_damaged_position_repeats_entries_and_skips_none(tmp_path):
+def test_a_corrupt_position_repeats_entries_and_skips_none(tmp_path):
     with Log.open(tmp_path, create=True) as log:
         fill(log, 9)
         commit_up_to(log, 3)
