@@ -5,6 +5,7 @@ import json
 import os
 import sys
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -37,6 +38,9 @@ if TYPE_CHECKING:
               help="Directory that holds consensus-meta and tablet-meta, if it is not DIR.")
 @click.option("--include-pending", "--include_pending", is_flag=True,
               help="Also apply operations that have no COMMIT record, as a server would once they commit.")
+@click.option("--exclude-pending", "--exclude_pending", is_flag=True,
+              help="Apply no operation that has no COMMIT record. Default: they are applied only if the replica is "
+                   "its tablet's only voter.")
 @click.option("--format", "row_format", type=click.Choice(FORMATS),
               help="Write rows in this format. Default: inferred from the --out file name.")
 @click.option("--out", type=click.Path(path_type=Path), help="Write rows to this file instead of standard output.")
@@ -49,9 +53,9 @@ if TYPE_CHECKING:
               help="With --rebuild, the UUID of the replicas' server, if there is no instance file.")
 @click.option("--quiet", is_flag=True, help="Do not show progress.")
 def replay(directory: Path, tablet: str | None, at: int | None, fs_data_dirs: str, log_only: bool,
-           history_seconds: int | None, fs_metadata_dir: str, include_pending: bool, row_format: str | None,
-           out: Path | None, csv_raw: bool, csv_bom: bool, report: str | None, rebuild_out: Path | None,
-           uuid: str | None, quiet: bool, strings_as_binary: bool) -> None:
+           history_seconds: int | None, fs_metadata_dir: str, include_pending: bool, exclude_pending: bool,
+           row_format: str | None, out: Path | None, csv_raw: bool, csv_bom: bool, report: str | None,
+           rebuild_out: Path | None, uuid: str | None, quiet: bool, strings_as_binary: bool) -> None:
     """Rebuild the rows of one or all tablets under DIR.
 
     DIR is a server's WAL root, a directory that holds wals/, consensus-meta/ and tablet-meta/, or the directory of one
@@ -65,11 +69,13 @@ def replay(directory: Path, tablet: str | None, at: int | None, fs_data_dirs: st
     """
     if log_only and fs_data_dirs:
         raise click.UsageError("specify either --log-only or --fs_data_dirs, not both")
+    if include_pending and exclude_pending:
+        raise click.UsageError("specify either --include-pending or --exclude-pending, not both")
     if uuid is not None and rebuild_out is None:
         raise click.UsageError("--uuid requires --rebuild")
-    if rebuild_out is not None and (at is not None or include_pending):
-        raise click.UsageError("--rebuild writes the entire replica, so it cannot be combined with --at or "
-                               "--include-pending")
+    if rebuild_out is not None and (at is not None or include_pending or exclude_pending):
+        raise click.UsageError("--rebuild writes the entire replica, so it cannot be combined with --at, "
+                               "--include-pending or --exclude-pending")
     rows = None
     if row_format is not None or out is not None:
         rows = row_file(out, row_format, "jsonl", csv_raw=csv_raw, csv_bom=csv_bom, strings_as_binary=strings_as_binary)
@@ -85,12 +91,12 @@ def replay(directory: Path, tablet: str | None, at: int | None, fs_data_dirs: st
     results = []
     for files in tablets:
         line = ProgressLine(files.tablet_id, quiet=quiet)
+        read = partial(replay_files, files, at=at, include_pending=include_pending, exclude_pending=exclude_pending,
+                       progress=line)
         try:
-            result = replay_files(files, at=at, include_pending=include_pending, progress=line, blocks=blocks,
-                                  history_seconds=history_seconds)
+            result = read(blocks=blocks, history_seconds=history_seconds)
             if result.tablet is None and blocks is not None and not fs_data_dirs:
-                log = replay_files(files, at=at, include_pending=include_pending, progress=line)
-                result = _by_log_alone(result, log)
+                result = _by_log_alone(result, read())
         finally:
             line.close()
         _print_report(result, report or "text", err=to_stdout)

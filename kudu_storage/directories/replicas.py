@@ -144,6 +144,10 @@ def open_best(replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) -> Fi
             for failure in failures.values():       # B3
                 _log.warning("tablet %s: reading the replica in %s, which may be behind one that cannot be read: %s",
                              tablet_id, roots.wal_root, failure)
+            # With the logs of all voters, B2 finds every acknowledged write.
+            if rows.report.pending and not rows.report.pending_applied \
+                    and not replica.voters() <= {end.uuid for end in ends.values()}:
+                _log.warning("tablet %s in %s: %s", tablet_id, roots.wal_root, rows.report.pending_note())
             return rows
     raise next(iter(failures.values()))
 

@@ -140,6 +140,7 @@ class FixedRows(TabletRows):
         self.table_name = superblock.table_name
         self.cache = cache
         self.is_sole_voter = is_sole_voter
+        self.report = read.report
         self.term_starts = stored_term_starts(superblock.message)
         self._superblock_path = path
         self._found = found
@@ -220,13 +221,11 @@ def _read(roots: ServerRoots, files: TabletFiles, path: Path, found: _Identity |
     superblock = metadata.superblock
     if superblock is not None:
         check_ready(superblock, path)
-    voters = [] if metadata.consensus is None else [peer.uuid for peer in metadata.consensus.voters]
     blocks = open_block_manager(roots.data_roots, read_only=True) if shared is None else shared.knowing(path, found)
     try:
         if superblock is not None:
             check_group(superblock, blocks.directories.all, roots)
-        # A copy may lack the file that says whose it is. Where there is one voter, that can only be this one.
-        is_sole_voter = len(voters) == 1 and (metadata.uuid or voters[0]) == voters[0]
+        is_sole_voter = metadata.is_sole_voter
         replay = partial(rows_to_read, files, metadata, blocks, cache, history_seconds=history_seconds, check=check)
         read = replay(include_pending=is_sole_voter or committed is not None)
         if not is_sole_voter and committed not in (None, read.applied):     # the log has grown since

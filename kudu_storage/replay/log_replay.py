@@ -42,7 +42,8 @@ class Replay:
 
 def replay(directory: str | Path, tablet_id: str | None = None, *, at: int | None = None, include_pending: bool = False,
            progress: Progress | None = None, data_dirs: Sequence[str | os.PathLike[str]] | None = None,
-           metadata_dir: str | os.PathLike[str] | None = None, history_seconds: int | None = None) -> Replay:
+           metadata_dir: str | os.PathLike[str] | None = None, history_seconds: int | None = None,
+           exclude_pending: bool = False) -> Replay:
     """Rebuild one tablet's rows from its files, read-only.
 
     Args:
@@ -50,12 +51,14 @@ def replay(directory: str | Path, tablet_id: str | None = None, *, at: int | Non
             log directory.
         tablet_id: Required if the directory holds several tablets.
         at: A hybrid time; only operations below it are shown.
-        include_pending: Also apply operations without a COMMIT, as a server would once they commit.
+        include_pending: Also apply operations without a COMMIT, as a server would once they commit. Those of a
+            replica that is its tablet's only voter are committed already, and are applied without this.
         progress: See Progress.
         data_dirs: The server's data roots (the values of --fs_data_dirs). If given, flushed rows are read too.
         metadata_dir: The root of consensus-meta and tablet-meta, if it differs from `directory`.
         history_seconds: The server's --tablet_history_max_age_sec, which no file records; -1 means forever. A table's
             own setting takes precedence. Without either, `at` may go back as far as the files prove complete.
+        exclude_pending: Apply no operation without a COMMIT, even if the replica is the only voter.
 
     Raises:
         NotFound: The directory or tablet does not exist.
@@ -75,22 +78,25 @@ def replay(directory: str | Path, tablet_id: str | None = None, *, at: int | Non
                               advice="name one of: " + ", ".join(f.tablet_id for f in found[:20]))
     blocks = None if data_dirs is None else open_block_manager(data_dirs, read_only=True)
     return replay_files(found[0], at=at, include_pending=include_pending, progress=progress, blocks=blocks,
-                        history_seconds=history_seconds)
+                        history_seconds=history_seconds, exclude_pending=exclude_pending)
 
 
 def replay_files(files: TabletFiles, *, at: int | None = None, include_pending: bool = False,
                  progress: Progress | None = None, blocks: BlockManager | None = None,
-                 history_seconds: int | None = None, with_checksum: bool = True) -> Replay:
+                 history_seconds: int | None = None, with_checksum: bool = True,
+                 exclude_pending: bool = False) -> Replay:
     """Rebuild the tablet whose files were found by kudu_storage.fs.files.layout. Arguments are as for replay().
 
     `blocks` is the server's block manager, if flushed rows are to be read too; it must stay open as long as the tablet.
     `with_checksum` reads all rows once for the report's row count and checksum, which are otherwise 0.
     """
+    if include_pending and exclude_pending:
+        raise InvalidArgument("specify either include_pending or exclude_pending, not both")
     started = time.perf_counter()
     metadata = load_metadata(files)
     report = begin_report(files, metadata)
-    tablet = _replay(files, metadata, report, blocks, at=at, include_pending=include_pending, progress=progress,
-                     history_seconds=history_seconds)
+    tablet = _replay(files, metadata, report, blocks, at=at, include_pending=include_pending,
+                     exclude_pending=exclude_pending, progress=progress, history_seconds=history_seconds)
     if tablet is not None and with_checksum:
         try:
             report.rows, report.checksum = tablet.count_and_checksum()
@@ -102,8 +108,8 @@ def replay_files(files: TabletFiles, *, at: int | None = None, include_pending: 
 
 
 def _replay(files: TabletFiles, metadata: ReplicaMetadata, report: ReplayReport, blocks: BlockManager | None, *,
-            at: int | None, include_pending: bool, progress: Progress | None, history_seconds: int | None
-            ) -> ReplayedTablet | None:
+            at: int | None, include_pending: bool, exclude_pending: bool, progress: Progress | None,
+            history_seconds: int | None) -> ReplayedTablet | None:
     with find_log(files.log_dir) as log:
         report.take_log(log.passed_over, log.problems)
         rowsets = None
@@ -114,7 +120,11 @@ def _replay(files: TabletFiles, metadata: ReplicaMetadata, report: ReplayReport,
         read = read_replica(log, metadata.superblock, rowsets, report, with_blooms=include_pending, progress=progress)
         if read is None:
             return None
-        read.finish(include_pending=include_pending)
+        try:
+            read.finish(include_pending=include_pending or (not exclude_pending and read.is_all_committed(metadata)))
+        except UNREADABLE as error:
+            report.problems.append(store_problem(error))
+            return None
         check_completeness(read)
         return shown_rows(read, files, blocks, at=at, history_seconds=history_seconds)
 

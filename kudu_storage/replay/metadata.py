@@ -26,6 +26,15 @@ class ReplicaMetadata:
         """Whether the superblock is missing and no problem reports that yet."""
         return self.superblock is None and not any("tablet metadata" in p.detail for p in self.problems)
 
+    @property
+    def is_sole_voter(self) -> bool:
+        """Whether the replica is the only voter of its tablet, so that each operation in its log is committed."""
+        if self.consensus is None:
+            return False
+        # A copy may lack the instance file, which says whose replica it is. Then it may be any peer's.
+        owners = [peer.uuid for peer in self.consensus.peers] if self.uuid is None else [self.uuid]
+        return len(owners) == 1 and [peer.uuid for peer in self.consensus.voters] == owners
+
 
 def load_metadata(files: TabletFiles) -> ReplicaMetadata:
     """Read the existing files. One that is unreadable or unexpectedly missing becomes a problem, not an exception."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.applying.targets import RowStore, RowStores
 from kudu_storage._native.memrowset.memrowset import MemRowSet
@@ -26,6 +26,7 @@ from kudu_storage.replay.log.found import FoundLog
 from kudu_storage.replay.log.log_reader import Observe, Progress, SegmentOps, read_log
 from kudu_storage.replay.log.schemas import LogSchemas, begin_schemas
 from kudu_storage.replay.lost_tail import has_lost_commits
+from kudu_storage.replay.metadata import ReplicaMetadata
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import named_stores, newest_flushed
 from kudu_storage.tablet.stores.history import moment_text
@@ -33,6 +34,8 @@ from kudu_storage.wal.report import Problem, SegmentReport
 
 if TYPE_CHECKING:
     from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
+
+_CHANGE_CONFIG_OP: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +70,14 @@ class ReadReplica:
         """
         return max(self.replayer.ordered_timestamp, self.replayer.applied_timestamp - from_micros(AHEAD_US_MAX))
 
+    def is_all_committed(self, metadata: ReplicaMetadata) -> bool:
+        """Return whether the files prove that the operations without a COMMIT are committed.
+
+        The metadata names the voters at the log's end, so the whole log must be intact, and they must not be changing.
+        """
+        return metadata.is_sole_voter and self.replayer.problem is None and not self.log.goes_on_unread \
+            and all(op_type != _CHANGE_CONFIG_OP for _, _, op_type, *_ in self.replayer.window.places())
+
     def finish(self, *, include_pending: bool) -> None:
         """Apply the waiting operations that have a COMMIT, or all of them, and complete the report. The log must still
         be open.
@@ -87,6 +98,7 @@ class ReadReplica:
         report.ops_by_type = {enum_name("kudu.consensus.OperationType", t): n for t, n in tally.ops_by_type.items()}
         report.pending = [str(OpId(term, index)) for term, index, _, committed, _, _ in replayer.window.places()
                           if not committed]
+        report.pending_applied = include_pending and bool(report.pending)
         report.replaced = counts["replaced"]
         report.row_operations = {n[5:]: counts[n] for n in counts if n.startswith("rows_")}
         report.memory_bytes = self.rows.memory_bytes + sum(r.memory.memory_bytes for r in self.rowsets or ())

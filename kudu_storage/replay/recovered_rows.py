@@ -85,6 +85,7 @@ class RowsToRead:
     tablet: ReplayedTablet
     applied: OpId
     newest: int
+    report: ReplayReport
 
 
 def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCache,
@@ -152,7 +153,7 @@ def rows_to_read(files: TabletFiles, metadata: ReplicaMetadata, blocks: BlockMan
     tally, replayer = read.replayer.tally, read.replayer
     applied = tally.last_opid if include_pending else replayer.applied_opid
     newest = tally.last_timestamp if include_pending else replayer.applied_timestamp
-    return RowsToRead(tablet, OpId(*applied or (0, 0)), max(newest_flushed(tablet.rowsets), newest))
+    return RowsToRead(tablet, OpId(*applied or (0, 0)), max(newest_flushed(tablet.rowsets), newest), report)
 
 
 def _open_rowsets(superblock: Superblock | None, blocks: BlockManager | None, cache: BlockCache

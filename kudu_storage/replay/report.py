@@ -38,6 +38,7 @@ class ReplayReport:
     content_bytes: int = 0
     seconds: float = 0.0
     clean_timestamp: int = 0                    # no operation after applied_opid is at or below it; not in the JSON
+    pending_applied: bool = False               # whether the rows include the operations in `pending`
 
     def take_log(self, passed_over: Sequence[SegmentReport], problems: Sequence[Problem]) -> None:
         """Record what was found before any segment was read."""
@@ -63,7 +64,20 @@ class ReplayReport:
             "applied_timestamp": self.applied_timestamp, "row_operations": self.row_operations,
             "memory_bytes": self.memory_bytes, "content_bytes": self.content_bytes, "seconds": round(self.seconds, 6),
             "history": None if self.history is None else self.history.to_json(),
+            "pending_applied": self.pending_applied,
         }
+
+    def notes(self) -> list[str]:
+        """Say what became of the operations whose outcome the log does not record."""
+        return [note for note in (self.pending_note(),) if note]
+
+    def pending_note(self) -> str | None:
+        """Say whether the rows include the pending operations, if there are any."""
+        pending = f"{len(self.pending)} pending operation{'' if len(self.pending) == 1 else 's'}"
+        if self.pending_applied:
+            return f"the rows include {pending}"
+        return (f"the rows omit {pending}, which may have been acknowledged; `kudu-storage replay --include-pending` "
+                "applies pending operations") if self.pending else None
 
     def to_text(self) -> str:
         """Format the report as text."""
@@ -77,6 +91,7 @@ class ReplayReport:
             "  operations: " + (", ".join(f"{n} {t}" for t, n in self.ops_by_type.items()) or "none")
             + f"; {self.replaced} replaced, {len(self.pending)} pending" + _listed(self.pending),
         ]
+        lines += [f"  {note}" for note in self.notes()]
         if self.flushed_rowsets:
             lines.append(f"  {len(self.flushed_rowsets)} flushed rowsets: "
                          + ", ".join(str(r["id"]) for r in self.flushed_rowsets))

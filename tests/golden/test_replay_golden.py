@@ -88,13 +88,16 @@ def test_a_tombstoned_replica_has_nothing_to_give() -> None:
     assert [p.kind for p in result.report.problems] == ["tablet_not_ready", "no_log"]
 
 
-@pytest.mark.parametrize(("case", "directory", "pending", "rows", "rows_with_pending"), [
-    ("r04_uncommitted_tail", "crashed-t2", ["1.10", "1.11", "1.12", "1.13", "1.14"], 340, 345),
-    ("s14_replicate_without_commit", "crashed", ["1.5"], 49, 50),
+@pytest.mark.parametrize(("case", "directory", "pending", "rows", "rows_with_pending", "is_sole_voter"), [
+    ("r04_uncommitted_tail", "crashed-t2", ["1.10", "1.11", "1.12", "1.13", "1.14"], 340, 345, False),
+    ("s14_replicate_without_commit", "crashed", ["1.5"], 49, 50, True),
 ])
-def test_pending_operations_are_named_and_applied_only_when_asked(
-        case: str, directory: str, pending: list[str], rows: int, rows_with_pending: int) -> None:
-    without, included = (replay(GOLDEN / case / directory, include_pending=ask).report for ask in (False, True))
+def test_pending_operations_are_named_and_applied_when_asked_or_of_a_sole_voter(
+        case: str, directory: str, pending: list[str], rows: int, rows_with_pending: int, is_sole_voter: bool) -> None:
+    without, included = (replay(GOLDEN / case / directory, include_pending=ask, exclude_pending=not ask).report
+                         for ask in (False, True))
+    unasked = replay(GOLDEN / case / directory).report
+    assert (unasked.rows, unasked.pending_applied) == (rows_with_pending if is_sole_voter else rows, is_sole_voter)
     assert without.pending == included.pending == pending
     assert without.problems == included.problems == []
     assert (without.rows, included.rows) == (rows, rows_with_pending)

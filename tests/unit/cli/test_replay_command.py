@@ -103,9 +103,18 @@ def test_a_single_segment_directory_can_be_replayed() -> None:
     assert json.loads(run(directory, "--report", "json").stdout)["rows"] == 182
 
 
-def test_include_pending_applies_what_has_no_commit() -> None:
-    assert json.loads(run(CRASHED, "--report", "json").stdout)["rows"] == 49
-    assert json.loads(run(CRASHED, "--include-pending", "--report", "json").stdout)["rows"] == 50
+def test_pending_operations_of_a_sole_voter_are_applied_unless_excluded() -> None:
+    assert "the rows include 1 pending operation\n  50 rows" in run(CRASHED).stdout
+    report = json.loads(run(CRASHED, "--exclude-pending", "--report", "json").stdout)
+    assert (report["rows"], report["pending_applied"]) == (49, False)
+    assert run(CRASHED, "--exclude-pending", "--include-pending").exit_code == 2
+
+
+def test_without_consensus_metadata_the_report_says_how_to_get_pending_operations(tmp_path: Path) -> None:
+    segments = shutil.copytree(next((CRASHED / "wals").iterdir()), tmp_path / "segments")
+    text = run(segments).stdout
+    assert "the rows omit 1 pending operation," in text and "--include-pending" in text and "49 rows" in text
+    assert "50 rows" in run(segments, "--include-pending").stdout
 
 
 def test_at_shows_operations_with_a_lower_timestamp() -> None:

@@ -19,6 +19,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.directories import Directories
 from kudu_storage.directories.replicas import LogEnd, committed_index
 from kudu_storage.errors import InvalidArgument, NotFound, TabletClosed
+from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 from kudu_storage.fs.files.layout import superblocks_in
 from kudu_storage.fs.superblock import read_superblock, write_superblock
 from kudu_storage.query.source import ReadPoint
@@ -285,3 +286,19 @@ def test_invalid_directories_are_refused(killed, copy, tmp_path):
             Directories(killed, path)
     with pytest.raises(InvalidArgument, match="copies of the same server"):
         Directories(killed, copy)
+
+
+def test_pending_operations_are_read_from_a_sole_voter_and_otherwise_counted(tmp_path, caplog):
+    with Tablet.create(tmp_path, schema(), table_name="t") as tablet:
+        write(tablet, tablet, [1])
+        tablet._port.commit = lambda message: None      # as when it is killed after the acknowledgement
+        write(tablet, tablet, [2])
+    with Directories(tmp_path) as found:
+        assert len(rows_of(found, "t")) == 2 and "pending" not in caplog.text
+    [path] = (tmp_path / "consensus-meta").iterdir()
+    message = read_consensus_metadata(path).message
+    message.committed_config.peers.add(permanent_uuid=b"0" * 32, member_type="VOTER")
+    write_consensus_metadata(path, message)
+    with Directories(tmp_path) as found:
+        assert len(rows_of(found, "t")) == 1
+    assert "the rows omit 1 pending operation" in caplog.text and "--include-pending" in caplog.text

@@ -40,7 +40,7 @@ def test_acknowledged_writes_survive_the_loss_of_any_commits(seed: int, share: f
             write_batch(tablet, model, [random_operation(rng) for _ in range(rng.choice([1, 6]))])
         tablet.close()
         lost += len(missing)
-        asked = replay(tmp_path / "t", data_dirs=[tmp_path / "t"], include_pending=True)
+        asked = replay(tmp_path / "t", data_dirs=[tmp_path / "t"])      # it is its own only voter
         assert asked.report.problems == [] and asked.report.rows == len(model.rows)
         tablet = Tablet.open(tmp_path / "t", durability="os", maintenance="manual")
         assert tablet.checksum() == asked.report.checksum

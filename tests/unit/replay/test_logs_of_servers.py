@@ -97,7 +97,7 @@ def test_operation_ids_that_overflowed_are_read_as_meant(tmp_path: Path) -> None
     directory = with_log(tmp_path / "t", log)
     report = replay(directory, data_dirs=[directory]).report
     assert report.problems == [] and report.last_opid == f"1.{2**31 + 3}"
-    assert replayed(directory) == [(key, "v") for key in range(5)]
+    assert replayed(directory, exclude_pending=True) == [(key, "v") for key in range(5)]
     assert rows_of(directory) == rows_of(directory) == [(key, "v") for key in range(6)]
 
 
@@ -143,7 +143,7 @@ def test_rows_that_were_flushed_outlive_the_end_of_the_log(has_commit: bool, tmp
         log.commit(old, 3)
     directory = with_log(tmp_path / "t", log, fill)
     expected = [(key, "new") for key in range(3)]
-    result = replay(directory, data_dirs=[directory])
+    result = replay(directory, data_dirs=[directory], exclude_pending=True)
     assert [p.kind for p in result.report.problems] == ["lost_tail"] and result.tablet is not None
     assert list(result.tablet.rows()) == expected
     if not has_commit:

@@ -67,7 +67,7 @@ def test_pending_operations_do_what_their_lost_commits_said(root: Path, tablet: 
         # From the end on: all COMMITs behind the last REPLICATE, then one operation more each time.
         cut_at(path, offset)
         pending = read(root, tablet, include_pending=True)
-        without = read(root, tablet)
+        without = read(root, tablet, exclude_pending=True)
         assert pending.report.pending and pending.report.problems == []
         if tried == 0:
             assert pending.report.checksum == SERVER.checksums[tablet]
