@@ -148,6 +148,8 @@ def open_best(replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) -> Fi
             if rows.report.pending and not rows.report.pending_applied \
                     and not replica.voters() <= {end.uuid for end in ends.values()}:
                 _log.warning("tablet %s in %s: %s", tablet_id, roots.wal_root, rows.report.pending_note())
+            if rows.report.unfinished_transactions:
+                _log.warning("tablet %s in %s: %s", tablet_id, roots.wal_root, rows.report.transactions_note())
             return rows
     raise next(iter(failures.values()))
 

@@ -25,6 +25,7 @@ from kudu_storage.replay.log.driver import ReplayDriver
 from kudu_storage.replay.log.found import FoundLog
 from kudu_storage.replay.log.log_reader import Observe, Progress, SegmentOps, read_log
 from kudu_storage.replay.log.schemas import LogSchemas, begin_schemas
+from kudu_storage.replay.log.transactions import Transactions
 from kudu_storage.replay.lost_tail import has_lost_commits
 from kudu_storage.replay.metadata import ReplicaMetadata
 from kudu_storage.replay.report import ReplayReport
@@ -66,9 +67,11 @@ class ReadReplica:
     def clean_timestamp(self) -> int:
         """A hybrid time below all operations that are not applied yet, or 0 if none is applied.
 
-        A COMMIT_WAIT write is ahead of the operations that follow it by at most the error of its leader's clock.
+        A COMMIT_WAIT write is ahead of the operations that follow it by at most the error of its leader's clock. A
+        transaction that is committing may get any commit timestamp from that of its BEGIN_COMMIT on.
         """
-        return max(self.replayer.ordered_timestamp, self.replayer.applied_timestamp - from_micros(AHEAD_US_MAX))
+        clean = max(self.replayer.ordered_timestamp, self.replayer.applied_timestamp - from_micros(AHEAD_US_MAX))
+        return min([clean, *(began - 1 for began in self.driver.transactions.unfinished().values() if began)])
 
     def is_all_committed(self, metadata: ReplicaMetadata) -> bool:
         """Return whether the files prove that the operations without a COMMIT are committed.
@@ -99,6 +102,8 @@ class ReadReplica:
         report.pending = [str(OpId(term, index)) for term, index, _, committed, _, _ in replayer.window.places()
                           if not committed]
         report.pending_applied = include_pending and bool(report.pending)
+        report.unfinished_transactions = {txn_id: "COMMIT_IN_PROGRESS" if began else "OPEN"
+                                          for txn_id, began in self.driver.transactions.unfinished().items()}
         report.replaced = counts["replaced"]
         report.row_operations = {n[5:]: counts[n] for n in counts if n.startswith("rows_")}
         report.memory_bytes = self.rows.memory_bytes + sum(r.memory.memory_bytes for r in self.rowsets or ())
@@ -110,13 +115,15 @@ class ReadReplica:
 
 def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence[DiskRowSet] | None,
                  report: ReplayReport, *, with_blooms: bool = False, progress: Progress | None = None,
-                 pending_bytes_max: int = PENDING_BYTES_MAX, observe: Observe | None = None) -> ReadReplica | None:
+                 pending_bytes_max: int = PENDING_BYTES_MAX, observe: Observe | None = None,
+                 until: int | None = None) -> ReadReplica | None:
     """Read a log to its end. Returns None if there is not even an initial schema. Problems go to the report.
 
     Args:
         with_blooms: Whether operations without a COMMIT will be applied. Only those need bloom filters, because a
             COMMIT identifies the rowset that has the key.
         pending_bytes_max: The memory limit for waiting operations. Beyond it, they are read again from their segment.
+        until: A hybrid time from which writes and schema changes are left out. It requires that `rowsets` is None.
     """
     schemas = begin_schemas(log.segments, superblock, report.problems)
     if schemas is None:
@@ -129,9 +136,11 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
 
         stores = [store_to_replay(rowset, with_bloom=with_blooms) for rowset in rowsets]
     replayer = Replayer(rows, schemas.layout, named_stores(superblock), pending_bytes_max=pending_bytes_max,
-                        stores=None if rowsets is None else RowStores(stores))
-    read = ReadReplica(superblock, log, ReplayDriver(replayer, schemas, log, report.problems), rows, rowsets, stores,
-                       report)
+                        stores=None if rowsets is None else RowStores(stores), until=until)
+    transactions = Transactions({} if superblock is None else superblock.message.txn_metadata,
+                                has_rowsets=rowsets is not None, until=until)
+    read = ReadReplica(superblock, log, ReplayDriver(replayer, schemas, transactions, log, report.problems), rows,
+                       rowsets, stores, report)
     if log.begins_unread and rowsets is not None:
         replayer.stop()         # L2
     for segment in read_log(read.driver, log, progress, observe):

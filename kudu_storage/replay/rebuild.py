@@ -48,6 +48,7 @@ from kudu_storage.replay.recovered_rows import PendingOperation, RecoveredRows, 
 from kudu_storage.tablet.maintenance.compaction import MergeInput, RowSetCompaction, RowSetFiles
 from kudu_storage.tablet.maintenance.rowset_writer import WrittenRowSet, flush_mem_rowset
 from kudu_storage.tablet.stores.auto_increment import store_counter
+from kudu_storage.tablet.stores.metadata import record_transactions
 from kudu_storage.tablet.writes.log_messages import no_op, no_op_commit
 from kudu_storage.wal.log import Log
 
@@ -93,33 +94,42 @@ def rebuild(files: TabletFiles, out: str | os.PathLike[str], *, blocks: BlockMan
     source = _Source.open(files, uuid)
     recovered = recover_rows(files, blocks, BlockCache(_CACHE_BYTES))
     source.check(recovered)
-    disk = Disk() if disk is None else disk
-    roots = _roots(out, source, disk)
+    return write_replica(source.superblock, source.consensus.message, source.uuid, recovered, out, blocks=blocks,
+                         disk=disk)
+
+
+def write_replica(superblock: Superblock, consensus: pb.ConsensusMetadataPB, uuid: str, recovered: RecoveredRows,
+                  out: str | os.PathLike[str], *, blocks: BlockManager | None, disk: Disk | None) -> Rebuilt:
+    """Write recovered rows as a replica of server `uuid`. `superblock` lists the rowsets that are read from `blocks`.
+    """
+    disk, tablet_id = Disk() if disk is None else disk, superblock.tablet_id
+    roots = _roots(out, tablet_id, uuid, disk)
     with contextlib.closing(open_block_manager(roots.data_roots, read_only=False, disk=disk)) as new_blocks, \
-            _undone_on_failure(roots, source.superblock.tablet_id):
-        rowsets, rowset_blocks = _write_rowsets(source, recovered, blocks, new_blocks)
-        cmeta = roots.metadata_root / CONSENSUS_META / source.superblock.tablet_id
-        write_consensus_metadata(cmeta, source.consensus.message, disk=disk)
-        first = _begin_log(roots, source, recovered, disk)
+            _undone_on_failure(roots, tablet_id):
+        rowsets, rowset_blocks = _write_rowsets(superblock, recovered, blocks, new_blocks)
+        write_consensus_metadata(roots.metadata_root / CONSENSUS_META / tablet_id, consensus, disk=disk)
+        first = _begin_log(roots, tablet_id, recovered, disk)
         try:
-            _write_superblock(roots, source, recovered, rowsets, new_blocks, disk)
+            _write_superblock(roots, superblock, recovered, rowsets, new_blocks, disk)
         except BaseException:
             # It may have its name already, and be the one that a power cut leaves: it goes before what it names.
-            _remove_superblock(roots, source.superblock.tablet_id)
+            _remove_superblock(roots, tablet_id)
             new_blocks.delete_blocks(rowset_blocks)
             raise
-    return Rebuilt(source.superblock.tablet_id, str(roots.wal_root), source.uuid, len(rowsets),
-                   sum(r.row_count for r in rowsets), sum(r.file_bytes for r in rowsets), first,
-                   len(recovered.pending))
+    return Rebuilt(tablet_id, str(roots.wal_root), uuid, len(rowsets), sum(r.row_count for r in rowsets),
+                   sum(r.file_bytes for r in rowsets), first, len(recovered.pending))
 
 
 def rebuild_checked(files: TabletFiles, out: str | os.PathLike[str], expected: tuple[int, int], *,
                     blocks: BlockManager | None = None, uuid: str | None = None) -> Rebuilt:
-    """Run rebuild(), then verify that the output has the row count and checksum of the source's replay.
-
-    Raises InternalError if it does not, after removing the new superblock.
-    """
+    """Run rebuild(), then verify that the output has the row count and checksum of the source's replay."""
     done = rebuild(files, out, blocks=blocks, uuid=uuid)
+    verify_rebuilt(done, expected)
+    return done
+
+
+def verify_rebuilt(done: Rebuilt, expected: tuple[int, int]) -> None:
+    """Read a new replica back. If its row count or checksum differs, remove it and raise InternalError."""
     with contextlib.closing(open_block_manager([done.path], read_only=True)) as new_blocks:
         there = find_tablet(Path(done.path), done.tablet_id)
         found = replay_files(there, blocks=new_blocks).report
@@ -127,7 +137,6 @@ def rebuild_checked(files: TabletFiles, out: str | os.PathLike[str], expected: t
         _remove_superblock(server_roots(done.path), done.tablet_id)
         raise InternalError(f"the rebuilt replica has {found.rows} rows with checksum {found.checksum}, but the "
                             f"original has {expected[0]} with {expected[1]}", path=done.path)
-    return done
 
 
 # -- what there is -----------------------------------------------------------------------------------------------------
@@ -186,22 +195,21 @@ def _server_of(files: TabletFiles, consensus: ConsensusMetadata, found: str | No
 
 def _copy(directory: str) -> str:
     return (f"restore the replica's file in {directory} from a backup, "
-            "or copy another replica's file and change its uuid")
+            "or copy another replica's file and change its uuid; --new-identity rebuilds the rows as a new tablet")
 
 
 # -- where it goes -----------------------------------------------------------------------------------------------------
-def _roots(out: str | os.PathLike[str], source: _Source, disk: Disk) -> ServerRoots:
+def _roots(out: str | os.PathLike[str], tablet_id: str, uuid: str, disk: Disk) -> ServerRoots:
     roots = server_roots(out)
-    tablet_id = source.superblock.tablet_id
     try:
         there = server_instance(roots).uuid
     except NotFound:
         if not roots.wal_root.parent.is_dir():
             raise NotFound("no such directory", path=str(roots.wal_root.parent)) from None
-        format_file_system(roots, uuid=source.uuid, disk=disk)
+        format_file_system(roots, uuid=uuid, disk=disk)
         return roots
-    if there != source.uuid:
-        raise InvalidArgument(f"the file system belongs to server {there}, but the replica belongs to {source.uuid}",
+    if there != uuid:
+        raise InvalidArgument(f"the file system belongs to server {there}, but the replica belongs to {uuid}",
                               path=str(roots.wal_root), advice="an empty directory")
     for directory in (roots.metadata_root / TABLET_META, roots.metadata_root / CONSENSUS_META, roots.wal_root / WALS):
         if (directory / tablet_id).exists():
@@ -231,7 +239,7 @@ def _remove_superblock(roots: ServerRoots, tablet_id: str) -> None:
 
 
 # -- writing -----------------------------------------------------------------------------------------------------------
-def _write_rowsets(source: _Source, recovered: RecoveredRows, old: BlockManager | None,
+def _write_rowsets(source: Superblock, recovered: RecoveredRows, old: BlockManager | None,
                    new: BlockManager) -> tuple[list[WrittenRowSet], tuple[int, ...]]:
     """Rewrite each rowset with the deltas from its files and the log, then write the in-memory rows (B2)."""
     ids = iter(range(_first_rowset_id(source, recovered), 1 << 62))
@@ -255,18 +263,18 @@ def _write_memory(recovered: RecoveredRows, transaction: BlockTransaction, take_
     return flush_mem_rowset(recovered.rows, recovered.layout, Snapshot.everything(), transaction, take_id)
 
 
-def _message_of(source: _Source, rowset_id: int) -> pb.RowSetDataPB:
-    return next(r for r in source.superblock.message.rowsets if r.id == rowset_id)
+def _message_of(source: Superblock, rowset_id: int) -> pb.RowSetDataPB:
+    return next(r for r in source.message.rowsets if r.id == rowset_id)
 
 
-def _first_rowset_id(source: _Source, recovered: RecoveredRows) -> int:
-    return max(recovered.rowset_id, *(r.id for r in source.superblock.rowsets), -1) + 1 \
-        if source.superblock.rowsets else recovered.rowset_id + 1
+def _first_rowset_id(source: Superblock, recovered: RecoveredRows) -> int:
+    return max(recovered.rowset_id, *(r.id for r in source.rowsets), -1) + 1 \
+        if source.rowsets else recovered.rowset_id + 1
 
 
-def _begin_log(roots: ServerRoots, source: _Source, recovered: RecoveredRows, disk: Disk) -> OpId:
+def _begin_log(roots: ServerRoots, tablet_id: str, recovered: RecoveredRows, disk: Disk) -> OpId:
     """Create the new replica's log (B3), which is empty if nothing was applied. Returns the last applied OpId."""
-    tablet_id, first = source.superblock.tablet_id, recovered.applied
+    first = recovered.applied
     directory = roots.wal_root / WALS / tablet_id
     disk.make_dir(str(directory))
     disk.sync_dir(str(directory.parent))
@@ -298,15 +306,16 @@ def _replicate(operation: PendingOperation) -> bytes:
     return bytes(message.SerializeToString())
 
 
-def _write_superblock(roots: ServerRoots, source: _Source, recovered: RecoveredRows, rowsets: Sequence[WrittenRowSet],
-                      blocks: BlockManager, disk: Disk) -> None:
-    message: Any = type(source.superblock.message)()
-    message.CopyFrom(source.superblock.message)
+def _write_superblock(roots: ServerRoots, source: Superblock, recovered: RecoveredRows,
+                      rowsets: Sequence[WrittenRowSet], blocks: BlockManager, disk: Disk) -> None:
+    message: Any = type(source.message)()
+    message.CopyFrom(source.message)
     states = message.DESCRIPTOR.fields_by_name["tablet_data_state"].enum_type
     message.tablet_data_state = states.values_by_name[READY].number
     set_schema(message, recovered.layout.schema, recovered.schema_version)
-    message.last_durable_mrs_id = max(source.superblock.last_durable_mrs_id, recovered.memrowset_id, 0)
+    message.last_durable_mrs_id = max(source.last_durable_mrs_id, recovered.memrowset_id, 0)
     store_counter(message, recovered.auto_counter)
+    record_transactions(message, recovered.transactions, is_flushed=True)
     del message.rowsets[:], message.orphaned_blocks[:]
     message.rowsets.extend(rowset.message for rowset in rowsets)
     if not message.supports_live_row_count:
@@ -315,4 +324,4 @@ def _write_superblock(roots: ServerRoots, source: _Source, recovered: RecoveredR
     message.ClearField("tombstone_last_logged_opid")
     message.data_dir_group.Clear()
     message.data_dir_group.uuids.extend(uuid.encode() for uuid in blocks.create_group(1))
-    write_superblock(roots.metadata_root / TABLET_META / source.superblock.tablet_id, message, disk=disk)
+    write_superblock(roots.metadata_root / TABLET_META / source.tablet_id, message, disk=disk)

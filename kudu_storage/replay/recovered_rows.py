@@ -4,14 +4,14 @@ The effects of a crash or power loss are handled as a server handles them. Any o
 """
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.opid import OpId
-from kudu_storage.errors import CorruptionError, InternalError
+from kudu_storage.errors import CorruptionError, InternalError, MissingOperations, Unsupported
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import Superblock
@@ -22,17 +22,19 @@ from kudu_storage.replay.metadata import ReplicaMetadata, begin_report, load_met
 from kudu_storage.replay.read_replica import ReadReplica, read_replica
 from kudu_storage.replay.replayed_tablet import ReplayedTablet
 from kudu_storage.replay.report import ReplayReport
-from kudu_storage.replay.rowsets_on_disk import newest_flushed, open_rowsets
+from kudu_storage.replay.rowsets_on_disk import is_flushed, newest_flushed, open_rowsets
 from kudu_storage.replay.shown_rows import layout_at_end, shown_rows
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 if TYPE_CHECKING:
     from kudu_storage._native.cfile.block_cache import BlockCache
+    from kudu_storage.protos import pb
 
 _ERRORS: Final = {error.kind: error for error in CorruptionError.__subclasses__()}
 _LEFT_BY_CRASHES: Final = ("torn_tail", "lost_tail")
 # Each operation that waits is needed, and its log's queue was bounded.
 _PENDING_BYTES_MAX: Final = 1 << 40
+_PARTICIPANT_OP: Final = 6
 
 
 class PendingOperation(NamedTuple):
@@ -74,6 +76,8 @@ class RecoveredRows:
     clean_timestamp: int = 0        # no operation after `applied` is at or below it
     auto_counter: int = 0           # the highest id of the auto-incrementing column that the applied operations show
     has_lost_commits: bool = False  # operations without a COMMIT may be in the rowsets (lost_tail.py)
+    # The outcomes of multi-row transactions that the log shows and the superblock lacks, by id.
+    transactions: Mapping[int, pb.TxnMetadataPB] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,12 +92,23 @@ class RowsToRead:
     report: ReplayReport
 
 
+@dataclass(frozen=True, slots=True)
+class SettledRows:
+    """Rows that begin a new tablet: whatever is not applied to them never will be. `tablet` reads `rows`."""
+
+    rows: RecoveredRows
+    tablet: ReplayedTablet
+    superblock: Superblock | None
+    table_name: str | None
+
+
 def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCache,
                  observe: Observe | None = None, *, pending_bytes_max: int = _PENDING_BYTES_MAX) -> RecoveredRows:
     """Rebuild a tablet's rows from its rowsets and the rest of its log, so that writing can continue.
 
     Beyond `pending_bytes_max`, pending operations come without their requests.
-    Raises the error of the first problem that intact, unmodified files cannot have.
+    Raises the error of the first problem that intact, unmodified files cannot have, and Unsupported if a multi-row
+    transaction is unfinished.
     """
     metadata = load_metadata(files)
     report = begin_report(files, metadata)
@@ -103,7 +118,53 @@ def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCa
                             pending_bytes_max=pending_bytes_max, observe=observe)
         if read is not None:
             check_completeness(read)
-    return _recovered(_sound(read, report, files), report)
+    read = _sound(read, report, files)
+    _require_finished_transactions(read, files)
+    return _recovered(read, report, layout_at_end(read))
+
+
+def _require_finished_transactions(read: ReadReplica, files: TabletFiles) -> None:
+    """Raise Unsupported unless all transactions have ended. One that has not holds the tablet's lock and may commit."""
+    causes = [f"multi-row transaction {txn_id} is unfinished" for txn_id in read.driver.transactions.unfinished()]
+    causes += [f"operation {OpId(term, index)} of a multi-row transaction is pending"
+               for term, index, op_type, *_ in read.replayer.window.places() if op_type == _PARTICIPANT_OP]
+    if causes:
+        raise Unsupported(f"{causes[0]}, and only Apache Kudu can finish a transaction", path=str(files.wal_dir),
+                          advice="run Kudu's servers until it has committed or aborted; kudu-storage replay reads the "
+                                 "rows without it")
+
+
+def settled_rows(files: TabletFiles, blocks: BlockManager | None, *, until: int | None, include_pending: bool,
+                 exclude_pending: bool) -> SettledRows:
+    """Recover all rows that replay() would show, without needing the replica's metadata. Raises as recover_rows().
+
+    `until` is as for read_replica(). Unfinished transactions are omitted.
+    """
+    metadata = load_metadata(files)
+    report = begin_report(files, metadata)
+    with find_log(files.log_dir) as log:
+        report.take_log(log.passed_over, log.problems)
+        read = read_replica(log, metadata.superblock, _open_rowsets(metadata.superblock, blocks, None), report,
+                            until=until)
+        if read is not None:
+            read.finish(include_pending=include_pending or (not exclude_pending and read.is_all_committed(metadata)))
+            check_completeness(read)
+    report.problems[:] = [p for p in report.problems if p.kind not in ("missing_metadata", "flushed_rowsets")]
+    read = _sound(read, report, files)
+    # A log that starts at operation 1 determines all rows, even those that a restart has marked as flushed.
+    starts_at = read.replayer.starts_at
+    if read.rowsets is None and starts_at != 1 and (read.superblock is None or is_flushed(read.superblock)):
+        raise MissingOperations("the log does not go back to operation 1: "
+                                + (f"it starts at index {starts_at}" if starts_at else "it has no operations"),
+                                path=str(files.wal_dir), advice="add the earlier segments from a backup, or export "
+                                                                "the rows that can be read with --out")
+    layout = read.schemas.layout if read.rowsets is None else layout_at_end(read)
+    rows = _recovered(read, report, layout)
+    tablet = shown_rows(read, files, blocks)
+    _sound(read, report, files)
+    newest = max(read.replayer.tally.last_timestamp, newest_flushed(rows.rowsets))
+    return SettledRows(replace(rows, applied_timestamp=newest if until is None else min(newest, until)), tablet,
+                       metadata.superblock, report.table)
 
 
 def no_rows(superblock: Superblock) -> RecoveredRows:
@@ -114,10 +175,9 @@ def no_rows(superblock: Superblock) -> RecoveredRows:
                          ReplayReport(tablet_id=superblock.tablet_id))
 
 
-def _recovered(read: ReadReplica, report: ReplayReport) -> RecoveredRows:
+def _recovered(read: ReadReplica, report: ReplayReport, layout: RowLayout) -> RecoveredRows:
     replayer, schemas, superblock = read.replayer, read.schemas, read.superblock
     replayer.note_pending_stores()
-    layout = layout_at_end(read)
     if layout is not schemas.layout:
         read.rows.add_layout(layout)
     return RecoveredRows(
@@ -128,7 +188,7 @@ def _recovered(read: ReadReplica, report: ReplayReport) -> RecoveredRows:
         OpId(*replayer.applied_opid) if replayer.applied_opid else None, schemas.version, schemas.highest_column_id,
         replayer.named.highest_memrowset_id, replayer.named.highest_rowset_id,
         tuple(replayer.named.delta_store_ids), report, read.clean_timestamp, replayer.auto_counter,
-        replayer.has_lost_commits)
+        replayer.has_lost_commits, read.driver.transactions.unrecorded())
 
 
 def rows_to_read(files: TabletFiles, metadata: ReplicaMetadata, blocks: BlockManager, cache: BlockCache, *,
@@ -156,7 +216,7 @@ def rows_to_read(files: TabletFiles, metadata: ReplicaMetadata, blocks: BlockMan
     return RowsToRead(tablet, OpId(*applied or (0, 0)), max(newest_flushed(tablet.rowsets), newest), report)
 
 
-def _open_rowsets(superblock: Superblock | None, blocks: BlockManager | None, cache: BlockCache
+def _open_rowsets(superblock: Superblock | None, blocks: BlockManager | None, cache: BlockCache | None
                   ) -> Sequence[DiskRowSet] | None:
     return None if superblock is None or blocks is None else open_rowsets(superblock, blocks, cache)
 

@@ -39,6 +39,7 @@ class ReplayReport:
     seconds: float = 0.0
     clean_timestamp: int = 0                    # no operation after applied_opid is at or below it; not in the JSON
     pending_applied: bool = False               # whether the rows include the operations in `pending`
+    unfinished_transactions: dict[int, str] = field(default_factory=dict)       # id: OPEN or COMMIT_IN_PROGRESS
 
     def take_log(self, passed_over: Sequence[SegmentReport], problems: Sequence[Problem]) -> None:
         """Record what was found before any segment was read."""
@@ -65,11 +66,13 @@ class ReplayReport:
             "memory_bytes": self.memory_bytes, "content_bytes": self.content_bytes, "seconds": round(self.seconds, 6),
             "history": None if self.history is None else self.history.to_json(),
             "pending_applied": self.pending_applied,
+            "unfinished_transactions": [{"txn_id": txn_id, "state": state}
+                                        for txn_id, state in self.unfinished_transactions.items()],
         }
 
     def notes(self) -> list[str]:
         """Say what became of the operations whose outcome the log does not record."""
-        return [note for note in (self.pending_note(),) if note]
+        return [note for note in (self.pending_note(), self.transactions_note()) if note]
 
     def pending_note(self) -> str | None:
         """Say whether the rows include the pending operations, if there are any."""
@@ -78,6 +81,17 @@ class ReplayReport:
             return f"the rows include {pending}"
         return (f"the rows omit {pending}, which may have been acknowledged; `kudu-storage replay --include-pending` "
                 "applies pending operations") if self.pending else None
+
+    def transactions_note(self) -> str | None:
+        """Name the unfinished transactions, if there are any."""
+        states = self.unfinished_transactions
+        if not states:
+            return None
+        note = (f"the rows omit {len(states)} unfinished multi-row transaction{'' if len(states) == 1 else 's'}"
+                + _listed([f"{txn_id} is {state}" for txn_id, state in states.items()]))
+        if "COMMIT_IN_PROGRESS" in states.values():
+            note += "; a commit that is in progress here may be complete on other tablets"
+        return note
 
     def to_text(self) -> str:
         """Format the report as text."""

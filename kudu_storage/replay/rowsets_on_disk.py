@@ -53,7 +53,10 @@ def named_stores(superblock: Superblock | None) -> NamedStores:
     """Return the object that decides which of the stores in a log's COMMITs are flushed."""
     if superblock is None:
         return NamedStores()
-    return NamedStores(superblock.last_durable_mrs_id, [(r.id, r.last_durable_dms_id) for r in superblock.rowsets])
+    closed = [txn_id for txn_id, state in superblock.message.txn_metadata.items()
+              if state.aborted or state.flushed_committed_mrs]
+    return NamedStores(superblock.last_durable_mrs_id, [(r.id, r.last_durable_dms_id) for r in superblock.rowsets],
+                       closed)
 
 
 def age_of_history(superblock: Superblock, given: int | None) -> Age:

@@ -70,6 +70,8 @@ def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMe
         auto_counter=max(recovered.auto_counter,
                          flushed_counter(superblock.message, superblock.schema, recovered.rowsets)))
     metadata.history_source = rows.history_to_store
+    if recovered.transactions:      # before a flush or log GC can remove the only record of an outcome
+        metadata.commit(SuperblockChange(transactions=recovered.transactions))
     return rows
 
 

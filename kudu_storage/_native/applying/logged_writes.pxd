@@ -19,7 +19,7 @@ from kudu_storage._native.wal.entry cimport OP_CHANGE_CONFIG, OP_WRITE
 # Beside those of apply_write().
 cdef enum:
     APPLY_NEEDS_SCHEMA = 1      # `wanted_schema` is a client's SchemaPB: call add_schema(), then apply the write again
-    APPLY_TRANSACTION = 2       # it belongs to a multi-row transaction, which is not supported
+    APPLY_TRANSACTION = 2       # it belongs to a multi-row transaction, whose outcome the caller must know first
 
 cdef class LoggedWrites:
     cdef readonly Applier applier
@@ -28,6 +28,7 @@ cdef class LoggedWrites:
     cdef uint32_t cell_bytes_max    # applier.A6; 0: there is no limit, for either
     cdef size_t key_bytes_max
     cdef int64_t found_until        # applier.A7 holds for operations up to this index
+    cdef bint is_committing         # the writes in hand are those of a transaction that has committed
 
     # Applies a WriteRequestPB. The caller sets what `write` says of index, time and COMMIT.
     cdef int apply(self, Slice request, WriteOperation* write) except APPLY_RAISED nogil

@@ -45,14 +45,14 @@ cdef class LoggedWrites:
         self.applier.trouble.row, self.applier.trouble.detail = -1, 0
         if not parse_write(request, &parsed):
             return APPLY_MALFORMED
-        if parsed.has_transaction:
-            return APPLY_TRANSACTION
         # A write that is not decoded still tells which ids were given out before it.
         self.applier.auto_counter = max(self.applier.auto_counter, parsed.auto_counter)
         if write.has_commit and not self.applier.is_log_alone:
             status = self._pass_over(write.results)
             if status != 0:
                 return APPLIED if status > 0 else APPLY_MALFORMED
+        if parsed.has_transaction and not self.is_committing:
+            return APPLY_TRANSACTION
         if not _take(self, &parsed, write):
             return APPLY_NEEDS_SCHEMA
         write.cell_bytes_max, write.key_bytes_max = self.cell_bytes_max, self.key_bytes_max
@@ -169,7 +169,7 @@ cdef class LoggedWrites:
     # -- for Python ------------------------------------------------------------------------------------------------
     cdef int raise_trouble(self, int status, int64_t term, int64_t index) except -1:
         if status == APPLY_TRANSACTION:
-            raise Unsupported(f"operation {term}.{index} belongs to a multi-row transaction")
+            raise Unsupported(f"operation {term}.{index} belongs to a multi-row transaction, which is not supported")
         return self.applier.raise_trouble(status, term, index)
 
     def apply_request(self, bytes request not None, int64_t term, int64_t index, uint64_t timestamp, bytes results=None):

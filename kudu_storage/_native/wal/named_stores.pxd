@@ -2,6 +2,7 @@
 
  N1  A MemRowSet is flushed when its id is at or below the superblock's last durable one, a delta store when its id is at
      or below that of its rowset. A rowset that the superblock does not name was compacted: flushed (internals/tablet.C3).
+     A transaction's MemRowSet has no id in that order: it is active until the superblock closes the transaction.
      This module alone decides it.
  N2  The highest ids that were named are kept: new stores get higher ones (internals/tablet.C4).
 """
@@ -31,6 +32,8 @@ cdef class NamedStores:
     cdef int64_t last_durable_mrs_id
     cdef RecordedRowSet* rowsets        # in the superblock's order
     cdef readonly Py_ssize_t rowset_count
+    cdef int64_t* closed                # ids of transactions that were aborted or flushed, ascending
+    cdef Py_ssize_t closed_count
     cdef int64_t highest_memrowset
     cdef int64_t highest_rowset
     # The last OperationResultPB and what it says: rows of one operation, and of many, mostly have the same.

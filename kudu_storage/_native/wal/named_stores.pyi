@@ -6,9 +6,11 @@ class NamedStores:
     Args:
         last_durable_mrs_id: of the superblock; None: there is none, and nothing is known to be flushed.
         rowsets: (id, last durable delta store id) of its rowsets.
+        closed_transactions: the ids of the transactions that it records as aborted, or as committed and flushed.
     """
 
-    def __init__(self, last_durable_mrs_id: int | None = None, rowsets: Collection[tuple[int, int]] = ...) -> None: ...
+    def __init__(self, last_durable_mrs_id: int | None = None, rowsets: Collection[tuple[int, int]] = ...,
+                 closed_transactions: Collection[int] = ...) -> None: ...
     @property
     def knows_flushed(self) -> bool: ...
     @property

@@ -9,14 +9,18 @@ from kudu_storage._native.wal.row_results cimport StoreName, next_store, outcome
 cdef class NamedStores:
     """The stores that a log's COMMITs refer to, and which of them are flushed."""
 
-    def __cinit__(self, last_durable_mrs_id=None, rowsets=()):
+    def __cinit__(self, last_durable_mrs_id=None, rowsets=(), closed_transactions=()):
         cdef RecordedRowSet* rowset
         self.knows_flushed = last_durable_mrs_id is not None
         self.last_durable_mrs_id = last_durable_mrs_id if self.knows_flushed else 0
         self.highest_memrowset = self.highest_rowset = -1
         self.rowsets = <RecordedRowSet*> calloc(len(rowsets) + 1, sizeof(RecordedRowSet))
-        if self.rowsets == NULL:
+        self.closed = <int64_t*> calloc(len(closed_transactions) + 1, sizeof(int64_t))
+        if self.rowsets == NULL or self.closed == NULL:
             raise MemoryError()
+        for txn_id in sorted(closed_transactions):
+            self.closed[self.closed_count] = txn_id
+            self.closed_count += 1
         for rowset_id, durable in rowsets:
             rowset = &self.rowsets[self.rowset_count]
             rowset.id, rowset.last_durable_dms_id, rowset.highest_dms_id = rowset_id, durable, -1
@@ -24,10 +28,13 @@ cdef class NamedStores:
 
     def __dealloc__(self):
         free(self.rowsets)
+        free(self.closed)
 
     cdef bint is_active(self, const StoreName* store, Py_ssize_t* rowset) noexcept nogil:
         cdef Py_ssize_t i
         rowset[0] = -1
+        if store.transaction >= 0:
+            return not _is_closed(self, store.transaction)
         if store.memrowset >= 0:
             return store.memrowset > self.last_durable_mrs_id
         for i in range(self.rowset_count):
@@ -54,7 +61,8 @@ cdef class NamedStores:
             if self.is_active(&store, &rowset):
                 out.active_count += 1
                 out.rowset = rowset
-            self.highest_memrowset = max(self.highest_memrowset, store.memrowset)
+            if store.transaction < 0:
+                self.highest_memrowset = max(self.highest_memrowset, store.memrowset)
             self.highest_rowset = max(self.highest_rowset, store.rowset)
             if rowset >= 0:
                 self.rowsets[rowset].highest_dms_id = max(self.rowsets[rowset].highest_dms_id, store.delta_store)
@@ -70,6 +78,7 @@ cdef class NamedStores:
         store.memrowset = -1 if memrowset_id is None else memrowset_id
         store.rowset = -1 if rowset_id is None else rowset_id
         store.delta_store = -1 if dms_id is None else dms_id
+        store.transaction = -1
         return not self.is_active(&store, &rowset)
 
     @property
@@ -85,3 +94,14 @@ cdef class NamedStores:
         cdef Py_ssize_t i
         return [(self.rowsets[i].id, self.rowsets[i].highest_dms_id) for i in range(self.rowset_count)
                 if self.rowsets[i].highest_dms_id >= 0]
+
+
+cdef bint _is_closed(NamedStores self, int64_t txn_id) noexcept nogil:
+    cdef Py_ssize_t first = 0, end = self.closed_count, middle
+    while first < end:
+        middle = (first + end) >> 1
+        if self.closed[middle] < txn_id:
+            first = middle + 1
+        else:
+            end = middle
+    return first < self.closed_count and self.closed[first] == txn_id

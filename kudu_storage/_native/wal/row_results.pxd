@@ -2,7 +2,7 @@
 
     TxResultPB          ops = 1: an OperationResultPB for each row operation, in their order
     OperationResultPB   skip_on_replay = 1 | failed_status = 2 | mutated_stores = 3: two while a flush or compaction runs
-    MemStoreTargetPB    mrs_id = 1, or rs_id = 2 and dms_id = 3
+    MemStoreTargetPB    mrs_id = 1, with rs_txn_id = 4 for a transaction's MemRowSet; or rs_id = 2 and dms_id = 3
 
 Source: tablet/tablet.proto. Unknown fields are skipped.
 """
@@ -22,6 +22,7 @@ cdef struct StoreName:
     int64_t memrowset       # -1: it is a delta store, and the other two name it
     int64_t rowset
     int64_t delta_store
+    int64_t transaction     # whose own MemRowSet it is; -1: it is a store of the tablet
 
 
 cdef inline int next_result(Cursor* results, Slice* result) noexcept nogil:
@@ -70,7 +71,7 @@ cdef inline int next_store(Cursor* result, StoreName* store) noexcept nogil:
             return -1
         if field.number == 3 and field.wire == 2:
             break
-    store.memrowset = store.rowset = store.delta_store = -1
+    store.memrowset = store.rowset = store.delta_store = store.transaction = -1
     cursor = cursor_of(field.bytes.data, field.bytes.size)
     while cursor_left(&cursor):
         if not read_field(&cursor, &field):
@@ -83,6 +84,8 @@ cdef inline int next_store(Cursor* result, StoreName* store) noexcept nogil:
             store.rowset = <int64_t> field.value
         elif field.number == 3:
             store.delta_store = <int64_t> field.value
+        elif field.number == 4:
+            store.transaction = <int64_t> field.value
     if store.memrowset >= 0:
         store.rowset = store.delta_store = -1
     else:

@@ -2,7 +2,7 @@
 
 It is fed chunks of verified batches in log order and stops, with an event, whenever it needs something that only Python
 can make: the mapping of a client's schema not seen before, the next tablet schema, an operation to be read again. Python
-therefore runs per chunk and per schema, never per entry or row. Rows are LoggedWrites' to apply.
+therefore runs per chunk and per schema, and never per row. Rows are LoggedWrites' to apply.
 
 P1  Operations wait in a PendingWindow. Those before its `ready_end` have their COMMIT and are applied together, when a chunk
     was taken in or one of its entries cannot be trusted; entries are checked as if they were applied by then.
@@ -11,18 +11,22 @@ P2  A COMMIT can be written before that of an operation before it, which a crash
 P3  After a problem nothing more is applied; entries are still counted. Rows of the operation in hand, if some were
     applied, are hidden by `cut_timestamp`.
 P4  The rows on disk that operations change are found before the first of those that are ready is applied (keys_ahead).
+P5  The operations of multi-row transactions are handed to Python (transactions.py), which gives the writes back when their
+    transaction commits. Those whose rows are all flushed are passed over here.
 May not touch: files, sockets. One thread at a time.
 """
-from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stdint cimport int32_t, int64_t, uint64_t
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from libc.stdint cimport UINT64_MAX, int32_t, int64_t, uint8_t, uint64_t
 from libc.string cimport memset
 
 from kudu_storage._native.applying.applier cimport (
-    APPLIED, APPLY_CONTRADICTION, APPLY_INVALID, APPLY_MALFORMED, APPLY_MEMORY, APPLY_RESULT_COUNT, Applier, Counts,
+    APPLIED, APPLY_CONTRADICTION, APPLY_INVALID, APPLY_MEMORY, APPLY_RESULT_COUNT, Applier, Counts,
     WriteOperation,
 )
 from kudu_storage._native.applying.judge cimport ROW_DEAD, ROW_UNKNOWN
-from kudu_storage._native.applying.logged_writes cimport APPLY_NEEDS_SCHEMA, LoggedWrites, is_in_timestamp_order
+from kudu_storage._native.applying.logged_writes cimport (
+    APPLY_NEEDS_SCHEMA, APPLY_TRANSACTION, LoggedWrites, is_in_timestamp_order,
+)
 from kudu_storage._native.applying.targets cimport RowStores
 from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of, read_field
 from kudu_storage._native.memrowset.memrowset cimport MemRowSet
@@ -47,12 +51,14 @@ from kudu_storage.errors import InternalError
 cdef enum:
     EVENT_DONE = 0              # the chunk (or the log's end) is dealt with
     EVENT_CLIENT_SCHEMA = 1     # `event_bytes` is a SchemaPB: call add_projection, then resume
-    EVENT_ALTER = 2             # `event_bytes` is an AlterSchemaRequestPB: call set_layout or keep_layout, then resume
+    EVENT_ALTER = 2             # `event_bytes` is an AlterSchemaRequestPB: call set_layout or pass_operation, then resume
     EVENT_RELOAD = 3            # call reload with the batch at (event_segment, event_offset), then resume
     EVENT_MEMORY = 4
     EVENT_PROBLEM = 5           # `problem` tells; nothing more is applied
+    EVENT_TRANSACTION = 6       # `event_operation` is of a transaction: call pass_operation or fail_transaction, then resume
 
 DONE, CLIENT_SCHEMA, ALTER, RELOAD, PROBLEM = EVENT_DONE, EVENT_CLIENT_SCHEMA, EVENT_ALTER, EVENT_RELOAD, EVENT_PROBLEM
+TRANSACTION = EVENT_TRANSACTION
 
 cdef enum ProblemCode:
     PROBLEM_NONE = 0
@@ -64,7 +70,7 @@ cdef enum ProblemCode:
     PROBLEM_COMMIT_OTHER_TERM = 6
     PROBLEM_COMMIT_TWICE = 7
     PROBLEM_WRITE_MALFORMED = 8
-    PROBLEM_TRANSACTION = 9             # multi-row transactions are not supported
+    PROBLEM_TRANSACTION = 9             # set by Python: the rows of a transaction cannot be determined
     PROBLEM_RESULT_COUNT = 10           # a COMMIT with fewer or more results than row operations
     PROBLEM_ROW_CONTRADICTION = 11
     PROBLEM_ROW_INVALID = 12            # a row that succeeded, says its COMMIT, and could not have
@@ -105,6 +111,7 @@ cdef class Replayer:
         named: the stores that COMMITs name.
         stores: of the rowsets that `named` knows: what the log has beyond their files goes in there. None: rows come from
             the log alone.
+        until: writes and schema changes at or above this hybrid time are left out. None: none is.
     """
     cdef LoggedWrites writes
     cdef Applier applier                # theirs
@@ -122,6 +129,7 @@ cdef class Replayer:
     cdef int64_t finish_index
     cdef bint finishing
     cdef bint include_pending
+    cdef uint64_t until
     # results
     cdef readonly LogTally tally
     cdef int64_t orphan_commits
@@ -144,7 +152,8 @@ cdef class Replayer:
     cdef int64_t orphan_alter_index
 
     def __cinit__(self, MemRowSet rows not None, RowLayout layout not None, NamedStores named not None, *,
-                  RowStores stores=None, size_t pending_bytes_max=PENDING_BYTES_MAX):
+                  RowStores stores=None, size_t pending_bytes_max=PENDING_BYTES_MAX, until=None):
+        self.until = UINT64_MAX if until is None else until
         self.window = PendingWindow(pending_bytes_max)
         self.named = named
         self.applier = Applier(rows, layout)
@@ -199,13 +208,39 @@ cdef class Replayer:
 
     def set_layout(self, RowLayout layout not None):
         """Reply to ALTER: rows from now on are of this layout."""
-        self.applier.rows.add_layout(layout)
-        self.writes.use_layout(layout)
+        self.use_layout(layout)
         self._front_done()
 
-    def keep_layout(self):
-        """Reply to ALTER: it changes nothing about columns."""
+    def use_layout(self, RowLayout layout not None):
+        """Apply writes in this layout from now on. It may be an earlier one."""
+        self.applier.rows.add_layout(layout)
+        self.writes.use_layout(layout)
+
+    def pass_operation(self):
+        """Reply to TRANSACTION, or to an ALTER that changes nothing about columns: go on to the next operation."""
         self._front_done()
+
+    def apply_committed(self, bytes request not None, bytes results, int64_t index, uint64_t timestamp):
+        """Apply a write of the transaction that the operation in hand commits, at its commit timestamp (P5). `results` is the
+        TxResultPB of its COMMIT, or None. Returns DONE, PROBLEM, or CLIENT_SCHEMA, after which it is called again."""
+        cdef WriteOperation write
+        cdef Slice whole = _slice_of(request)
+        cdef int status
+        memset(&write, 0, sizeof(WriteOperation))
+        write.index, write.timestamp, write.first_ahead = index, timestamp, -1
+        if results is not None:
+            write.has_commit, write.results = True, _slice_of(results)
+        self.writes.is_committing = True
+        try:
+            with nogil:
+                status = _event_of(self, self.writes.apply(whole, &write), self._in_hand(), self._index_in_hand())
+        finally:
+            self.writes.is_committing = False
+        if status == EVENT_MEMORY:
+            raise MemoryError()
+        if status == EVENT_CLIENT_SCHEMA:
+            self.event_raw = self._event_bytes(status)
+        return status
 
     def reload(self, BatchChunk chunk not None):
         """Reply to RELOAD: the batch read again."""
@@ -219,19 +254,32 @@ cdef class Replayer:
 
     def fail_schema(self):
         """Reply to CLIENT_SCHEMA or ALTER that cannot be met: stop here, as at a problem."""
-        cdef int64_t index = self.finish_index if self.finishing else self.window.first_pending
-        cdef PendingOp* op = self._in_hand()
-        _problem(self, PROBLEM_SCHEMA, op.term, index, -1, op.file_offset)
-        self.trouble.segment = op.segment
+        _write_problem(self, PROBLEM_SCHEMA, self._in_hand(), self._index_in_hand(), -1)
         self._note_cut()
 
+    def fail_transaction(self, uint64_t cut_timestamp):
+        """Reply to TRANSACTION: stop here, unless a problem has done so, and hide the rows from that hybrid time on."""
+        if self.trouble.code == PROBLEM_NONE or self.trouble.code == PROBLEM_STOPPED:
+            _write_problem(self, PROBLEM_TRANSACTION, self._in_hand(), self._index_in_hand(), -1)
+        self.cut_timestamp = cut_timestamp
+
+    cdef int64_t _index_in_hand(self) noexcept nogil:
+        return self.finish_index if self.finishing else self.window.first_pending
+
     cdef PendingOp* _in_hand(self) noexcept nogil:
-        return slot_of(self.window, self.finish_index if self.finishing else self.window.first_pending)
+        return slot_of(self.window, self._index_in_hand())
 
     # -- what Python asks ------------------------------------------------------------------------------------------
     @property
     def event_bytes(self):
         return self.event_raw
+
+    @property
+    def event_operation(self):
+        """(index, type, timestamp, request, result) of the operation in hand. `result` is None if it has no COMMIT."""
+        cdef PendingOp* op = self._in_hand()
+        return (self._index_in_hand(), op.op_type, op.timestamp, _bytes_of(op.request),
+                _bytes_of(op.result) if op.committed else None)
 
     @property
     def event_place(self):
@@ -302,13 +350,14 @@ cdef class Replayer:
     # -- events ----------------------------------------------------------------------------------------------------
     cdef bytes _event_bytes(self, int event):
         cdef Slice wanted = self._in_hand().request if event == EVENT_ALTER else self.writes.wanted_schema
-        return PyBytes_FromStringAndSize(<const char*> wanted.data, <Py_ssize_t> wanted.size)
+        return _bytes_of(wanted)
 
     cdef int _front_done(self) except -1:
-        """The ALTER in hand is applied."""
+        """The operation in hand is applied."""
         if self.finishing:
             slot_of(self.window, self.finish_index).applied = True
             self.ops_applied += 1
+            self.finish_index += 1
         else:
             _pop_front(self)
         return 0
@@ -316,11 +365,21 @@ cdef class Replayer:
     cdef int _note_cut(self) except -1:
         cdef PendingOp* op
         if self.trouble.code in (PROBLEM_WRITE_MALFORMED, PROBLEM_RESULT_COUNT, PROBLEM_ROW_CONTRADICTION,
-                                 PROBLEM_ROW_INVALID, PROBLEM_TRANSACTION, PROBLEM_SCHEMA) \
+                                 PROBLEM_ROW_INVALID, PROBLEM_SCHEMA) \
                 and self.window.first_pending <= self.trouble.index < self.window.next_index:
             op = slot_of(self.window, self.trouble.index)
             self.cut_timestamp = op.timestamp
         return 0
+
+
+cdef bytes _bytes_of(Slice slice):
+    return b"" if slice.data == NULL else PyBytes_FromStringAndSize(<const char*> slice.data, <Py_ssize_t> slice.size)
+
+
+cdef Slice _slice_of(bytes data) noexcept:
+    cdef Slice slice
+    slice.data, slice.size = <const uint8_t*> PyBytes_AS_STRING(data), <size_t> PyBytes_GET_SIZE(data)
+    return slice
 
 
 cdef void _pop_front(Replayer self) noexcept nogil:
@@ -537,7 +596,7 @@ cdef int _finish(Replayer self) except -1 nogil:
                 self.ops_applied += 1
         elif self.finish_index >= self.window.highest_buffered or op.op_type == OP_ALTER_SCHEMA:
             return EVENT_DONE       # no COMMIT follows, or what follows needs a schema that may not be
-        elif op.op_type == OP_WRITE:
+        elif op.op_type == OP_WRITE or op.op_type == OP_PARTICIPANT:    # a later COMMIT proves that it is committed
             status = _apply(self, op, self.finish_index)
             if status != EVENT_DONE:
                 return status
@@ -553,6 +612,8 @@ cdef bint _has_failed(Replayer self, Slice result) noexcept nogil:
 
 
 cdef int _apply(Replayer self, PendingOp* op, int64_t index) except -1 nogil:
+    if op.timestamp >= self.until and (op.op_type == OP_WRITE or op.op_type == OP_ALTER_SCHEMA):
+        return EVENT_DONE
     if op.absent:
         self.reload_segment = op.segment
         self.reload_offset = op.file_offset
@@ -565,14 +626,11 @@ cdef int _apply(Replayer self, PendingOp* op, int64_t index) except -1 nogil:
         if op.request.data == NULL:
             return _write_problem(self, PROBLEM_WRITE_MALFORMED, op, index, -1)
         return EVENT_ALTER
-    if op.op_type == OP_PARTICIPANT:
-        return _write_problem(self, PROBLEM_TRANSACTION, op, index, -1)
-    return EVENT_DONE
+    return EVENT_TRANSACTION if op.op_type == OP_PARTICIPANT else EVENT_DONE
 
 
 cdef inline int _apply_write(Replayer self, PendingOp* op, int64_t index) except -1 nogil:
     cdef WriteOperation write
-    cdef ProblemCode code = PROBLEM_TRANSACTION
     cdef int status
     _describe(op, index, &write)
     write.may_be_flushed = self.has_lost_commits
@@ -580,15 +638,21 @@ cdef inline int _apply_write(Replayer self, PendingOp* op, int64_t index) except
         status = self.writes.apply(op.request, &write)
     else:
         status = self.writes.note_keys(op.request, &write, self.applier.spared)         # P2
+    return _event_of(self, status, op, index)
+
+
+cdef inline int _event_of(Replayer self, int status, const PendingOp* op, int64_t index) noexcept nogil:
+    """The event for what became of a write."""
+    cdef ProblemCode code = PROBLEM_WRITE_MALFORMED
     if status == APPLIED:
         return EVENT_DONE
+    if status == APPLY_TRANSACTION:
+        return EVENT_TRANSACTION
     if status == APPLY_NEEDS_SCHEMA:
         return EVENT_CLIENT_SCHEMA
     if status == APPLY_MEMORY:
         return EVENT_MEMORY
-    if status == APPLY_MALFORMED:
-        code = PROBLEM_WRITE_MALFORMED
-    elif status == APPLY_RESULT_COUNT:
+    if status == APPLY_RESULT_COUNT:
         code = PROBLEM_RESULT_COUNT
     elif status == APPLY_CONTRADICTION:
         code = PROBLEM_ROW_CONTRADICTION

@@ -4,19 +4,23 @@ Whatever stops it becomes a Problem. An exception means a bug or an unreadable d
 """
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.wal.segment import BatchChunk
 from kudu_storage.common.opid import OpId
-from kudu_storage.errors import BadFormat, InternalError, KuduStorageError
-from kudu_storage.replay.log._replayer import ALTER, CLIENT_SCHEMA, DONE, PROBLEM, RELOAD, Replayer
+from kudu_storage.errors import BadFormat, InternalError, KuduStorageError, MissingOperations
+from kudu_storage.replay.log._replayer import ALTER, CLIENT_SCHEMA, DONE, PROBLEM, RELOAD, TRANSACTION, Replayer
 from kudu_storage.replay.log.found import FoundLog
 from kudu_storage.replay.log.problems import replay_problem
-from kudu_storage.replay.log.schemas import LogSchemas
+from kudu_storage.replay.log.schemas import LogSchemas, parsed
+from kudu_storage.replay.log.transactions import HeldWrite, Transactions
 from kudu_storage.wal.report import Problem
 
 if TYPE_CHECKING:
     from kudu_storage.replay.log._replayer import ProblemFacts
+
+_WRITE_OP: Final = 3
 
 
 class ReplayDriver:
@@ -27,9 +31,12 @@ class ReplayDriver:
         problems: Receives whatever stops the replay.
     """
 
-    def __init__(self, replayer: Replayer, schemas: LogSchemas, log: FoundLog, problems: list[Problem]) -> None:
+    def __init__(self, replayer: Replayer, schemas: LogSchemas, transactions: Transactions, log: FoundLog,
+                 problems: list[Problem]) -> None:
         self.replayer = replayer
         self.schemas = schemas
+        self.transactions = transactions
+        self._include_pending = False
         self._log = log
         self.problems = problems
         self._malformed: dict[int, BadFormat] = {}      # by segment
@@ -43,9 +50,13 @@ class ReplayDriver:
 
     def finish(self, *, include_pending: bool) -> None:
         """Apply the waiting operations; see Replayer.finish()."""
+        self._include_pending = include_pending
         event = self.replayer.finish(include_pending=include_pending)
         while event not in (DONE, PROBLEM):
+            count = len(self.problems)
             self._reply(event)
+            if len(self.problems) > count:
+                return
             event = self.replayer.resume()
         if event == PROBLEM:
             self._reply(event)
@@ -59,7 +70,9 @@ class ReplayDriver:
 
     def _reply(self, event: int) -> None:
         if event == CLIENT_SCHEMA:
-            self._map_client_schema()
+            self._map_client_schema(self.schemas.layout)
+        elif event == TRANSACTION:
+            self._follow_transaction()
         elif event == ALTER:
             self._alter()
         elif event == RELOAD:
@@ -76,17 +89,60 @@ class ReplayDriver:
         else:
             raise InternalError(f"unknown replay event {event}")
 
-    def _map_client_schema(self) -> None:
+    def _map_client_schema(self, layout: RowLayout) -> bool:
         try:
-            self.replayer.add_projection(self.schemas.projection_of(self.replayer.event_bytes))
+            self.replayer.add_projection(self.schemas.projection_of(self.replayer.event_bytes, layout))
         except KuduStorageError as error:
             self._fail_schema(error)
+            return False
+        return True
+
+    def _follow_transaction(self) -> None:
+        """Hold a transaction's write, or apply a participant operation (transactions.X1)."""
+        index, op_type, timestamp, request, result = self.replayer.event_operation
+        try:
+            if op_type == _WRITE_OP:
+                txn_id = parsed("kudu.tserver.WriteRequestPB", request).txn_id
+                self.transactions.hold(txn_id, HeldWrite(index, request, result, self.schemas.layout))
+            else:
+                op = parsed("kudu.tserver.ParticipantRequestPB", request).op
+                writes = self.transactions.take(op, timestamp)
+                if not self._include_pending and any(write.result is None for write in writes):
+                    raise MissingOperations(f"it commits transaction {op.txn_id}, of which a write has no COMMIT",
+                                            advice="kudu-storage replay --include-pending applies that write too")
+                if not self._apply_committed(writes, op.finalized_commit_timestamp):
+                    # Rows that were applied before the problem must not show without the others.
+                    self.replayer.fail_transaction(op.finalized_commit_timestamp)
+                    return
+        except KuduStorageError as error:
+            self.replayer.fail_transaction(timestamp)
+            self._add_problem(error.kind, error)
+            return
+        self.replayer.pass_operation()
+
+    def _apply_committed(self, writes: list[HeldWrite], timestamp: int) -> bool:
+        """Apply a transaction's writes. Returns False if a problem stopped the replay."""
+        layout = self.schemas.layout
+        try:
+            for write in writes:
+                if write.layout is not layout:
+                    self.replayer.use_layout(layout := write.layout)
+                while (event := self.replayer.apply_committed(write.request, write.result, write.op_index,
+                                                              timestamp)) != DONE:
+                    if event == PROBLEM:
+                        self._reply(event)
+                    if event == PROBLEM or not self._map_client_schema(layout):
+                        return False
+            return True
+        finally:
+            if layout is not self.schemas.layout:
+                self.replayer.use_layout(self.schemas.layout)
 
     def _alter(self) -> None:
         try:
             altered = self.schemas.altered(self.replayer.event_bytes, self.replayer.orphan_alter)
             if altered is None:
-                self.replayer.keep_layout()
+                self.replayer.pass_operation()
                 return
             self.replayer.set_layout(altered.layout)
         except KuduStorageError as error:
@@ -96,10 +152,13 @@ class ReplayDriver:
 
     def _fail_schema(self, error: KuduStorageError) -> None:
         self.replayer.fail_schema()
+        self._add_problem("schema_untrusted" if error.kind == "bad_format" else error.kind, error)
+
+    def _add_problem(self, kind: str, error: KuduStorageError) -> None:
         facts = self._facts()
         self.problems.append(Problem(
-            "schema_untrusted" if error.kind == "bad_format" else error.kind, self._log.sequence(facts["segment"]),
-            facts["offset"], f"operation {OpId(facts['term'], facts['index'])}: {error.detail}",
+            kind, self._log.sequence(facts["segment"]), facts["offset"],
+            f"operation {OpId(facts['term'], facts['index'])}: {error.detail}",
             error.advice or "the rows reflect the operations before this one"))
 
     def _facts(self) -> ProblemFacts:

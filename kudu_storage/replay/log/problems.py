@@ -18,7 +18,6 @@ _WORDS: Final = {
     "commit_other_term": ("contradiction", "a COMMIT for an operation of another term"),
     "commit_twice": ("contradiction", "a second COMMIT"),
     "write_malformed": ("bad_format", "its write request cannot be decoded"),
-    "transaction": ("unsupported", "it belongs to a multi-row transaction, which is not supported"),
     "result_count": ("contradiction", "its COMMIT does not have one result for each row operation"),
     "row_contradiction": ("contradiction", "its COMMIT records a row change that the operation cannot have made"),
     "row_invalid": ("contradiction", "its COMMIT records a row change that a server would have rejected"),

@@ -46,11 +46,11 @@ class LogSchemas:
         self._alters: list[Schema] = []
         self._clients: list[Schema] = []        # of writes before the first ALTER
 
-    def projection_of(self, client: bytes) -> Projection:
-        """Return the projection of a client's SchemaPB onto the current layout. Raises BadFormat, Unsupported."""
-        schema = Schema.from_pb(_parsed("kudu.SchemaPB", client))
-        projection = Projection(schema, self.layout)
-        if not self._alters:
+    def projection_of(self, client: bytes, layout: RowLayout) -> Projection:
+        """Return the projection of a client's SchemaPB onto a layout of this log. Raises BadFormat, Unsupported."""
+        schema = Schema.from_pb(parsed("kudu.SchemaPB", client))
+        projection = Projection(schema, layout)
+        if layout is self.first:
             self._clients.append(schema)
         return projection
 
@@ -59,7 +59,7 @@ class LogSchemas:
 
         `orphan` is an earlier ALTER whose request the log lacks. Raises SchemaUntrusted, BadFormat, Unsupported.
         """
-        message = _parsed("kudu.tserver.AlterSchemaRequestPB", request)
+        message = parsed("kudu.tserver.AlterSchemaRequestPB", request)
         schema, version = Schema.from_pb(message.schema), message.schema_version
         if version == self.version and schema == self.layout.schema:
             return None         # sent twice; older servers log it twice, and do nothing the second time
@@ -125,7 +125,8 @@ def _highest_id(schema: Schema) -> int:
     return max((column.id for column in schema if column.id is not None), default=-1)
 
 
-def _parsed(kind: str, data: bytes) -> Any:
+def parsed(kind: str, data: bytes) -> Any:
+    """Parse a message of the type with that full name. Raises BadFormat."""
     from google.protobuf.message import DecodeError
 
     message: Any = message_class(kind)()

@@ -91,6 +91,7 @@ class SuperblockChange:
         durable_mrs_id: MemRowSets up to this one are flushed.
         data_dirs: The uuids of further data directories that now hold blocks.
         auto_counter: The highest value that the auto-incrementing column has had, or 0.
+        transactions: The outcomes of multi-row transactions, by id.
     """
 
     add: tuple[Any, ...] = ()
@@ -100,6 +101,7 @@ class SuperblockChange:
     schema: SchemaChange | None = None
     data_dirs: tuple[str, ...] = ()
     auto_counter: int = 0
+    transactions: Mapping[int, pb.TxnMetadataPB] = field(default_factory=dict)
 
 
 def apply_change(message: pb.TabletSuperBlockPB, change: SuperblockChange) -> pb.TabletSuperBlockPB:
@@ -115,6 +117,7 @@ def apply_change(message: pb.TabletSuperBlockPB, change: SuperblockChange) -> pb
         if change.durable_mrs_id <= message.last_durable_mrs_id:
             raise InvalidArgument(f"MemRowSet {change.durable_mrs_id} was already flushed")
         changed.last_durable_mrs_id = change.durable_mrs_id
+    record_transactions(changed, change.transactions, is_flushed=change.durable_mrs_id is not None)
     if change.schema is not None:
         _set_schema(changed, change.schema)
     if change.auto_counter:
@@ -128,6 +131,19 @@ def apply_change(message: pb.TabletSuperBlockPB, change: SuperblockChange) -> pb
         if reference.block_id not in named and reference.block_id not in orphaned:
             changed.orphaned_blocks.add(id=reference.block_id)
     return changed
+
+
+def record_transactions(message: pb.TabletSuperBlockPB, outcomes: Mapping[int, pb.TxnMetadataPB], *,
+                        is_flushed: bool) -> None:
+    """Add the outcomes of transactions to a superblock. `is_flushed` means that it records a MemRowSet's flush.
+
+    Bootstrap puts the rows of committed transactions into the first MemRowSet, so any such flush includes them all.
+    """
+    for txn_id, outcome in outcomes.items():
+        message.txn_metadata[txn_id].CopyFrom(outcome)
+    for state in message.txn_metadata.values() if is_flushed else ():
+        if state.commit_timestamp:
+            state.flushed_committed_mrs = True
 
 
 def _set_schema(changed: pb.TabletSuperBlockPB, change: SchemaChange) -> None:

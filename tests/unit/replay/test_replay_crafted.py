@@ -82,6 +82,12 @@ def test_a_crash_may_lose_an_earlier_commit_and_keep_a_later_one(
         assert list(result.tablet.rows()) == expected
 
 
+def test_a_pending_write_whose_schema_does_not_fit_is_reported_once(tmp_path: Path) -> None:
+    log = CraftedLog()
+    log.write([INSERT_ONE], client_of(Schema((KEY_AND_TEXT.columns[0], column("other", "STRING")))))
+    assert [p.kind for p in replay(log.save(tmp_path), include_pending=True).report.problems] == ["schema_untrusted"]
+
+
 def test_nothing_is_applied_past_a_pending_schema_change(tmp_path: Path) -> None:
     log = CraftedLog()
     log.applied([(RowOp.INSERT, {0: int64(0), 1: b"zero"})])
