@@ -14,6 +14,7 @@ import click
 from kudu_storage.cli.flags import FlagCommand
 from kudu_storage.cli.hybrid_time import HybridTime
 from kudu_storage.cli.progress import ProgressLine
+from kudu_storage.cli.rebuilding import Rebuilding
 from kudu_storage.cli.roots import with_history_age
 from kudu_storage.cli.row_files import FORMATS, RowFile, row_file, with_csv_options, with_strings_as_binary
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound
@@ -51,11 +52,17 @@ if TYPE_CHECKING:
               help="Write complete replicas, which a server can start from, into this directory.")
 @click.option("--uuid", metavar="UUID",
               help="With --rebuild, the UUID of the replicas' server, if there is no instance file.")
+@click.option("--new-identity", "--new_identity", is_flag=True,
+              help="With --rebuild, write new tablets that are their own only voters. This is implied by --at, by "
+                   "--table-name, and for segments without any metadata.")
+@click.option("--table-name", "--table_name", metavar="NAME",
+              help="With --rebuild, the name of the new table. Default: the name that the files record, if any.")
 @click.option("--quiet", is_flag=True, help="Do not show progress.")
 def replay(directory: Path, tablet: str | None, at: int | None, fs_data_dirs: str, log_only: bool,
            history_seconds: int | None, fs_metadata_dir: str, include_pending: bool, exclude_pending: bool,
            row_format: str | None, out: Path | None, csv_raw: bool, csv_bom: bool, report: str | None,
-           rebuild_out: Path | None, uuid: str | None, quiet: bool, strings_as_binary: bool) -> None:
+           rebuild_out: Path | None, uuid: str | None, new_identity: bool, table_name: str | None, quiet: bool,
+           strings_as_binary: bool) -> None:
     """Rebuild the rows of one or all tablets under DIR.
 
     DIR is a server's WAL root, a directory that holds wals/, consensus-meta/ and tablet-meta/, or the directory of one
@@ -65,17 +72,17 @@ def replay(directory: Path, tablet: str | None, at: int | None, fs_data_dirs: st
 
     With --rebuild, each replica whose history is complete is rewritten under OUT: rowsets, superblock, consensus
     metadata and a WAL that starts where the old one ends. A replica with an incomplete history is skipped, and the
-    report says what is missing.
+    report says what is missing. Segments without metadata are enough if they go back to operation 1. They become a new
+    tablet, which cannot join the old one's peers, and so does a replica that is rebuilt as of --at.
     """
     if log_only and fs_data_dirs:
         raise click.UsageError("specify either --log-only or --fs_data_dirs, not both")
     if include_pending and exclude_pending:
         raise click.UsageError("specify either --include-pending or --exclude-pending, not both")
-    if uuid is not None and rebuild_out is None:
-        raise click.UsageError("--uuid requires --rebuild")
-    if rebuild_out is not None and (at is not None or include_pending or exclude_pending):
-        raise click.UsageError("--rebuild writes the entire replica, so it cannot be combined with --at, "
-                               "--include-pending or --exclude-pending")
+    for flag, is_given in (("--uuid", uuid is not None), ("--new-identity", new_identity),
+                           ("--table-name", table_name is not None)):
+        if is_given and rebuild_out is None:
+            raise click.UsageError(f"{flag} requires --rebuild")
     rows = None
     if row_format is not None or out is not None:
         rows = row_file(out, row_format, "jsonl", csv_raw=csv_raw, csv_bom=csv_bom, strings_as_binary=strings_as_binary)
@@ -87,6 +94,13 @@ def replay(directory: Path, tablet: str | None, at: int | None, fs_data_dirs: st
     tablets = _tablets(directory, tablet, fs_data_dirs, fs_metadata_dir)
     if rows is not None:
         _one_table(tablets)
+    rebuilding = None
+    if rebuild_out is not None:
+        rebuilding = Rebuilding(rebuild_out, uuid, new_identity, table_name, at, include_pending, exclude_pending,
+                                err=to_stdout or report == "json")
+        rebuilding.check(tablets)
+    # Rowsets hold later operations, so a rebuild as of an earlier time reads the log alone.
+    log_only = log_only or (rebuilding is not None and at is not None)
     blocks = None if log_only else _blocks(fs_data_dirs, tablets)
     results = []
     for files in tablets:
@@ -99,15 +113,17 @@ def replay(directory: Path, tablet: str | None, at: int | None, fs_data_dirs: st
                 result = _by_log_alone(result, read())
         finally:
             line.close()
+        if rebuilding is not None:
+            rebuilding.excuse(result.report, files)
         _print_report(result, report or "text", err=to_stdout)
         if rows is None:
             result.tablet = None        # let its memory go before the next tablet
-        if rebuild_out is not None:
-            _rebuild(result, files, rebuild_out, blocks, uuid, err=to_stdout or report == "json")
+        if rebuilding is not None:
+            rebuilding.run(result.report, files, blocks)
         results.append(result)
     if rows is not None:
         _write(results, rows)
-    sys.exit(1 if any(r.report.problems for r in results) else 0)
+    sys.exit(1 if any(r.report.problems for r in results) or (rebuilding and rebuilding.has_refused) else 0)
 
 
 def _blocks(fs_data_dirs: str, tablets: list[TabletFiles]) -> BlockManager | None:
@@ -181,21 +197,6 @@ def _one_table(tablets: list[TabletFiles]) -> None:
 def _print_report(result: Replay, form: str, *, err: bool) -> None:
     text = json.dumps(result.report.to_json()) if form == "json" else result.report.to_text()
     click.echo(text, err=err)
-
-
-def _rebuild(result: Replay, files: TabletFiles, out: Path, blocks: BlockManager | None, uuid: str | None, *,
-             err: bool) -> None:
-    """Problems that are in the report refuse it; what only writing finds is raised."""
-    from kudu_storage.replay.rebuild import rebuild_checked
-
-    found = [problem for problem in result.report.problems if problem.kind != "torn_tail"]
-    if found:
-        click.echo(f"  not rebuilt: {found[0]}", err=err)
-        return
-    done = rebuild_checked(files, out, (result.report.rows, result.report.checksum), blocks=blocks, uuid=uuid)
-    after = f" and {done.pending} pending operations" if done.pending else ""
-    click.echo(f"  rebuilt in {done.path} (server {done.server_uuid}): {done.rowsets} rowsets, {done.bytes} bytes; its "
-               f"log begins with operation {done.first}{after}; rows and checksum are the same", err=err)
 
 
 def _write(results: list[Replay], rows: RowFile) -> None:

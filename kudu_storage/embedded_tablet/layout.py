@@ -18,13 +18,12 @@ from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, NotFound, Unsupported, WrongType
-from kudu_storage.fs.consensus_metadata import OPID_INDEX_NONE, write_consensus_metadata
+from kudu_storage.fs.consensus_metadata import sole_voter_metadata, write_consensus_metadata
 from kudu_storage.fs.file_system import all_roots, format_file_system, server_instance, superblock_paths
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, is_tablet_id
 from kudu_storage.fs.roots import ServerRoots
-from kudu_storage.fs.superblock import NOTHING_DURABLE, READY, read_superblock, write_superblock
+from kudu_storage.fs.superblock import read_superblock, unpartitioned_superblock, write_superblock
 from kudu_storage.fs.tenancy import open_tenant
-from kudu_storage.protos import enum_number, pb
 from kudu_storage.schema.builder import with_column_ids
 from kudu_storage.schema.rules import check_new_table
 from kudu_storage.schema.schema import Schema
@@ -34,8 +33,6 @@ from kudu_storage.wal.log import Log
 
 FIRST_TERM = 1
 DATA_DIRS_PER_TABLET = 3        # Kudu's --fs_target_data_dirs_per_tablet
-# Where a server says it listens; a replica that is its own only voter never asks.
-_ADDRESS = ("127.0.0.1", 7050)
 
 
 @contextlib.contextmanager
@@ -69,7 +66,8 @@ def new_tablet(roots: ServerRoots, schema: Schema, *, table_name: str, tablet_id
     with open_tenant(roots, disk=disk) as tenant:
         with tenant.changing:
             _refuse_twice(roots, tablet_id, table_name)
-            _write_consensus_metadata(roots, tablet_id, uuid, writing)
+            write_consensus_metadata(roots.metadata_root / CONSENSUS_META / tablet_id,
+                                     sole_voter_metadata(uuid, FIRST_TERM), disk=writing)
             _begin_log(roots, tablet_id, stored, compression, writing)
             _write_superblock(roots, tablet_id, stored, table_name, tenant.blocks.create_group(data_dir_count),
                               history_seconds, writing)
@@ -115,15 +113,6 @@ def _refuse_twice(roots: ServerRoots, tablet_id: str, table_name: str) -> None:
                               advice="another tablet_id, or fs_metadata_dir if the metadata is elsewhere")
 
 
-def _write_consensus_metadata(roots: ServerRoots, tablet_id: str, uuid: str, disk: Disk) -> None:
-    message = pb.ConsensusMetadataPB(current_term=FIRST_TERM, voted_for=uuid)
-    message.committed_config.opid_index = OPID_INDEX_NONE
-    message.committed_config.OBSOLETE_local = False
-    peer = message.committed_config.peers.add(permanent_uuid=uuid.encode(), member_type="VOTER")
-    peer.last_known_addr.host, peer.last_known_addr.port = _ADDRESS
-    write_consensus_metadata(roots.metadata_root / CONSENSUS_META / tablet_id, message, disk=disk)
-
-
 def _begin_log(roots: ServerRoots, tablet_id: str, schema: Schema, compression: str, disk: Disk) -> None:
     first = OpId(FIRST_TERM, 1)
     directory: Path = roots.wal_root / WALS / tablet_id
@@ -137,13 +126,6 @@ def _begin_log(roots: ServerRoots, tablet_id: str, schema: Schema, compression: 
 
 def _write_superblock(roots: ServerRoots, tablet_id: str, schema: Schema, table_name: str,
                       data_dirs: Sequence[str], history_seconds: int, disk: Disk) -> None:
-    message = pb.TabletSuperBlockPB(
-        tablet_id=tablet_id.encode(), table_id=secrets.token_hex(16).encode(), table_name=table_name,
-        last_durable_mrs_id=NOTHING_DURABLE, schema_version=0, supports_live_row_count=True)
-    schema.to_pb(message.schema)
-    message.extra_config.history_max_age_sec = history_seconds      # a server's flag does not reach over it
-    message.tablet_data_state = enum_number("kudu.tablet.TabletDataState", READY)
-    message.partition.partition_key_start = message.partition.partition_key_end = b""
-    message.partition_schema.range_schema.SetInParent()
+    message = unpartitioned_superblock(tablet_id, secrets.token_hex(16), table_name, schema, history_seconds)
     message.data_dir_group.uuids.extend(uuid.encode() for uuid in data_dirs)
     write_superblock(roots.metadata_root / TABLET_META / tablet_id, message, disk=disk)

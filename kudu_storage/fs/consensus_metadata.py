@@ -82,6 +82,17 @@ def _peer(peer: pb.RaftPeerPB) -> Peer:
     )
 
 
+def sole_voter_metadata(uuid: str, term: int) -> pb.ConsensusMetadataPB:
+    """Return the metadata of a new tablet whose only voter is this server, and has elected itself in `term`."""
+    message = pb.ConsensusMetadataPB(current_term=term, voted_for=uuid)
+    message.committed_config.opid_index = OPID_INDEX_NONE
+    message.committed_config.OBSOLETE_local = False
+    peer = message.committed_config.peers.add(permanent_uuid=uuid.encode(), member_type="VOTER")
+    # A replica that is its own only voter never uses its address.
+    peer.last_known_addr.host, peer.last_known_addr.port = "127.0.0.1", 7050
+    return message
+
+
 def write_consensus_metadata(path: str | os.PathLike[str], message: pb.ConsensusMetadataPB, *,
                              disk: Disk | None = None) -> None:
     """Replace the file durably by a kudu.consensus.ConsensusMetadataPB. Raises DiskError or InvalidArgument."""

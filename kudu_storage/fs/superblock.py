@@ -89,6 +89,19 @@ def from_message(message: pb.TabletSuperBlockPB, path: str | None = None) -> Sup
     )
 
 
+def unpartitioned_superblock(tablet_id: str, table_id: str, table_name: str, schema: Schema,
+                             history_seconds: int) -> pb.TabletSuperBlockPB:
+    """Return the superblock of a new tablet that covers its entire table, still without data directories."""
+    message = pb.TabletSuperBlockPB(
+        tablet_id=tablet_id.encode(), table_id=table_id.encode(), table_name=table_name,
+        last_durable_mrs_id=NOTHING_DURABLE, schema_version=0, supports_live_row_count=True, tablet_data_state=READY)
+    schema.to_pb(message.schema)
+    message.extra_config.history_max_age_sec = history_seconds      # it takes precedence over a server's flag
+    message.partition.partition_key_start = message.partition.partition_key_end = b""
+    message.partition_schema.range_schema.SetInParent()
+    return message
+
+
 def set_schema(message: pb.TabletSuperBlockPB, schema: Schema, version: int) -> None:
     """Replace a superblock's schema, and what is encoded by it: the bounds of ranges with custom hash schemas."""
     ranges = message.partition_schema.custom_hash_schema_ranges

@@ -1,6 +1,7 @@
 """Replicas that `replay --rebuild` wrote, started by a real tablet server: the same rows, and it goes on from there."""
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 from support.files import stopped
@@ -9,6 +10,7 @@ from support.real_kudu import oracle
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.layout import find_tablets
 from kudu_storage.replay.log_replay import replay_files
+from kudu_storage.replay.new_tablet import rebuild_as_new_tablet
 from kudu_storage.replay.rebuild import rebuild_checked
 
 REPLAY = Path(__file__).resolve().parents[1] / "golden" / "replay"
@@ -27,6 +29,16 @@ def test_a_real_server_starts_on_what_the_log_alone_gave_back(kudu: oracle.KuduB
     assert "0 (0 repaired)" in check
     with oracle.cluster_on_replica(kudu, out, tmp_path / "c") as cluster:
         assert cluster.checksums() == sums
+
+
+def test_a_real_cluster_serves_a_tablet_that_was_made_from_segments_alone(kudu: oracle.KuduBinaries,
+                                                                          tmp_path: Path) -> None:
+    segments = shutil.copytree(min((REPLAY / "r03_replaced_ops/t1/wals").iterdir()), tmp_path / "segments")
+    [files] = find_tablets(segments)
+    new = rebuild_as_new_tablet(files, tmp_path / "new", table_name="recovered").rebuilt
+    with oracle.cluster_on_replica(kudu, tmp_path / "new", tmp_path / "c") as cluster:
+        assert cluster.table_names() == ["recovered"]
+        assert cluster.checksums() == {new.tablet_id: replay_files(files).report.checksum}
 
 
 def rebuilt(name: str, tmp_path: Path) -> dict[str, tuple[int, int]]:

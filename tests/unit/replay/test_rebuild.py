@@ -198,6 +198,6 @@ def test_the_command_rebuilds_and_says_so(tmp_path: Path) -> None:
     collected = replicas("s16_log_gc")[0].wal_dir.parent.parent
     done = CliRunner().invoke(replay, [str(collected), "--rebuild", str(tmp_path / "other"), "--quiet"])
     assert done.exit_code == 1 and "not rebuilt: " in done.output and not (tmp_path / "other").exists()
-    for wrong in (["--at", "1"], ["--include-pending"]):
+    for wrong in (["--at", "1", "--uuid", "0" * 32], ["--include-pending"]):
         assert CliRunner().invoke(replay, [str(directory), "--rebuild", str(tmp_path), *wrong]).exit_code == 2
     assert CliRunner().invoke(replay, [str(directory), "--uuid", "0" * 32]).exit_code == 2

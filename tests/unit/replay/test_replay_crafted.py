@@ -84,7 +84,7 @@ def test_a_crash_may_lose_an_earlier_commit_and_keep_a_later_one(
 
 def test_a_pending_write_whose_schema_does_not_fit_is_reported_once(tmp_path: Path) -> None:
     log = CraftedLog()
-    log.write([INSERT_ONE], client_of(Schema((KEY_AND_TEXT.columns[0], column("other", "STRING")))))
+    log.write([INSERT_ONE], client_of(Schema((KEY_AND_TEXT.columns[0], column("other", "STRING", id=11)))))
     assert [p.kind for p in replay(log.save(tmp_path), include_pending=True).report.problems] == ["schema_untrusted"]
 
 

@@ -1,0 +1,86 @@
+"""Tablets that are rebuilt with a new identity: from segments alone, or as of an earlier time."""
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+from support.files.truth import GOLDEN
+from support.wal.crafted_log import KEY_AND_TEXT, CraftedLog, int64
+
+from kudu_storage import Tablet
+from kudu_storage.cli.replay import replay as command
+from kudu_storage.fs.consensus_metadata import read_consensus_metadata
+from kudu_storage.fs.files.layout import find_tablets
+from kudu_storage.fs.superblock import Superblock, read_superblock
+from kudu_storage.replay import replay
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import Schema
+
+
+def run(*arguments: object) -> Result:
+    return CliRunner().invoke(command, [*map(str, arguments), "--quiet"])
+
+
+def segments_of(replica: str, directory: Path) -> Path:
+    return Path(shutil.copytree(min((GOLDEN / replica / "wals").iterdir()), directory / "segments"))
+
+
+def superblocks(root: Path) -> list[Superblock]:
+    return [read_superblock(path) for path in (root / "tablet-meta").iterdir()]
+
+
+@pytest.mark.parametrize("replica", ["r03_replaced_ops/t1", "s09_autoincrement_immutable/t1",
+                                     "s15_flushed_partial_replay/t1"])
+def test_segments_alone_become_a_tablet_that_opens_and_has_a_new_identity(replica: str, tmp_path: Path) -> None:
+    segments, out = segments_of(replica, tmp_path), tmp_path / "out"
+    done = run(segments, "--rebuild", out)
+    assert done.exit_code == 0, done.output
+    assert "name is unknown" in done.output and "partition is unknown" in done.output
+    with Tablet.open(out, maintenance="manual") as tablet:
+        assert tablet.checksum() == replay(segments).report.checksum
+    [new], old = find_tablets(out), find_tablets(GOLDEN / replica)[0]
+    [voter] = read_consensus_metadata(new.cmeta_path).peers
+    assert new.tablet_id != old.tablet_id
+    assert voter.uuid not in [peer.uuid for peer in read_consensus_metadata(old.cmeta_path).peers]
+    # Its own log must not pass for the whole history.
+    assert "not rebuilt: " in run(shutil.copytree(new.wal_dir, tmp_path / "again"), "--rebuild", out).output
+
+
+def test_a_tablet_as_of_an_earlier_time_has_the_columns_and_rows_of_then_and_takes_writes(tmp_path: Path) -> None:
+    log = CraftedLog()
+    for key in range(3):
+        log.applied([(RowOp.INSERT, {0: int64(key), 1: b"kept"})])
+    at = log.timestamp
+    log.applied([(RowOp.DELETE, {0: int64(1)})])
+    log.commit(log.alter(Schema(KEY_AND_TEXT.columns[:1]), 1))
+    arguments = (log.save(tmp_path), "--rebuild", tmp_path / "out", "--at", at, "--table-name", "before")
+    done = run(*arguments)
+    assert done.exit_code == 0 and "name is unknown" not in done.output, done.output
+    assert "already holds a table named 'before'" in str(run(*arguments).exception)
+    with Tablet.open(tmp_path / "out", table_name="before", maintenance="manual") as tablet:
+        tablet.new_session("sync").apply(tablet.new_insert({"k": 3, "v": "kept"}))
+        assert sorted(tablet.scanner().read_all_tuples()) == [(key, "kept") for key in range(4)]
+
+
+def test_tablets_with_metadata_keep_their_partitions_and_stay_one_table(tmp_path: Path) -> None:
+    source = GOLDEN / "s06_partitioned" / "t1"
+    assert run(source, "--rebuild", tmp_path / "out", "--new-identity").exit_code == 0
+    old, new = superblocks(source), superblocks(tmp_path / "out")
+    assert {(one.table_name, one.partition) for one in new} == {(one.table_name, one.partition) for one in old}
+    [table_id] = {one.table_id for one in new}
+    assert table_id != old[0].table_id and not {one.tablet_id for one in new} & {one.tablet_id for one in old}
+
+
+def test_pending_operations_of_segments_alone_are_named_and_added_on_request(tmp_path: Path) -> None:
+    segments = segments_of("s14_replicate_without_commit/crashed", tmp_path)
+    text = run(segments, "--rebuild", tmp_path / "without").output
+    assert ": 49 rows" in text and "--include-pending adds them" in text
+    assert ": 50 rows" in run(segments, "--rebuild", tmp_path / "with", "--include-pending").output
+
+
+def test_segments_that_do_not_go_back_to_the_first_operation_are_refused(tmp_path: Path) -> None:
+    done = run(segments_of("s16_log_gc/t1", tmp_path), "--rebuild", tmp_path / "out")
+    assert done.exit_code == 1 and "does not go back to operation 1" in done.output
+    assert not (tmp_path / "out").exists()
