@@ -26,18 +26,21 @@ if TYPE_CHECKING:
     from consensus.client.client import ReplicaClient, connect
     from consensus.local import LocalCluster
     from consensus.master import Master
+    from consensus.replica.disk_machine import DiskStateMachine
     from consensus.replica.monitoring import asgi_app, wsgi_app
     from consensus.replica.replica import RaftReplica
     from consensus.replica.state_machine import StateMachine
     from consensus.transport.memory import MemoryNetwork
     from consensus.tserver.server import TabletServer
 
-__all__ = ["Aborted", "LocalCluster", "Master", "MemoryNetwork", "NotLeader", "ProposalsFull", "RaftReplica",
-           "ReplicaClient", "ReplicaClosed", "ReplicaFailed", "RequestDenied", "ResultUnavailable", "StateMachine",
-           "TabletServer", "Timeout", "WithinStateMachine", "WrongLoop", "asgi_app", "connect", "wsgi_app"]
+__all__ = ["Aborted", "DiskStateMachine", "LocalCluster", "Master", "MemoryNetwork", "NotLeader", "ProposalsFull",
+           "RaftReplica", "ReplicaClient", "ReplicaClosed", "ReplicaFailed", "RequestDenied", "ResultUnavailable",
+           "StateMachine", "TabletServer", "Timeout", "WithinStateMachine", "WrongLoop", "asgi_app", "connect",
+           "wsgi_app"]
 
 _MODULES = ("raft", "tablet_copy", "transport")
 _LAZY = {"RaftReplica": "consensus.replica.replica", "StateMachine": "consensus.replica.state_machine",
+         "DiskStateMachine": "consensus.replica.disk_machine",
          "MemoryNetwork": "consensus.transport.memory", "TabletServer": "consensus.tserver.server",
          "Master": "consensus.master", "LocalCluster": "consensus.local",
          "ReplicaClient": "consensus.client.client", "connect": "consensus.client.client",

@@ -951,6 +951,13 @@ class ResultUnavailable(ReplicaError):
     kind = "result_unavailable"
 
 
+class SnapshotIncomplete(ReplicaError):
+    """A follower's response to its leader: it has received only `offset` bytes of a snapshot's files."""
+
+    kind = "snapshot_incomplete"
+    retry = True
+
+
 class RequestDenied(ReplicaError, ValueError):
     """The group's state does not allow this configuration change or leadership transfer. Nothing was changed.
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from consensus.raft.timing import Timing
+from consensus.replica.disk_machine import DiskStateMachine
 from consensus.replica.state_machine import StateMachine
 from kudu_storage.errors import InvalidArgument, Unsupported, WrongType
 
@@ -78,10 +79,28 @@ def check_machine(machine: Any) -> None:
     for name in ("apply", "restore"):
         if inspect.isgeneratorfunction(method := getattr(machine, name, None)) or inspect.isasyncgenfunction(method):
             raise WrongType(f"sm.{name}() is a generator, so its body would never run", advice="return, do not yield")
+    if isinstance(machine, DiskStateMachine):
+        _check_disk_machine(type(machine))
+
+
+def _check_disk_machine(kind: type[DiskStateMachine]) -> None:
+    own = {name for name in ("applied_index", "checkpoint", "save", "load", "snapshot")
+           if getattr(kind, name) is not getattr(DiskStateMachine, name)}
+    if "applied_index" not in own:
+        raise WrongType(f"{kind.__name__} is a DiskStateMachine, so it must override applied_index()")
+    if "snapshot" in own:
+        raise WrongType(f"{kind.__name__} is a DiskStateMachine, whose snapshot() would never be called",
+                        advice="override save() and load()")
+    if own & {"checkpoint", "save", "load"} and not own >= {"save", "load"}:
+        raise WrongType(f"{kind.__name__} must override both save() and load() to have snapshots")
 
 
 def check_restorable(machine: Any) -> None:
     """Check that a snapshot could be restored. Otherwise log GC would remove the only usable copy of the state."""
+    if isinstance(machine, DiskStateMachine):
+        if not machine.has_snapshots():
+            raise Unsupported("this state machine does not support snapshots, because it has no save() and load()")
+        return
     restore = getattr(machine, "restore", None)
     if not callable(restore) or getattr(restore, "__func__", None) is StateMachine.restore:
         raise Unsupported("this state machine does not support snapshots, because it has no restore()")

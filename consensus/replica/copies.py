@@ -1,12 +1,23 @@
 """Sends the leader's snapshot to peers that can no longer catch up from its log. Runs in the event loop; opens nothing.
+
+O1  A directory may take longer to send and to load than the leader takes for its next two snapshots. So it is pinned,
+    with the log behind it, until the peer has caught up. Otherwise the peer would need one snapshot after another.
+O2  A peer that makes no progress loses its pin after PIN_S, so that it cannot fill the leader's disk.
 """
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any
+from functools import partial
+from typing import Any, Final
 
-from kudu_storage.errors import KuduStorageError
+from consensus.raft.progress import Progress, Sending
+from consensus.replica.directory_transfer import send_directory
+from consensus.replica.snapshot_manager import Pin, SnapshotManager
+from kudu_storage.errors import CorruptionError, KuduStorageError, RemoteError
+
+PIN_S: Final = 600.0
 
 
 class CopySender:
@@ -16,48 +27,89 @@ class CopySender:
     is complete, so such a peer is simply tried again.
 
     Args:
-        exists: returns whether there is a snapshot.
-        read: returns the snapshot file's contents.
-        send: sends (peer, contents), and returns once the snapshot is installed or raises.
-        wanted: returns whether this replica leads and the peer still needs a snapshot.
+        send: sends (peer, message), and returns once the peer has handled it, or raises.
+        progress_of: returns a peer's progress, or None unless this replica leads it.
         done: called when the peer has the snapshot.
         failed: called with (peer, reason) after a failed attempt, which is then retried.
         start: starts a task that the owner supervises.
     """
 
-    def __init__(self, *, exists: Callable[[], bool], read: Callable[[], Awaitable[bytes]],
-                 send: Callable[[str, bytes], Awaitable[None]], wanted: Callable[[str], bool],
-                 done: Callable[[str], None], failed: Callable[[str, str], None],
-                 start: Callable[[Coroutine[Any, Any, None]], None], retry_s: float) -> None:
-        self._exists = exists
-        self._read = read
+    def __init__(self, *, snapshots: SnapshotManager, send: Callable[[str, bytes], Awaitable[None]],
+                 progress_of: Callable[[str], Progress | None], done: Callable[[str], None],
+                 failed: Callable[[str, str], None], start: Callable[[Coroutine[Any, Any, None]], None],
+                 retry_s: float) -> None:
+        self._snapshots = snapshots
         self._send = send
-        self._wanted = wanted
+        self._progress_of = progress_of
         self._done = done
         self._failed = failed
         self._start = start
         self._retry_s = retry_s
-        self._peers: set[str] = set()
+        self._loop = asyncio.get_running_loop()
+        self._pinned_until: dict[str, float] = {}       # of each peer that is being served
 
     def needs(self, peer: str) -> None:
-        if peer not in self._peers:
-            self._peers.add(peer)
+        if peer not in self._pinned_until:
+            self._pinned_until[peer] = -math.inf
             self._start(self._serve(peer))
 
+    def _is_wanted(self, peer: str) -> bool:
+        progress = self._progress_of(peer)
+        return progress is not None and progress.sending is Sending.COPY
+
     async def _serve(self, peer: str) -> None:
+        pin: Pin | None = None
         try:
-            while self._wanted(peer):
-                if not self._exists():
+            while self._is_wanted(peer):
+                if not self._snapshots.index:
                     await asyncio.sleep(self._retry_s)
                     self._done(peer)
                     return
                 try:
-                    await self._send(peer, await self._read())
+                    pin = pin or await self._snapshots.pin()
+                    if await self._send_snapshot(peer, pin):
+                        self._done(peer)
+                        if pin.manifest is not None:
+                            self._start(self._hold_log(peer, pin))
+                            pin = None
+                        return
                 except KuduStorageError as error:
                     self._failed(peer, f"the peer needs a snapshot, which could not be sent: {error}")
+                    if pin is not None and pin.manifest is not None and _is_corruption(error):
+                        self._pinned_until[peer] = -math.inf
+                        self._snapshots.replace(pin.manifest)
+                    if pin is not None and self._loop.time() > self._pinned_until[peer]:
+                        self._snapshots.unpin(pin)
+                        pin = None
                     await asyncio.sleep(self._retry_s)
-                else:
-                    self._done(peer)
-                    return
         finally:
-            self._peers.discard(peer)
+            del self._pinned_until[peer]
+            if pin is not None:
+                self._snapshots.unpin(pin)
+
+    async def _send_snapshot(self, peer: str, pin: Pin) -> bool:
+        def go_on() -> bool:
+            self._pinned_until[peer] = self._loop.time() + PIN_S
+            return self._is_wanted(peer)
+
+        if pin.manifest is None:
+            await self._send(peer, pin.file)
+            return True
+        return await send_directory(pin.file, pin.manifest, self._snapshots.directories, partial(self._send, peer),
+                                    go_on)
+
+    async def _hold_log(self, peer: str, pin: Pin) -> None:
+        """Keep the pin until the peer has reached the newest snapshot, behind which the log is retained anyway."""
+        matched, until = 0, self._loop.time() + PIN_S
+        try:
+            while (progress := self._progress_of(peer)) is not None and progress.sending is not Sending.COPY \
+                    and progress.match_index < self._snapshots.index and self._loop.time() < until:
+                if progress.match_index > matched:
+                    matched, until = progress.match_index, self._loop.time() + PIN_S
+                await asyncio.sleep(self._retry_s)
+        finally:
+            self._snapshots.unpin(pin)
+
+
+def _is_corruption(error: KuduStorageError) -> bool:
+    return isinstance(error.original if isinstance(error, RemoteError) else error, CorruptionError)

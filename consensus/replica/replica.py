@@ -17,6 +17,7 @@ import logging
 import os
 from asyncio import _get_running_loop
 from collections.abc import Coroutine, Mapping
+from dataclasses import replace
 from types import TracebackType
 from typing import Any, Final
 
@@ -31,13 +32,16 @@ from consensus.member.waiters import Watchers, check_loop
 from consensus.raft import effects as fx
 from consensus.raft.configuration import Config
 from consensus.raft.inputs import CopyDone
-from consensus.raft.progress import Sending
+from consensus.raft.progress import Progress
 from consensus.raft.timing import MS, Timing
 from consensus.replica.arguments import check_group, check_machine, check_restorable, check_timing, payload_of
 from consensus.replica.calls import ReplicaCalls
 from consensus.replica.changes import checked_members
 from consensus.replica.client_service import ClientService
 from consensus.replica.copies import CopySender
+from consensus.replica.directory_transfer import IncomingDirectory, is_part
+from consensus.replica.disk_machine import DiskStateMachine
+from consensus.replica.disk_state import DiskState, check_loadable
 from consensus.replica.membership import Membership
 from consensus.replica.recovery import Found, first_config, open_replica, tablet_id_of
 from consensus.replica.removal import RemovalWatch
@@ -48,6 +52,7 @@ from consensus.replica.snapshots import decode as decode_snapshot
 from consensus.replica.spool import SpoolFile
 from consensus.replica.state_machine import MachineApplier, StateMachine
 from consensus.replica.status import Life
+from consensus.replica.threads import in_thread
 from consensus.replica.threadsafe import ThreadsafeCalls
 from consensus.replica.trail import TrailFile, trail_path
 from consensus.transport import Endpoint, KrpcTransport
@@ -60,7 +65,7 @@ from kudu_storage._native.messages.consensus_ops import fixed64_field
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.sizes import parse_bytes
-from kudu_storage.errors import KuduStorageError, ReplicaClosed, Unsupported
+from kudu_storage.errors import KuduStorageError, ReplicaClosed, ReplicaFailed, Unsupported
 from kudu_storage.fs import Disk
 from kudu_storage.protos import pb
 from kudu_storage.wal.log import Log
@@ -96,7 +101,8 @@ class RaftReplica(ReplicaCalls):
             peers: Names and addresses of the initial members, including this one, whose host may be 0.0.0.0 to listen
                 on all interfaces. After the first start, the stored config determines the members. It determines their
                 addresses too, unless this list has changed since it was last given.
-            sm: A fresh state machine. Its earlier state is restored from the snapshot and the log.
+            sm: A fresh state machine. Its earlier state is restored from the snapshot and the log. A
+                `DiskStateMachine` gets only what its own files lack.
             group: The group's name, which must be the same for all members. The tablet id is derived from it.
             join: Join an existing group, whose leader adds this replica with `change_config()`.
             transport: The transport to the peers. By default, Kudu RPC at the address of `me`.
@@ -137,6 +143,9 @@ class RaftReplica(ReplicaCalls):
             "create": True, "tablet_id": self.tablet_id, "disk": self._disk}
         self._snapshots = SnapshotManager(snapshot_path(self.folder, self.tablet_id), parse_bytes(snapshot_every),
                                       self._disk, self._capture)
+        self._disk_state = DiskState(sm, self._snapshots.directories) if isinstance(sm, DiskStateMachine) else None
+        self._incoming = IncomingDirectory(self._snapshots.directories)
+        self._receiving = asyncio.Lock()
         self._given_transport = transport
         self._clock = clock
         self._random = random
@@ -168,7 +177,7 @@ class RaftReplica(ReplicaCalls):
             CorruptionError: The log, snapshot or metadata is corrupt.
             LogLocked: The log is already open elsewhere.
             DiskError: A file cannot be read or written.
-            InvalidArgument: The directory belongs to another replica.
+            InvalidArgument: The directory belongs to another replica, or a `DiskStateMachine` is ahead of the log.
             ConnectionLost: The replica cannot listen on its address.
         """
         if self._life is not Life.NEW:
@@ -198,6 +207,8 @@ class RaftReplica(ReplicaCalls):
             raise
         try:
             await self._restore(found)
+            if self._disk_state is not None:
+                await in_thread(self._snapshots.directories.remove_all_but, found.snapshot and found.snapshot.manifest)
             member = self._use(found)
             self._transport.on_copy = self._install
             self._transport.on_failure = self._failures.failed
@@ -248,6 +259,10 @@ class RaftReplica(ReplicaCalls):
         self._requests = RequestTable()
         if found.snapshot is not None:
             self._requests.restore(found.snapshot.requests)
+        if self._disk_state is not None:
+            await self._disk_state.resume(found.snapshot, found.recovered.last_index)
+        elif found.snapshot is not None:
+            check_loadable(self.machine, found.snapshot)
             restored: Any = self.machine.restore(found.snapshot.data)       # type: ignore[func-returns-value]
             if inspect.isawaitable(restored):
                 await restored
@@ -259,20 +274,23 @@ class RaftReplica(ReplicaCalls):
     def _assemble(self, found: Found) -> Member:
         clock = self._clock = self._clock or LoopClock(self._loop)
         clock.observe(found.timestamp)
+        recovered, on_disk = found.recovered, self._disk_state
+        if on_disk is not None:     # What the state has was committed, even if a crash has lost its COMMITs.
+            recovered = replace(recovered, commit_index=max(recovered.commit_index, on_disk.resumed_index))
 
         def applier_on(port: ReplicaLog) -> MachineApplier:
-            self._applier = MachineApplier(self.machine, port, self._loop, applied=self._snapshots.index,
+            self._applier = MachineApplier(on_disk or self.machine, port, self._loop, applied=self._snapshots.index,
                                     commits_until=found.recovered.commit_index, on_applied=self._applied,
-                                    on_failed=self._fail, requests=self._requests)
+                                    on_failed=self._fail, requests=self._requests, may_cancel=on_disk is None)
             return self._applier
 
         self._member = member = Member(
-            self.name, self.tablet_id, log=found.log, metadata=found.metadata, recovered=found.recovered,
+            self.name, self.tablet_id, log=found.log, metadata=found.metadata, recovered=recovered,
             timing=self._timing, clock=clock, random=self._random or SystemRandom(), transport=self._transport,
             make_machine=applier_on, owner=_Events(self))
         self._copies = CopySender(
-            exists=lambda: self._snapshots.index > 0, read=self._snapshots.read, send=self._transport.copy,
-            wanted=self._needs_copy, done=lambda peer: member.driver.feed(CopyDone(peer)),
+            snapshots=self._snapshots, send=self._transport.copy, progress_of=self._progress_of,
+            done=lambda peer: member.driver.feed(CopyDone(peer)),
             failed=self._failures.failed, start=self._spawn, retry_s=self._timing.election_timeout_us / 1e6)
         return member
 
@@ -332,6 +350,11 @@ class RaftReplica(ReplicaCalls):
         await asyncio.sleep(0)                      # let a task that was just created start
         for task in self._tasks:
             task.cancel()
+        if self._disk_state is not None:            # Its owner may close or reopen its files next.
+            await self._applier.quiet()
+            await asyncio.gather(*self._tasks, return_exceptions=True)
+            async with self._receiving:
+                await self._incoming.discard()
         await self._snapshots.quiet()
         await self._trail.written()
         await self._close_files(quietly=failed)
@@ -393,47 +416,76 @@ class RaftReplica(ReplicaCalls):
         """The state machine's current state, between two operations."""
         member = self._member
         assert member is not None
-        await member.until_applied(member.raft.state.configs.committed.opid_index)
-        async with self._applier.still() as index:
+        on_disk, applier = self._disk_state, self._applier
+        async with contextlib.AsyncExitStack() as pause:
+            index = await self._pause_applying(member, pause)
             state = member.raft.state
             config = config_to(state.configs.committed, self._transport.names).SerializeToString()
             config += encode_field("group_id", state.origin.group_id)
             last = state.terms.opid_at(index) if index else MINIMUM_OPID
             requests = self._requests.encode()
-            self._applier.inside = asyncio.current_task()
-            try:
-                data: Any = self.machine.snapshot()
-                if inspect.isawaitable(data):
-                    data = await data
-            finally:
-                self._applier.inside = None
+            applier.inside = asyncio.current_task()
+            pause.callback(setattr, applier, "inside", None)
+            if on_disk is not None:
+                return StateSnapshot(last, config, b"", requests, await on_disk.save(index, pause.aclose))
+            data: Any = self.machine.snapshot()
+            if inspect.isawaitable(data):
+                data = await data
         return StateSnapshot(last, config, payload_of(data, "the result of snapshot()"), requests)
+
+    async def _pause_applying(self, member: Member, pause: contextlib.AsyncExitStack) -> int:
+        """Stop the applier until `pause` is closed, where neither the config nor a state on disk is ahead of it."""
+        def lowest() -> int:
+            return max(member.raft.state.configs.committed.opid_index,
+                       0 if self._disk_state is None else self._disk_state.resumed_index)
+
+        while True:
+            await member.until_applied(lowest())
+            index = await pause.enter_async_context(self._applier.still())
+            if index >= lowest():
+                return index
+            await pause.aclose()
 
     # -- copies --------------------------------------------------------------------------------------------------------
     def spool(self) -> SpoolFile:
         """Return the file in which the chunks of a leader's snapshot are collected."""
         return SpoolFile(f"{snapshot_path(self.folder, self.tablet_id)}.kudutmp.incoming", self._disk)
 
-    def _needs_copy(self, peer: str) -> bool:
+    def _progress_of(self, peer: str) -> Progress | None:
         lead = None if self._running is None else self._running.raft.state.leadership
-        return lead is not None and peer in lead.progress and lead.progress[peer].sending is Sending.COPY
+        return None if lead is None else lead.progress.get(peer)
 
     async def _install(self, data: bytes) -> None:
+        """Handle a leader's snapshot file, or a part of its directory (directory_transfer.py)."""
+        async with self._receiving:
+            self._require_running()
+            if is_part(data):
+                await self._incoming.add(data)
+            else:
+                await self._install_snapshot(decode_snapshot(data))
+
+    async def _install_snapshot(self, snapshot: StateSnapshot) -> None:
         """Replace the log and the state with the leader's snapshot, unless the log already covers it.
 
         The snapshot is written first, so that after a crash the other files are recognized as older (recovery.py).
         After CorruptionError or DiskError nothing has changed. Also raises ReplicaClosed or ReplicaFailed.
         """
         member = self._require_running()
-        snapshot = decode_snapshot(data)
         config = config_from(_config_pb.FromString(snapshot.config), self._transport.names)
         if member.raft.state.origin.conflicts_with(fixed64_field(snapshot.config, GROUP_ID_FIELD)):
             return      # another group (origin.O4); its next update is rejected with that reason
         if not _lacks(member, snapshot):
+            await self._incoming.discard()
             return
         if not self._has_snapshots:
             raise Unsupported("this replica's state machine does not support snapshots")
+        check_loadable(self.machine, snapshot)
+        if snapshot.manifest is not None:
+            await self._incoming.complete(snapshot.manifest)
         await self._snapshots.quiet()
+        if snapshot.last.index < self._snapshots.index:     # The log has caught up meanwhile.
+            self._snapshots.discard(snapshot.manifest)
+            return
         await self._snapshots.write(snapshot)
         member = self._require_running()
         if _lacks(member, snapshot):
@@ -462,6 +514,8 @@ class RaftReplica(ReplicaCalls):
             if self._life is Life.COPYING:
                 self._life = Life.RUNNING
                 self._fail(error)
+            if isinstance(error, Exception):        # It is this replica's failure, and not the sender's.
+                raise ReplicaFailed(f"the replica stopped while it installed the snapshot: {error}") from error
             raise
         finally:
             self._installing.set_result(None)

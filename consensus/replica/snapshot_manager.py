@@ -3,6 +3,8 @@
 N1  Log GC removes only operations that are in a durable snapshot, and only up to the second-newest one, so that peers
     which lag a little can catch up from the log.
 N2  A snapshot is taken between two operations, and its config is never ahead of its state.
+N3  A snapshot's directory is removed once a newer snapshot is durable and no pin is left. A directory whose snapshot
+    file may or may not have been written stays until the next start.
 An executor does the file I/O.
 """
 from __future__ import annotations
@@ -10,9 +12,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio import AbstractEventLoop
+from collections import Counter
 from collections.abc import Awaitable, Callable
+from typing import NamedTuple
 
-from consensus.replica.snapshots import StateSnapshot, read_bytes, write_snapshot
+from consensus.replica.manifest import Manifest
+from consensus.replica.snapshot_directories import SnapshotDirectories
+from consensus.replica.snapshots import StateSnapshot, decode, read_bytes, write_snapshot
+from consensus.replica.threads import in_thread
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ReplicaClosed
 from kudu_storage.fs import Disk
@@ -20,6 +27,14 @@ from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.log import Log
 
 _log = logging.getLogger(__name__)
+
+
+class Pin(NamedTuple):
+    """A snapshot file's contents. Its directory and the log behind it, if it has one, stay until it is unpinned."""
+
+    file: bytes
+    manifest: Manifest | None = None
+    anchor: Anchor | None = None
 
 
 class SnapshotManager:
@@ -41,6 +56,11 @@ class SnapshotManager:
         self.due_at_bytes = every_bytes     # the next snapshot is due when the log's marks exceed this
         self._task: asyncio.Task[OpId] | None = None
         self._anchor: Anchor | None = None
+        self.directories = SnapshotDirectories(path, disk)
+        self.manifest: Manifest | None = None       # of the newest durable one
+        self._pins: Counter[str] = Counter()        # by the name of the directory
+        self._file_lock = asyncio.Lock()            # held while the snapshot file is replaced or pinned
+        self._removals: set[asyncio.Future[None]] = set()
 
     def use(self, log: Log, loop: AbstractEventLoop, snapshot: StateSnapshot | None, first_index: int,
             logged_bytes: int = 0) -> None:
@@ -48,6 +68,7 @@ class SnapshotManager:
         self._log = log
         self._loop = loop
         self.index = 0 if snapshot is None else snapshot.last.index
+        self.manifest = None if snapshot is None else snapshot.manifest
         self.first_index = first_index
         self.due_at_bytes = self._every_bytes - logged_bytes
         self._anchor = log.anchor(max(self.index, first_index, 1), "snapshot")
@@ -68,23 +89,56 @@ class SnapshotManager:
         """Take a snapshot, or wait for the one in progress."""
         return await asyncio.shield(self._task or self._begin())
 
-    async def quiet(self) -> None:
-        """Wait until no snapshot is in progress."""
-        while self._task is not None:
-            await asyncio.wait([self._task])
+    def replace(self, corrupt: Manifest) -> None:
+        """Start a snapshot in place of one whose files are corrupt, unless that has been done."""
+        if self._task is None and corrupt == self.manifest:
+            self._begin()
 
-    async def read(self) -> bytes:
-        """Return the contents of the newest snapshot's file. Raises DiskError."""
-        return await self._loop.run_in_executor(None, read_bytes, self.path)
+    async def quiet(self) -> None:
+        """Wait until no snapshot is being taken or removed."""
+        while self._task is not None or self._removals:
+            await asyncio.wait([self._task] if self._task is not None else self._removals)
+
+    async def pin(self) -> Pin:
+        """Return the newest snapshot, to send it. Raises DiskError or CorruptionError."""
+        async with self._file_lock:
+            file = await self._loop.run_in_executor(None, read_bytes, self.path)
+            if self.manifest is None:
+                return Pin(file)
+            snapshot = await self._loop.run_in_executor(None, decode, file, self.path)
+            if snapshot.manifest is None:
+                return Pin(file)
+            anchor = self._log.anchor(max(snapshot.last.index, self.first_index), "snapshot transfer")
+            self._pins[snapshot.manifest.name] += 1
+            return Pin(file, snapshot.manifest, anchor)
+
+    def unpin(self, pin: Pin) -> None:
+        if pin.manifest is not None and pin.anchor is not None:
+            pin.anchor.release()
+            self._pins -= Counter([pin.manifest.name])
+            self.discard(pin.manifest)
+
+    def discard(self, manifest: Manifest | None) -> None:
+        """Begin to remove a directory, unless it is needed (N3)."""
+        if manifest is not None and manifest != self.manifest and manifest.name not in self._pins:
+            removal = self._loop.run_in_executor(None, self.directories.remove, manifest.name)
+            self._removals.add(removal)
+            removal.add_done_callback(self._removals.discard)
 
     async def write(self, snapshot: StateSnapshot) -> None:
         """Replace the stored snapshot. Raises DiskError."""
         before, self.index = self.index, snapshot.last.index        # from now on no older one is written over it
         try:
-            await self._loop.run_in_executor(None, write_snapshot, self.path, snapshot, self._disk)
+            async with self._file_lock:
+                await self._store(snapshot)
         except BaseException:
             self.index = before
             raise
+
+    async def _store(self, snapshot: StateSnapshot) -> None:
+        await in_thread(write_snapshot, self.path, snapshot, self._disk)
+        replaced, self.manifest = self.manifest, snapshot.manifest
+        self.discard(replaced)
 
     def _begin(self) -> asyncio.Task[OpId]:
         self._task = self._loop.create_task(self._take())
@@ -93,19 +147,25 @@ class SnapshotManager:
 
     async def _take(self) -> OpId:
         snapshot = await self._capture()
-        if snapshot.last.index > self.index:
-            await self._loop.run_in_executor(None, self._keep, snapshot, self.index)
-            self.index = snapshot.last.index
+        async with self._file_lock:
+            kept = self.index
+            if snapshot.last.index > kept:
+                await self._store(snapshot)
+                self.index = max(self.index, snapshot.last.index)
+                if kept > 0:
+                    await self._loop.run_in_executor(None, self._collect_log, kept)
+            elif snapshot.last.index == kept > 0 and snapshot.manifest is not None:
+                await self._store(snapshot)
+            else:
+                self.discard(snapshot.manifest)
         return snapshot.last
 
-    def _keep(self, snapshot: StateSnapshot, kept: int) -> None:
-        write_snapshot(self.path, snapshot, self._disk)
-        if kept > 0:
-            anchor = self._log.anchor(max(kept, self._log.first_index), "snapshot")
-            self.release_anchor()
-            self._anchor = anchor
-            self._log.gc()
-            self.first_index = self._log.first_index
+    def _collect_log(self, kept: int) -> None:
+        anchor = self._log.anchor(max(kept, self._log.first_index), "snapshot")
+        self.release_anchor()
+        self._anchor = anchor
+        self._log.gc()
+        self.first_index = self._log.first_index
 
     def _ended(self, task: asyncio.Task[OpId]) -> None:
         self._task = None

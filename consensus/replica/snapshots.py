@@ -2,7 +2,7 @@
 
     bytes  what
         8  "kuduraft"
-        4  version: 2 if clients have sent requests, and otherwise 1
+        4  version: 3 for a directory, 2 if clients have sent requests, and otherwise 1
         8  term     \\  of the last operation that is in it
         8  index    /
         4  bytes of the configuration that was committed then, a RaftConfigPB
@@ -10,7 +10,8 @@
         4  CRC-32C of all of that
         .  the configuration, the state
         4  CRC-32C of these
-In version 2, the state begins with the 8-byte size of the table of requests (request_table.py), and that table.
+From version 2 on, the state begins with the 8-byte size of the table of requests (request_table.py), and that table.
+In version 3, the rest of the state is the list of the directory's files (manifest.py).
 Numbers are little-endian. Log GC may remove the operations up to `index`, but only once the file is durable.
 """
 from __future__ import annotations
@@ -19,6 +20,7 @@ import os
 import struct
 from typing import Final, NamedTuple
 
+from consensus.replica.manifest import Manifest, decode_manifest, encode_manifest
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadChecksum, DiskError, ForeignFile, LimitExceeded, NewerVersion, Truncated
@@ -39,13 +41,15 @@ class StateSnapshot(NamedTuple):
     config: bytes
     data: bytes
     requests: bytes = b""
+    manifest: Manifest | None = None        # in place of `data`
 
 
 def encode(snapshot: StateSnapshot) -> bytes:
-    requests = snapshot.requests and _SIZE.pack(len(snapshot.requests)) + snapshot.requests
-    head = _HEAD.pack(_MAGIC, 2 if requests else 1, *snapshot.last, len(snapshot.config),
-                      len(requests) + len(snapshot.data))
-    body = b"".join((snapshot.config, requests, snapshot.data))
+    version = 3 if snapshot.manifest is not None else 2 if snapshot.requests else 1
+    requests = b"" if version == 1 else _SIZE.pack(len(snapshot.requests)) + snapshot.requests
+    state = snapshot.data if snapshot.manifest is None else encode_manifest(snapshot.manifest)
+    head = _HEAD.pack(_MAGIC, version, *snapshot.last, len(snapshot.config), len(requests) + len(state))
+    body = b"".join((snapshot.config, requests, state))
     return b"".join((head, _CRC.pack(crc32c(head)), body, _CRC.pack(crc32c(body))))
 
 
@@ -78,8 +82,8 @@ def decode(data: bytes, path: str | None = None) -> StateSnapshot:
     magic, version, term, index, config_bytes, data_bytes = _HEAD.unpack_from(data)
     if magic != _MAGIC:
         raise ForeignFile("the file is not a state machine snapshot", path=path)
-    if version not in (1, 2):
-        raise NewerVersion(f"the snapshot has format version {version}; this release supports only versions 1 and 2",
+    if version not in (1, 2, 3):
+        raise NewerVersion(f"the snapshot has format version {version}; this release supports only versions 1 to 3",
                            path=path)
     if _CRC.unpack_from(data, size)[0] != crc32c(data[:size]):
         raise BadChecksum("the snapshot is corrupt: the checksum of its header does not match", path=path, offset=0)
@@ -92,13 +96,14 @@ def decode(data: bytes, path: str | None = None) -> StateSnapshot:
         raise BadChecksum("the snapshot is corrupt: the checksum of its contents does not match",
                           path=path, offset=begin)
     table_begin = table_end = begin + config_bytes
-    if version == 2:
+    if version >= 2:
         table_begin += _SIZE.size
         table_end = table_begin + int.from_bytes(data[table_end:table_begin], "little")
         if table_end > end:
             raise Truncated("the snapshot is too short for its table of requests", path=path)
-    return StateSnapshot(OpId(term, index), data[begin:begin + config_bytes], data[table_end:end],
-                         data[table_begin:table_end])
+    snapshot = StateSnapshot(OpId(term, index), data[begin:begin + config_bytes], data[table_end:end],
+                             data[table_begin:table_end])
+    return snapshot._replace(data=b"", manifest=decode_manifest(snapshot.data, path)) if version == 3 else snapshot
 
 
 def snapshot_path(directory: str, tablet_id: str) -> str:

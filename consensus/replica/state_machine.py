@@ -96,13 +96,16 @@ class MachineApplier(ApplierBase):
         on_applied: called with (term, first index, results) for each run of operations of one term.
         on_failed: called if the state machine cannot continue.
         requests: the requests of clients that the state machine has applied.
+        may_cancel: whether close() cancels a coroutine of apply(). Otherwise quiet() waits for it.
     """
 
     def __init__(self, machine: StateMachine, log: ApplyLog, loop: AbstractEventLoop, *, applied: int,
                  commits_until: int, on_applied: Callable[[int, int, list[Any]], None],
-                 on_failed: Callable[[BaseException], None], requests: RequestTable | None = None) -> None:
+                 on_failed: Callable[[BaseException], None], requests: RequestTable | None = None,
+                 may_cancel: bool = True) -> None:
         super().__init__(machine, log, loop, applied, commits_until, on_applied, on_failed)
         self._task: asyncio.Task[None] | None = None
+        self._may_cancel = may_cancel
         self._logged_errnos: set[int] = set()
         self._requests = RequestTable() if requests is None else requests
         self._readers: list[asyncio.Future[None]] = []      # They wait for the end of a time slice.
@@ -149,7 +152,7 @@ class MachineApplier(ApplierBase):
         self._closed = True
         self._wake_readers()
         self._become_idle()
-        if self._task is not None:
+        if self._task is not None and self._may_cancel:
             self._task.cancel()
 
     def _failure_of(self, error: BaseException) -> Failure:
@@ -237,6 +240,8 @@ class MachineApplier(ApplierBase):
                     if isinstance(error, asyncio.CancelledError) and task.cancelling():
                         raise
                     results.append(self._failure_of(error))
+                if self._closed:
+                    return
                 coroutine = self._apply_until(until_s, results)
             self._deliver(results)
         except Exception as error:

@@ -79,7 +79,7 @@ class MemoryNetwork:
         target = self._here.get(to)
         if target is None or target.on_copy is None or (sender, to) in self._blocked or (to, sender) in self._blocked:
             raise ConnectionLost(f"{to} cannot be reached", maybe_sent=False)
-        await target.on_copy(data)
+        await asyncio.shield(target.on_copy(data))      # As over a network, it completes without the sender.
 
     async def read_index(self, sender: str, leader: str, timeout_s: float) -> int | None:
         """Ask a leader for the index that a follower's read must wait for. Returns None if it does not tell."""

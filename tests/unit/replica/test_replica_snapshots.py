@@ -43,7 +43,7 @@ def test_files_of_other_kinds_and_versions_are_named() -> None:
     with pytest.raises(ForeignFile):
         decode(b"kuducntr" + data[8:])
     with pytest.raises(NewerVersion):
-        decode(data[:8] + b"\x03" + data[9:])
+        decode(data[:8] + b"\x04" + data[9:])
 
 
 def test_an_oversized_configuration_is_refused() -> None:

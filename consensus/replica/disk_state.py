@@ -1,0 +1,131 @@
+"""Brings a DiskStateMachine's own files in line with the log and the snapshot, and saves them. Runs in the event loop.
+
+    the state's index, at a start or after a leader's snapshot has arrived          what happens
+    unknown, because a load was interrupted                                         the snapshot is loaded
+    0, or below the snapshot's                                                      the snapshot is loaded
+    from the snapshot's to the end of the log                                       applying resumes behind it
+    beyond the end of the log                                                       the replica refuses to start
+
+K1  The applier always begins behind the snapshot, whose table of requests it has. Operations that the state already
+    has pass through that table like all others, and only the call of apply() is left out.
+K2  The state is never ahead of the durable log, because only committed operations are applied, and a snapshot has
+    exactly the state of its last operation. So a state that is ahead belongs to a log that was lost. Skipping up to its
+    index could drop other operations, and loading over it could destroy the only copy.
+K3  A callback that runs in a thread cannot be interrupted, so its caller waits for it even when it is cancelled.
+"""
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import inspect
+import logging
+import operator
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from consensus.replica.disk_machine import DiskStateMachine
+from consensus.replica.manifest import Manifest
+from consensus.replica.snapshot_directories import SnapshotDirectories
+from consensus.replica.snapshots import StateSnapshot
+from consensus.replica.state_machine import StateMachine
+from consensus.replica.threads import in_thread
+from kudu_storage._native.wal.operations import Operation
+from kudu_storage.errors import InvalidArgument, ResultUnavailable, Unsupported, WrongType
+
+_log = logging.getLogger(__name__)
+
+
+class DiskState(StateMachine):
+    """Stands between the applier and a DiskStateMachine (K1)."""
+
+    def __init__(self, machine: DiskStateMachine, directories: SnapshotDirectories) -> None:
+        self._machine, self._directories = machine, directories
+        self.resumed_index = 0      # The state had this operation when the log was opened.
+
+    def apply(self, op: Operation) -> Any:
+        return self._machine.apply(op) if op.index > self.resumed_index else self._machine.earlier_result(op)
+
+    def is_deterministic_error(self, error: Exception) -> bool:
+        return isinstance(error, ResultUnavailable) or self._machine.is_deterministic_error(error)
+
+    # -- loading -------------------------------------------------------------------------------------------------------
+    async def resume(self, snapshot: StateSnapshot | None, last_index: int) -> None:
+        """Prepare the state for the operations after `snapshot`, in a log that ends at `last_index`."""
+        if snapshot is not None and await in_thread(self._directories.is_loading):
+            index = await self._load(snapshot)
+        else:
+            index = await self._applied_index()
+            if index > last_index:
+                raise InvalidArgument(
+                    f"the state machine has applied operation {index}, but this replica's log ends at operation "
+                    f"{last_index}: the log was lost or is an older copy, or the state belongs to another replica",
+                    advice="if the other members have the state, delete the state machine's files and start again")
+            if snapshot is not None and (snapshot.manifest is None or index < max(snapshot.manifest.machine_index, 1)):
+                index = await self._load(snapshot)
+        self.resumed_index = index
+
+    async def _load(self, snapshot: StateSnapshot) -> int:
+        machine, manifest = self._machine, snapshot.manifest
+        check_loadable(machine, snapshot)
+        _log.info("loading the snapshot of operation %s into the state machine", snapshot.last)
+        if manifest is not None:
+            await in_thread(self._directories.verify, manifest)
+        await in_thread(self._directories.set_loading, True)
+        index = 0
+        if manifest is None:
+            await _completed("restore", machine.restore(snapshot.data))     # type: ignore[func-returns-value]
+        else:
+            await _completed("load", await in_thread(machine.load, self._directories.path_of(manifest.name)))
+            if (index := await self._applied_index()) != manifest.machine_index:
+                raise InvalidArgument(
+                    f"after load(), the state machine's applied_index() is {index}, but it was "
+                    f"{manifest.machine_index} when the snapshot was taken",
+                    advice="save() must write the state and its index as of checkpoint(), and load() must replace both")
+        await in_thread(self._directories.set_loading, False)
+        return index
+
+    # -- saving --------------------------------------------------------------------------------------------------------
+    async def save(self, applied: int, resume_applying: Callable[[], Awaitable[None]]) -> Manifest:
+        """Save the state into a new directory. Applying is paused at `applied` until `resume_applying` is called."""
+        index = await self._applied_index()
+        if index > applied:
+            raise InvalidArgument(f"the state machine's applied_index() is {index}, but it was given only the "
+                                  f"operations up to {applied}", advice="store op.index, not a count of your own")
+        name = await in_thread(self._directories.create)
+        try:
+            checkpoint = await _completed("checkpoint", self._machine.checkpoint())
+            if checkpoint is not None:
+                await resume_applying()
+            await _completed("save", await in_thread(self._machine.save, self._directories.path_of(name), checkpoint))
+            await resume_applying()
+            return await in_thread(self._directories.seal, name, index)
+        except BaseException:
+            await resume_applying()
+            await in_thread(self._directories.remove, name)
+            raise
+
+    async def _applied_index(self) -> int:
+        value = await _completed("applied_index", self._machine.applied_index())
+        if isinstance(value, bool) or not hasattr(value, "__index__") or operator.index(value) < 0:
+            raise WrongType(f"sm.applied_index() must return a whole number that is not negative, not {value!r:.80}",
+                            advice="return 0 before the first operation")
+        return operator.index(value)
+
+
+def check_loadable(machine: StateMachine, snapshot: StateSnapshot) -> None:
+    """Raise Unsupported unless the state machine has the method for this kind of snapshot."""
+    is_on_disk = isinstance(machine, DiskStateMachine)
+    if snapshot.manifest is not None and not (is_on_disk and machine.has_snapshots()):
+        raise Unsupported("the snapshot is a directory, but this state machine is not a DiskStateMachine with load()")
+    if snapshot.manifest is None and is_on_disk and type(machine).restore is StateMachine.restore:
+        raise Unsupported("the snapshot was returned by snapshot(), but this state machine has no restore()",
+                          advice="keep restore() until all members have taken a snapshot with save()")
+
+
+async def _completed(name: str, result: Any) -> Any:
+    """Return a callback's result once its work is done, however the callback was declared."""
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise WrongType(f"sm.{name}() returned a generator, so its body has not run", advice="return, do not yield")
+    if isinstance(result, concurrent.futures.Future):
+        result = asyncio.wrap_future(result)
+    return await result if inspect.isawaitable(result) else result

@@ -1,0 +1,171 @@
+"""The directories that hold the files of a state machine's snapshots. Does blocking I/O.
+
+    snapshots/<tablet id>             the snapshot file, whose manifest names a directory
+    snapshots/<tablet id>.<name>/     that directory; others are being saved, received or sent, or are left from a crash
+    snapshots/<tablet id>.loading     exists while the state machine's own files may be partly replaced
+
+S1  A directory is durable and intact before the snapshot file names it, and does not change afterwards.
+S2  No file is held in memory.
+"""
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from collections.abc import Iterator
+from typing import Final
+
+from consensus.replica.manifest import NAME, Entry, Manifest
+from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import BadChecksum, DiskError, InvalidArgument, KuduStorageError, Truncated
+from kudu_storage.fs import Disk
+
+_BLOCK_BYTES: Final = 1 * MIB
+_ADVICE: Final = "delete this member's directory and its state machine's files; the group then sends it a snapshot"
+
+
+class SnapshotDirectories:
+    """The directories beside the snapshot file at `path`. All methods may raise DiskError."""
+
+    def __init__(self, path: str, disk: Disk) -> None:
+        self._path, self._disk = path, disk
+        self._parent, self._marker = os.path.dirname(path), f"{path}.loading"
+
+    def path_of(self, name: str) -> str:
+        return f"{self._path}.{name}"
+
+    # -- saving --------------------------------------------------------------------------------------------------------
+    def create(self) -> str:
+        """Make an empty directory, and return its name."""
+        name = os.urandom(8).hex()
+        self._disk.make_dir(self.path_of(name))
+        return name
+
+    def seal(self, name: str, machine_index: int) -> Manifest:
+        """List and sync what the state machine has saved. Raises InvalidArgument if that is no copy of its state."""
+        with _as_disk_error(self.path_of(name)):
+            manifest = Manifest(name, machine_index, tuple(_listed(self.path_of(name))))
+        if machine_index and not manifest.size_bytes:
+            raise InvalidArgument("the state machine's save() wrote nothing into the directory that it was given")
+        self.sync(manifest)
+        return manifest
+
+    def sync(self, manifest: Manifest) -> None:
+        root = self.path_of(manifest.name)
+        for entry in manifest.entries:
+            path = os.path.join(root, entry.path)
+            if entry.is_directory:
+                self._disk.sync_dir(path)
+            else:
+                with self._opened(path, os.O_RDONLY) as descriptor:
+                    self._disk.sync(descriptor, path)
+        self._disk.sync_dir(root)
+        self._disk.sync_dir(self._parent)
+
+    def verify(self, manifest: Manifest) -> None:
+        """Compare the files with their checksums. Raises CorruptionError."""
+        for entry in manifest.entries:
+            path = os.path.join(self.path_of(manifest.name), entry.path)
+            with _as_disk_error(path):
+                if not entry.is_directory and _measured(path) != (entry.size_bytes, entry.crc):
+                    raise BadChecksum("this file of the snapshot is corrupt, or was changed after it was saved",
+                                      path=path, advice=_ADVICE)
+
+    # -- sending and receiving -----------------------------------------------------------------------------------------
+    def read(self, manifest: Manifest, first: int, size_bytes: int) -> bytes:
+        """Return a range of the concatenated files. Raises CorruptionError."""
+        parts = []
+        for entry, offset, size in manifest.ranges(first, first + size_bytes):
+            path = os.path.join(self.path_of(manifest.name), entry.path)
+            with _as_disk_error(path), open(path, "rb") as file:
+                file.seek(offset)
+                parts.append(file.read(size))
+            if len(parts[-1]) < size:
+                raise Truncated(f"this file of the snapshot has fewer than its {entry.size_bytes} bytes", path=path)
+        return b"".join(parts)
+
+    def prepare(self, manifest: Manifest) -> None:
+        """Make the directory of another member's snapshot, with empty files."""
+        self.remove(manifest.name)
+        root = self.path_of(manifest.name)
+        self._disk.make_dir(root)
+        for entry in manifest.entries:
+            path = os.path.join(root, entry.path.removesuffix("/"))
+            if entry.is_directory:
+                self._disk.make_dir(path)
+            else:
+                self._disk.close(self._disk.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL))
+
+    def write(self, manifest: Manifest, first: int, data: memoryview) -> None:
+        """Write a range of the concatenated files. The disk begins at once, so that the final sync is short."""
+        for entry, offset, size in manifest.ranges(first, first + len(data)):
+            path = os.path.join(self.path_of(manifest.name), entry.path)
+            with self._opened(path, os.O_WRONLY) as descriptor:
+                self._disk.write_behind(descriptor, data[:size], offset, path)
+            data = data[size:]
+
+    # -- loading -------------------------------------------------------------------------------------------------------
+    def is_loading(self) -> bool:
+        return os.path.exists(self._marker)
+
+    def set_loading(self, is_loading: bool) -> None:
+        """Durably record that a load has begun, or has ended."""
+        if is_loading:
+            self._disk.close(self._disk.open(self._marker, os.O_WRONLY | os.O_CREAT))
+        else:
+            self._disk.unlink(self._marker)
+        self._disk.sync_dir(self._parent)
+
+    # -- removing ------------------------------------------------------------------------------------------------------
+    def remove(self, name: str) -> None:
+        """Delete a directory. What cannot be deleted now is left to the next start."""
+        shutil.rmtree(self.path_of(name), ignore_errors=True)
+
+    def remove_all_but(self, kept: Manifest | None) -> None:
+        self._disk.sync_dir(self._parent)       # A power loss must not bring back an older snapshot file.
+        for file_name in os.listdir(self._parent):
+            name = file_name.removeprefix(f"{os.path.basename(self._path)}.")
+            if name != file_name and NAME.fullmatch(name) and (kept is None or name != kept.name):
+                self.remove(name)
+
+    @contextlib.contextmanager
+    def _opened(self, path: str, flags: int) -> Iterator[int]:
+        descriptor = self._disk.open(path, flags)
+        try:
+            yield descriptor
+        finally:
+            self._disk.close(descriptor)
+
+
+def _listed(directory: str, prefix: str = "") -> Iterator[Entry]:
+    for found in sorted(os.scandir(directory), key=lambda found: found.name):
+        if found.is_dir(follow_symlinks=False):
+            yield Entry(f"{prefix}{found.name}/")
+            yield from _listed(found.path, f"{prefix}{found.name}/")
+        elif found.is_file(follow_symlinks=False):
+            yield Entry(prefix + found.name, *_measured(found.path))
+        else:
+            raise InvalidArgument("the state machine's save() made something other than a file or a directory, such as "
+                                  "a symbolic link", path=found.path)
+
+
+def _measured(path: str) -> tuple[int, int]:
+    """Return a file's size and its CRC-32C."""
+    size_bytes = crc = 0
+    with open(path, "rb", buffering=0) as file:
+        while block := file.read(_BLOCK_BYTES):
+            size_bytes, crc = size_bytes + len(block), crc32c(block, crc)
+    return size_bytes, crc
+
+
+@contextlib.contextmanager
+def _as_disk_error(path: str) -> Iterator[None]:
+    try:
+        yield
+    except KuduStorageError:
+        raise
+    except FileNotFoundError:
+        raise Truncated("this file of the snapshot is missing", path=path, advice=_ADVICE) from None
+    except OSError as error:
+        raise DiskError(f"cannot read the snapshot: {error.strerror}", path=path) from error
