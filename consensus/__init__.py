@@ -30,17 +30,18 @@ if TYPE_CHECKING:
     from consensus.replica.monitoring import asgi_app, wsgi_app
     from consensus.replica.replica import RaftReplica
     from consensus.replica.state_machine import StateMachine
+    from consensus.replica.tls import Tls
     from consensus.transport.memory import MemoryNetwork
     from consensus.tserver.server import TabletServer
 
 __all__ = ["Aborted", "DiskStateMachine", "LocalCluster", "Master", "MemoryNetwork", "NotLeader", "ProposalsFull",
            "RaftReplica", "ReplicaClient", "ReplicaClosed", "ReplicaFailed", "RequestDenied", "ResultUnavailable",
-           "StateMachine", "TabletServer", "Timeout", "WithinStateMachine", "WrongLoop", "asgi_app", "connect",
-           "wsgi_app"]
+           "StateMachine", "TabletServer", "Timeout", "Tls", "WithinStateMachine", "WrongLoop", "asgi_app",
+           "connect", "wsgi_app"]
 
 _MODULES = ("raft", "tablet_copy", "transport")
 _LAZY = {"RaftReplica": "consensus.replica.replica", "StateMachine": "consensus.replica.state_machine",
-         "DiskStateMachine": "consensus.replica.disk_machine",
+         "DiskStateMachine": "consensus.replica.disk_machine", "Tls": "consensus.replica.tls",
          "MemoryNetwork": "consensus.transport.memory", "TabletServer": "consensus.tserver.server",
          "Master": "consensus.master", "LocalCluster": "consensus.local",
          "ReplicaClient": "consensus.client.client", "connect": "consensus.client.client",

@@ -14,18 +14,20 @@ from consensus.replica._calls import TIMEOUT_S
 from consensus.replica.arguments import check_group, payload_of
 from consensus.replica.changes import checked_members
 from consensus.replica.recovery import tablet_id_of
+from consensus.replica.tls import Tls, check_tls
 from kudu_storage.errors import InvalidArgument, ReplicaClosed
 
 
-def connect(peers: Mapping[str, str], *, group: str = "default") -> ReplicaClient:
+def connect(peers: Mapping[str, str], *, group: str = "default", tls: Tls | None = None) -> ReplicaClient:
     """Return a client of a replicated state machine. It opens its connections when it needs them.
 
     Args:
         peers: The names and addresses of the members, as for `RaftReplica`. A leader that is not among them is found
             through the others.
         group: The group's name, as for `RaftReplica`.
+        tls: The client's certificates, if the group has mutual TLS.
     """
-    return ReplicaClient(peers, group)
+    return ReplicaClient(peers, group, tls)
 
 
 class ReplicaClient:
@@ -35,12 +37,13 @@ class ReplicaClient:
     manager, for `with` and for `async with`.
     """
 
-    def __init__(self, peers: Mapping[str, str], group: str) -> None:
+    def __init__(self, peers: Mapping[str, str], group: str, tls: Tls | None = None) -> None:
         check_group(group)
+        check_tls(tls)
         self._peers = checked_members(None, peers, by_wire=True)
         if not self._peers:
             raise InvalidArgument("peers must have at least one member")
-        self._group = group
+        self._group, self._tls = group, tls
         self._sessions: dict[asyncio.AbstractEventLoop, Session] = {}
         self._pid = os.getpid()
         self._is_closed = False
@@ -59,6 +62,7 @@ class ReplicaClient:
             ResultUnavailable: The operation was applied, but its result is not plain data or is no longer kept.
             InvalidArgument: The payload is too large.
             NotFound: The servers have no replica of this group.
+            AuthenticationRefused: No member accepts this client's certificate, or none has one that it trusts.
             ReplicaClosed: The client is closed.
         """
         return run_blocking(self.apropose(payload, timeout))
@@ -114,7 +118,7 @@ class ReplicaClient:
             for ended in [other for other in list(sessions) if other.is_closed()]:
                 with contextlib.suppress(KeyError):
                     del sessions[ended]
-            session = sessions[loop] = Session(self._peers, self._group, tablet_id_of(self._group))
+            session = sessions[loop] = Session(self._peers, self._group, tablet_id_of(self._group), self._tls)
         return session
 
     def _own_sessions(self) -> dict[asyncio.AbstractEventLoop, Session]:

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from consensus.replica.tls import Tls
 from consensus.transport.addresses import split_address
 from consensus.transport.client_wire import (
     REQUEST_HEADER,
@@ -26,6 +27,7 @@ from consensus.transport.peers import default_options
 from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.errors import (
+    AuthenticationRefused,
     CallTimeout,
     ConnectionClosed,
     InvalidArgument,
@@ -64,9 +66,11 @@ class _Attempts:
 class Session:
     """Create and use it in one event loop."""
 
-    def __init__(self, peers: Mapping[str, str], group: str, tablet_id: str) -> None:
+    def __init__(self, peers: Mapping[str, str], group: str, tablet_id: str, tls: Tls | None = None) -> None:
         self._peers, self._group, self._methods = peers, group, methods_of(tablet_id)
         self._loop = asyncio.get_running_loop()
+        self._tls, self._options = tls, default_options() if tls is None else tls.connection_options
+        self._refreshing: asyncio.Future[None] | None = None
         self._addresses = list(peers.values())      # and those of leaders that the list lacks
         self._leader = self._addresses[0]
         self._channels: dict[str, Channel] = {}
@@ -114,6 +118,8 @@ class Session:
     async def _call(self, method: Method, message: bytes, attempts: _Attempts, address: str | None = None) -> bytes:
         """Try the members until one responds with an outcome."""
         cause, lacking = "no member was tried", set[str]()
+        refusals: dict[str, AuthenticationRefused] = {}
+        has_refreshed = False
         while (left_s := attempts.deadline - self._loop.time()) > 0:
             if self._is_closed:
                 if attempts.maybe_applied:
@@ -137,7 +143,17 @@ class Session:
                     if len(lacking) == len(self._addresses) and not attempts.maybe_applied:
                         raise NotFound(f"no server at {', '.join(self._addresses)} serves the group {self._group!r}",
                                        advice="the replicas' group name; they need release 0.4.0 or later") from None
+                if isinstance(error, AuthenticationRefused) and (has_refreshed or self._tls is None):
+                    refusals[address] = error
+                    if len(refusals) == len(self._addresses) and not attempts.maybe_applied:
+                        raise
+                elif isinstance(error, AuthenticationRefused):      # Its files may have been renewed.
+                    await self._refresh_tls()
+                    has_refreshed = True
+                else:
+                    refusals.pop(address, None)
                 cause = f"the last error, from {address}: {(original or error).detail}"
+                cause += "".join(f"; {refusal.detail}" for other, refusal in refusals.items() if other != address)
                 self._leave(address, original)
             address = None
             attempts.count += 1
@@ -145,6 +161,12 @@ class Session:
                 await asyncio.sleep(min(backoff_s(_PAUSE_S, attempts.count - 2, _PAUSE_S_MAX), left_s))
         raise Timeout(f"the group did not complete the request within {attempts.timeout:g} s; {cause}",
                       maybe_applied=attempts.maybe_applied)
+
+    async def _refresh_tls(self) -> None:
+        assert self._tls is not None
+        if self._refreshing is None or self._refreshing.done():
+            self._refreshing = self._loop.run_in_executor(None, self._tls.refresh)
+        await asyncio.shield(self._refreshing)
 
     def _leave(self, address: str, error: Exception | None) -> None:
         """Guess another leader after a failure, unless a concurrent call has already done so."""
@@ -158,7 +180,7 @@ class Session:
     def _channel(self, address: str) -> Channel:
         channel = self._channels.get(address)
         if channel is None:
-            channel = self._channels[address] = Channel(*split_address(address), default_options())
+            channel = self._channels[address] = Channel(*split_address(address), self._options)
         return channel
 
 

@@ -34,6 +34,7 @@ from consensus.raft.configuration import Config
 from consensus.raft.inputs import CopyDone
 from consensus.raft.progress import Progress
 from consensus.raft.timing import MS, Timing
+from consensus.replica.access import MembersRegistry
 from consensus.replica.arguments import check_group, check_machine, check_restorable, check_timing, payload_of
 from consensus.replica.calls import ReplicaCalls
 from consensus.replica.changes import checked_members
@@ -54,8 +55,10 @@ from consensus.replica.state_machine import MachineApplier, StateMachine
 from consensus.replica.status import Life
 from consensus.replica.threads import in_thread
 from consensus.replica.threadsafe import ThreadsafeCalls
+from consensus.replica.tls import Tls, check_tls
 from consensus.replica.trail import TrailFile, trail_path
 from consensus.transport import Endpoint, KrpcTransport
+from consensus.transport.client_wire import methods_of
 from consensus.transport.configs import config_from, config_to
 from consensus.transport.extras import GROUP_ID_FIELD, encode_field
 from consensus.transport.memory import MemoryTransport
@@ -65,7 +68,7 @@ from kudu_storage._native.messages.consensus_ops import fixed64_field
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.sizes import parse_bytes
-from kudu_storage.errors import KuduStorageError, ReplicaClosed, ReplicaFailed, Unsupported
+from kudu_storage.errors import InvalidArgument, KuduStorageError, ReplicaClosed, ReplicaFailed, Unsupported
 from kudu_storage.fs import Disk
 from kudu_storage.protos import pb
 from kudu_storage.wal.log import Log
@@ -75,6 +78,7 @@ _config_pb = pb.RaftConfigPB
 # Kudu's defaults, except for a timeout that replaces a hung leader within 1.5 s. A leader that exits is noticed at
 # once.
 TIMING: Final = Timing(election_timeout_us=1300 * MS, commit_delay_us=2 * MS)
+TLS_REFRESH_S: Final = 5.0
 
 
 class RaftReplica(ReplicaCalls):
@@ -91,7 +95,7 @@ class RaftReplica(ReplicaCalls):
                  group: str = "default", join: bool = False, transport: Network | None = None,
                  durability: str = "fsync", timing: Timing | None = None, segment_size: int | str = "8MiB",
                  cache_size: int | str = "32MiB", snapshot_every: int | str = "64MiB", disk: Disk | None = None,
-                 clock: Clock | None = None, random: Random | None = None) -> None:
+                 clock: Clock | None = None, random: Random | None = None, tls: Tls | None = None) -> None:
         """Configure the replica. No file is opened before `start()`.
 
         Args:
@@ -115,10 +119,16 @@ class RaftReplica(ReplicaCalls):
             disk: The `kudu_storage.fs.Disk` that all writes go through. By default, a new one.
             clock: A replacement for the system clocks, for tests.
             random: A replacement for the source of random numbers, for tests.
+            tls: The certificates with which to require mutual TLS of all members and clients.
         """
         check_machine(sm)
         check_group(group)
         check_timing(timing or TIMING)
+        check_tls(tls)
+        if tls is not None:
+            if transport is not None:
+                raise InvalidArgument("tls applies only to the default transport, so it cannot be given with another")
+            tls.check_member()
         # Within one process, members need no addresses.
         by_wire = transport is None or isinstance(transport, KrpcTransport)
         check_name(me)
@@ -147,6 +157,7 @@ class RaftReplica(ReplicaCalls):
         self._incoming = IncomingDirectory(self._snapshots.directories)
         self._receiving = asyncio.Lock()
         self._given_transport = transport
+        self._tls = tls
         self._clock = clock
         self._random = random
         self.failure: BaseException | None = None
@@ -195,7 +206,7 @@ class RaftReplica(ReplicaCalls):
             self._started.set_result(None)
 
     async def _start(self) -> None:
-        self._transport = self._given_transport or _krpc(self.name, self._peers, self.tablet_id, self)
+        self._transport = self._given_transport or _krpc(self.name, self._peers, self.tablet_id, self, self._tls)
         for name in self._peers:
             self._transport.names.add(name)
         opening = self._loop.run_in_executor(None, self._open)
@@ -233,6 +244,8 @@ class RaftReplica(ReplicaCalls):
             self._spawn(self._removal.run(transport.committed_config_of, self._timing.election_timeout_us / 1e6))
         elif isinstance(transport, MemoryTransport):
             transport.on_read_index, self._read_index_of = self.read_barrier, transport.read_index_of
+        if self._tls is not None:
+            self._spawn(_keep_fresh(self._tls))
 
     def _require_starting(self) -> None:
         """Raise ReplicaClosed if close() was called meanwhile. It waits for start() to release its resources."""
@@ -594,8 +607,17 @@ def _lacks(member: Member, snapshot: StateSnapshot) -> bool:
     return snapshot.last.index > state.commit_index and not state.terms.holds(snapshot.last)
 
 
-def _krpc(me: str, peers: Mapping[str, str], tablet_id: str, replica: RaftReplica) -> Network:
+async def _keep_fresh(tls: Tls) -> None:
+    while True:
+        await in_thread(tls.refresh)
+        await asyncio.sleep(TLS_REFRESH_S)
+
+
+def _krpc(me: str, peers: Mapping[str, str], tablet_id: str, replica: RaftReplica, tls: Tls | None) -> Network:
     """Create the Kudu RPC transport, which listens at the address of `me`."""
-    transport: Any = CopyingTransport(Endpoint(me, peers[me], peers=peers), tablet_id, Admin(replica),
+    secured: dict[str, Any] = {} if tls is None else {
+        "connection_options": tls.connection_options, "server_options": tls.server_options,
+        "registry": MembersRegistry(methods_of(tablet_id).service)}
+    transport: Any = CopyingTransport(Endpoint(me, peers[me], peers=peers, **secured), tablet_id, Admin(replica),
                                       replica.spool())
     return transport  # type: ignore[no-any-return]  # its calls are its own; all else is as Network says

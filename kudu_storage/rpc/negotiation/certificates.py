@@ -1,9 +1,10 @@
-"""Decodes PEM certificates, reads their validity, and computes their TLS channel bindings (RFC 5929). Pure."""
+"""Decodes PEM certificates, and reads their names, validity and TLS channel bindings (RFC 5929). Pure."""
 from __future__ import annotations
 
 import binascii
 import hashlib
 import re
+from collections.abc import Iterator
 from datetime import datetime
 from typing import Final, NamedTuple
 
@@ -13,6 +14,9 @@ _PEM: Final = re.compile(rb"-----BEGIN (?:X509 )?CERTIFICATE-----(.*?)-----END "
 _SEQUENCE: Final = 0x30
 _OBJECT_ID: Final = 0x06
 _INTEGER, _VERSION, _UTC_TIME, _GENERALIZED_TIME = 0x02, 0xA0, 0x17, 0x18
+_EXTENSIONS, _DNS_NAME, _URI = 0xA3, 0x82, 0x86
+_COMMON_NAME: Final = bytes.fromhex("550403")        # 2.5.4.3
+_ALTERNATIVE_NAMES: Final = bytes.fromhex("551d11")  # 2.5.29.17
 _RSA: Final = bytes.fromhex("2a864886f70d0101")      # 1.2.840.113549.1.1
 _ECDSA: Final = bytes.fromhex("2a8648ce3d04")        # 1.2.840.10045.4
 # The hash of a certificate's signature, by its algorithm. For MD5 and SHA-1 RFC 5929 wants SHA-256.
@@ -72,6 +76,34 @@ def validity_of(certificate: bytes) -> Validity:
     issuer, period, subject = fields[-3:]
     _, not_after = _time(period, _time(period, 0)[0])
     return Validity(issuer, subject, not_after)
+
+
+def names_of(certificate: bytes) -> tuple[str, ...]:
+    """Return a DER certificate's common names, and the DNS names and URIs among its alternative names. Raises BadFrame.
+    """
+    names = [value for _, group in _elements(validity_of(certificate).subject) for _, attribute in _elements(group)
+             for value in _value_of(attribute, _COMMON_NAME)]
+    first, end = _element(certificate, *_element(certificate, 0, len(certificate), _SEQUENCE), _SEQUENCE)
+    for _, extensions in _elements(dict(_elements(certificate[first:end])).get(_EXTENSIONS, b"")):
+        for _, extension in _elements(extensions):
+            names += [name for value in _value_of(extension, _ALTERNATIVE_NAMES) for _, sequence in _elements(value)
+                      for tag, name in _elements(sequence) if tag in (_DNS_NAME, _URI)]
+    return tuple(dict.fromkeys(name.decode(errors="replace") for name in names))
+
+
+def _value_of(data: bytes, object_id: bytes) -> list[bytes]:
+    """Return the contents of the last element if the first is this object id, and otherwise nothing."""
+    elements = list(_elements(data))
+    return [elements[-1][1]] if elements[:1] == [(_OBJECT_ID, object_id)] else []
+
+
+def _elements(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the tag and the contents of each DER element in `data`."""
+    at = 0
+    while at < len(data):
+        tag = data[at]
+        start, at = _element(data, at, len(data), tag)
+        yield tag, data[start:at]
 
 
 def _time(data: bytes, at: int) -> tuple[int, int]:

@@ -156,10 +156,10 @@ class ClientNegotiation:
         try:
             response = self._tls.shake_hands(data)
         except ssl.SSLCertVerificationError as error:
+            advice = "trust the CA of its cluster; a master's web page /ipki-ca-cert shows it"
             raise ServerNotTrusted(
                 f"{self.peer_text} has a certificate that no trusted CA has signed, or that is not valid now: "
-                f"{error.verify_message}",
-                advice="trust the CA of its cluster; a master's web page /ipki-ca-cert shows it") from None
+                f"{error.verify_message}", advice=None if self.terms.is_mutual else advice) from None
         except ssl.SSLError as error:
             why = error.reason or error
             raise NegotiationFailed(f"the TLS handshake with {self.peer_text} failed: {why}") from None
@@ -170,6 +170,11 @@ class ClientNegotiation:
                                         "handshake")
             self.state = State.TLS
             return reply
+        if (check_server := self.terms.held.check_server) is not None:
+            check_server(self._tls.peer_certificate, self.peer_text)
+            if reply:       # In TLS 1.3 the server has yet to check our certificate. It confirms that, or says why not.
+                self.state = State.TLS
+                return reply
         if self.terms.is_encrypted(self.server_features):
             self.due, self.state = self._tls, State.AUTHENTICATE
             return reply
@@ -224,6 +229,8 @@ class ClientNegotiation:
             # We offer SASL, so the lack of TLS is all that a server can object to so early.
             return TlsRequired(detail, code=code,
                                advice="start the server with --rpc_encryption=optional (or disabled)")
+        if self.terms.is_mutual or state is State.START:        # The server's message names what it accepts.
+            return AuthenticationRefused(detail, code=code)
         return AuthenticationRefused(detail, code=code,
                                      advice="start the server with --rpc_authentication=optional (or disabled) and "
                                             "connect from an address in its --trusted_subnets")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from kudu_storage.errors import BadFrame, InvalidArgument
@@ -27,6 +27,8 @@ class Held(NamedTuple):
     trusted_certificates: tuple[bytes, ...] = ()    # DER, given by the user
     keytab: Keytab | None = None                    # of a server; None: the ticket of the process's user
     certified: ssl.SSLContext | None = None         # of a server: shows its certificate, and checks the other's
+    # If it is set, only certificates authenticate. It gets the server's, with its address, and raises to reject it.
+    check_server: Callable[[bytes, str], None] | None = None
 
     @property
     def trusted_for_token(self) -> tuple[bytes, ...]:
@@ -85,6 +87,14 @@ class Credentials:
         """Set the keytab and certificate with which a server authenticates to other servers."""
         with self._lock:
             self._held = self._held._replace(keytab=keytab, certified=certified)
+
+    def set_mutual(self, certified: ssl.SSLContext, check_server: Callable[[bytes, str], None]) -> None:
+        """Authenticate both sides by their certificates, and by nothing else. Kudu's servers do not support this.
+
+        `check_server` gets the server's verified certificate in DER and its address, and raises to reject it.
+        """
+        with self._lock:
+            self._held = self._held._replace(certified=certified, check_server=check_server)
 
     def forget_token(self) -> None:
         """Send no authentication token until a master has issued a new one."""

@@ -2,7 +2,8 @@
 
     START --NEGOTIATE--> [TLS --TLS_HANDSHAKE...-->] AUTHENTICATE --SASL..., a token--> CONTEXT --context--> DONE
 
-A certificate is checked by the handshake, which then leads straight to CONTEXT.
+A certificate is checked by the handshake, which then leads straight to CONTEXT. A client that offers nothing but its
+certificate, as Kudu's never do, waits for a response to its last handshake message, so that it can read a refusal.
 """
 from __future__ import annotations
 
@@ -76,6 +77,7 @@ class ServerNegotiation:
         self.due: Due = None
         self._after_work: Callable[[Any], _Next] | None = None
         self._kind = "sasl"
+        self._must_confirm = False
         self._tls: TlsSession | None = None
         self._certificate = b""     # that the handshake shows; the server may get another one meanwhile
         self._ticket: TicketCheck | None = None
@@ -164,6 +166,7 @@ class ServerNegotiation:
         if tls is None and terms.require_encryption:
             raise TlsRequired("client does not support required TLS encryption")
         self._kind = terms.choose_kind(kinds, tls)
+        self._must_confirm = kinds == {"certificate"}
         self.trace.append(f"Negotiated authn={self._kind.upper()}")
         reply = negotiate_pb(step=NEGOTIATE, supported_features=[APPLICATION_FEATURE_FLAGS])
         getattr(reply.authn_types.add(), self._kind).SetInParent()
@@ -196,6 +199,8 @@ class ServerNegotiation:
         if self._kind != "certificate":
             return State.AUTHENTICATE, reply
         assert self._terms.check_certificate is not None
+        if reply is None and self._must_confirm:
+            reply = negotiate_pb(step=TLS_HANDSHAKE, tls_handshake=b"")
         return self._admit(self._terms.check_certificate(tls.peer_certificate), reply)
 
     # -- authentication ------------------------------------------------------------------------------------------------

@@ -120,5 +120,9 @@ class ServerTerms:
         for kind in known:
             if kind in (offered or ("sasl",)):      # the oldest clients name none
                 return kind
+        if known == ["certificate"]:
+            raise AuthenticationRefused("this server requires mutual TLS, and the client has no certificate")
+        if set(offered) == {"certificate"}:
+            raise AuthenticationRefused("the client requires mutual TLS, and this server has no certificate for that")
         raise AuthenticationRefused("client and server have no authentication type in common; this server accepts "
                                     f"{', '.join(known) or 'none'}")

@@ -65,8 +65,15 @@ class Terms:
         return self.is_local and self.encryption is not EncryptionPolicy.REQUIRED
 
     @property
+    def is_mutual(self) -> bool:
+        """Whether only certificates authenticate, on both sides."""
+        return self.held.check_server is not None
+
+    @property
     def kinds(self) -> list[str]:
         """The authentication types to offer, as field names of AuthenticationTypePB."""
+        if self.is_mutual:
+            return ["certificate"]
         result = ["sasl"]
         if self.offers_tls and self.held.certified is not None:
             result.append("certificate")

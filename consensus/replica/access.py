@@ -1,0 +1,34 @@
+"""Says which callers may use the RPC services of a replica that has mutual TLS (tls.M2). Opens nothing."""
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from consensus.replica.tls import MEMBER
+from kudu_storage.rpc.services import CallRefused, Request, Requests, Service, ServiceRegistry
+
+
+class MembersRegistry(ServiceRegistry):
+    """Serves clients only with the service of this name. All others, also those added later, are for members."""
+
+    def __init__(self, clients_service: str) -> None:
+        super().__init__()
+        self._clients_service = clients_service
+
+    def add(self, service: Service) -> None:
+        if service.name != self._clients_service:
+            service = Service(service.name, _guarded(service.methods), service.feature_flags,
+                              together=_guarded(service.together))
+        super().add(service)
+
+
+def _guarded(handlers: Mapping[str, Callable[[Any], Any]]) -> dict[str, Callable[[Any], Any]]:
+    return {method: partial(_serve_members, handler) for method, handler in handlers.items()}
+
+
+def _serve_members(handler: Callable[[Any], Any], call: Request | Requests) -> Any:
+    if call.peer.user != MEMBER:
+        raise CallRefused(f"Not authorized: only members may send this RPC, and no name in the certificate of the "
+                          f"{call.peer.user} matches this replica's Tls(members=)")
+    return handler(call)

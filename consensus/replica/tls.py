@@ -1,0 +1,178 @@
+"""Tls: the certificate files of a member or a client, as the terms of Kudu RPC's negotiation. Reads files.
+
+M1  Every connection is encrypted, also on the loopback, and both sides show a certificate of the CA.
+M2  A certificate belongs to a member only if one of its names matches `members`. A caller accepts only such a server,
+    and only such a caller may use more than the clients' service (access.py). The rule does not depend on the Raft
+    config, because a follower that lags must accept a leader which it does not know yet.
+M3  Files that cannot be used, as in the middle of a renewal, leave the earlier ones in use.
+"""
+from __future__ import annotations
+
+import logging
+import os
+import ssl
+import threading
+import time
+from collections.abc import Iterable
+from dataclasses import replace
+from datetime import UTC, datetime
+from fnmatch import fnmatchcase
+from typing import Final
+
+from consensus.transport.peers import default_options
+from kudu_storage.common.listing import unlisted
+from kudu_storage.errors import BadFrame, InvalidArgument, ServerNotTrusted, WrongType
+from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, ServerTerms, ServerTls
+from kudu_storage.rpc.negotiation.certificates import certificates_of, names_of, validity_of
+from kudu_storage.rpc.options import ServerOptions
+
+MEMBER: Final = "member"
+_WARNING_S_MAX: Final = 30 * 86400
+_log = logging.getLogger(__name__)
+
+
+@unlisted("check_member", "connection_options", "refresh", "server_options")
+class Tls:
+    """The certificates for mutual TLS, for `RaftReplica(tls=)` and `consensus.connect(tls=)`.
+
+    To renew a certificate, replace its files. New connections use them without a restart.
+    """
+
+    def __init__(self, *, certificate: str | os.PathLike[str], key: str | os.PathLike[str],
+                 ca: str | os.PathLike[str], members: str | Iterable[str]) -> None:
+        """Read the files, which are in PEM format.
+
+        Args:
+            certificate: The file with this process's certificate, followed by those of any intermediate CAs.
+            key: The file with its private key, which must not be encrypted.
+            ca: The file with the certificates of the trusted CAs. No other CA is trusted.
+            members: The names in the members' certificates, which may have wildcards, as in `"db-*.example.com"`. They
+                are compared with the common name and with the DNS names and URIs among the alternative names. Any
+                other certificate of the CA belongs to a client.
+
+        Raises:
+            InvalidArgument: A file cannot be read or used, or the certificate has expired.
+        """
+        try:
+            self._paths = tuple(os.path.abspath(os.fsdecode(path)) for path in (certificate, key, ca))
+            self._members = (members,) if isinstance(members, str) else tuple(members)
+        except TypeError:
+            raise WrongType("certificate, key and ca must be the paths of files, and members a list of names") from None
+        if not self._members or not all(isinstance(name, str) and name for name in self._members):
+            raise InvalidArgument(f"members must have the names in the members' certificates, not {members!r:.80}")
+        self._credentials = Credentials()
+        self._terms = ServerTerms(require_authentication=True, require_encryption=True, encrypt_loopback=True,
+                                  check_certificate=self._identity_of)
+        self.connection_options = replace(default_options(), credentials=self._credentials,
+                                          require_authentication=True, encryption_policy=EncryptionPolicy.REQUIRED)
+        self.server_options = ServerOptions(terms=self._terms)
+        self._locks: dict[int, threading.Lock] = {}     # by process, because a fork may copy one that is held
+        self._is_members = False
+        self._warning = ""      # that was logged last
+        self._use(self._read())
+
+    def check_member(self) -> None:
+        """Raise InvalidArgument unless the certificate is a member's. Its renewals must then be too."""
+        self._require_member(self._certificate)
+        self._is_members = True
+
+    def refresh(self) -> None:
+        """Use the files if they have changed (M3), and warn of an expiry. Blocks."""
+        with self._locks.setdefault(os.getpid(), threading.Lock()):
+            warning = ""
+            try:
+                if (contents := self._read()) != self._contents:
+                    self._use(contents)
+                    _log.info("the TLS files of %s have changed, and new connections use them", self._paths[0])
+            except InvalidArgument as error:
+                warning = f"the earlier TLS files stay in use: {error}. "
+            if time.time() >= self._warn_at:
+                verb = "expires" if time.time() < self._expires_at else "has expired"
+                warning += f"the certificate {self._paths[0]} {verb} at {_date(self._expires_at)}; replace its files"
+            if warning and warning != self._warning:
+                _log.warning("%s", warning.removesuffix(". "))
+            self._warning = warning
+
+    # -- the files -----------------------------------------------------------------------------------------------------
+    def _read(self) -> list[bytes]:
+        contents = []
+        for path in self._paths:
+            try:
+                with open(path, "rb") as file:
+                    contents.append(file.read())
+            except OSError as error:
+                raise InvalidArgument(f"cannot read this file for TLS: {error.strerror}", path=path) from None
+        return contents
+
+    def _use(self, contents: list[bytes]) -> None:
+        chain, trusted = _certificates_in(contents[0], self._paths[0]), _certificates_in(contents[2], self._paths[2])
+        expires_at = min(validity_of(certificate).expires_at for certificate in chain)
+        if expires_at <= time.time():
+            raise InvalidArgument(f"the certificate has expired at {_date(expires_at)}", path=self._paths[0])
+        if self._is_members:
+            self._require_member(chain[0])
+        serving = self._context(ssl.PROTOCOL_TLS_SERVER, trusted)
+        calling = self._context(ssl.PROTOCOL_TLS_CLIENT, trusted)
+        serving.num_tickets = 0
+        self._terms.tls = ServerTls(chain[0], serving, is_signed=True, mutual_context=serving)
+        self._credentials.set_mutual(calling, self._check_server)
+        self._contents, self._certificate, self._expires_at = contents, chain[0], expires_at
+        self._warn_at = expires_at - min(_WARNING_S_MAX, (expires_at - time.time()) / 4)
+
+    def _context(self, protocol: ssl._SSLMethod, trusted: tuple[bytes, ...]) -> ssl.SSLContext:
+        context = ssl.SSLContext(protocol)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_REQUIRED
+        context.minimum_version = ssl.TLSVersion.TLSv1_2
+        context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
+        try:
+            context.load_verify_locations(cadata=b"".join(trusted))
+            # With a password, OpenSSL does not ask the terminal for one.
+            context.load_cert_chain(self._paths[0], self._paths[1], password="")
+        except OSError as error:
+            raise InvalidArgument(f"cannot use the certificate with the key {self._paths[1]}: {error}",
+                                  path=self._paths[0], advice="give the certificate's own key, unencrypted") from None
+        return context
+
+    # -- members and clients (M2) --------------------------------------------------------------------------------------
+    def _is_member(self, certificate: bytes) -> bool:
+        return any(fnmatchcase(name, pattern) for name in names_of(certificate) for pattern in self._members)
+
+    def _why_no_member(self, certificate: bytes) -> str:
+        return f"its names {list(names_of(certificate))!r:.300} do not match the members {list(self._members)}"
+
+    def _require_member(self, certificate: bytes) -> None:
+        if not self._is_member(certificate):
+            raise InvalidArgument(f"this is not a member's certificate: {self._why_no_member(certificate)}",
+                                  path=self._paths[0])
+
+    def _check_server(self, certificate: bytes, peer_text: str) -> None:
+        if not self._is_member(certificate):
+            raise ServerNotTrusted(f"{peer_text} has no member's certificate: {self._why_no_member(certificate)}")
+
+    def _identity_of(self, certificate: bytes) -> Identity:
+        if self._is_member(certificate):
+            return Identity(MEMBER, "certificate")
+        return Identity(f"client {list(names_of(certificate))!r:.200}", "certificate")
+
+    def __repr__(self) -> str:
+        return f"<Tls with the certificate {self._paths[0]}>"
+
+
+def check_tls(tls: object) -> None:
+    if tls is not None and not isinstance(tls, Tls):
+        raise WrongType(f"tls must be a consensus.Tls, not {type(tls).__name__}")
+
+
+def _certificates_in(pem: bytes, path: str) -> tuple[bytes, ...]:
+    try:
+        certificates = certificates_of(pem)
+        for certificate in certificates:
+            validity_of(certificate)
+            names_of(certificate)
+    except (InvalidArgument, BadFrame) as error:
+        raise InvalidArgument(f"cannot use this file for TLS: {error.detail}", path=path) from None
+    return certificates
+
+
+def _date(unix_time: int) -> str:
+    return f"{datetime.fromtimestamp(unix_time, UTC):%Y-%m-%d %H:%M} UTC"
