@@ -84,14 +84,14 @@ def check_machine(machine: Any) -> None:
 
 
 def _check_disk_machine(kind: type[DiskStateMachine]) -> None:
-    own = {name for name in ("applied_index", "checkpoint", "save", "load", "snapshot")
+    own = {name for name in ("applied_index", "pin_view", "save", "load", "snapshot")
            if getattr(kind, name) is not getattr(DiskStateMachine, name)}
     if "applied_index" not in own:
         raise WrongType(f"{kind.__name__} is a DiskStateMachine, so it must override applied_index()")
     if "snapshot" in own:
         raise WrongType(f"{kind.__name__} is a DiskStateMachine, whose snapshot() would never be called",
                         advice="override save() and load()")
-    if own & {"checkpoint", "save", "load"} and not own >= {"save", "load"}:
+    if own & {"pin_view", "save", "load"} and not own >= {"save", "load"}:
         raise WrongType(f"{kind.__name__} must override both save() and load() to have snapshots")
 
 

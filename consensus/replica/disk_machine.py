@@ -12,7 +12,7 @@ class DiskStateMachine(StateMachine):
     """The base class of a replicated state machine whose state outlives its process, such as a database.
 
     Override `apply()` and `applied_index()`. For snapshots override `save()` and `load()`, and preferably
-    `checkpoint()`. Each of them may return a coroutine, which is awaited in the replica's event loop. Closing the
+    `pin_view()`. Each of them may return a coroutine, which is awaited in the replica's event loop. Closing the
     replica does not cancel it, but waits for it.
     """
 
@@ -24,7 +24,7 @@ class DiskStateMachine(StateMachine):
         """
         raise NotImplementedError
 
-    def checkpoint(self) -> Any:
+    def pin_view(self) -> Any:
         """Return a view of the state that later operations do not change, such as a read transaction.
 
         It is called between two operations, and `save()` always follows. If it returns None, as by default, no
@@ -32,8 +32,8 @@ class DiskStateMachine(StateMachine):
         """
         return None
 
-    def save(self, directory: str, checkpoint: Any) -> None:
-        """Write the state as of the checkpoint, with its applied index, into an empty directory. Runs in a thread.
+    def save(self, directory: str, view: Any) -> None:
+        """Write the state that the view shows, with its applied index, into an empty directory. Runs in a thread.
 
         The replica syncs the files. They must not change afterwards.
         """

@@ -80,7 +80,7 @@ class DiskState(StateMachine):
                 raise InvalidArgument(
                     f"after load(), the state machine's applied_index() is {index}, but it was "
                     f"{manifest.machine_index} when the snapshot was taken",
-                    advice="save() must write the state and its index as of checkpoint(), and load() must replace both")
+                    advice="save() must write the state and its index as of pin_view(), and load() must replace both")
         await in_thread(self._directories.set_loading, False)
         return index
 
@@ -93,10 +93,10 @@ class DiskState(StateMachine):
                                   f"operations up to {applied}", advice="store op.index, not a count of your own")
         name = await in_thread(self._directories.create)
         try:
-            checkpoint = await _completed("checkpoint", self._machine.checkpoint())
-            if checkpoint is not None:
+            view = await _completed("pin_view", self._machine.pin_view())
+            if view is not None:
                 await resume_applying()
-            await _completed("save", await in_thread(self._machine.save, self._directories.path_of(name), checkpoint))
+            await _completed("save", await in_thread(self._machine.save, self._directories.path_of(name), view))
             await resume_applying()
             return await in_thread(self._directories.seal, name, index)
         except BaseException:

@@ -26,8 +26,6 @@ class OnSqlite(DiskStateMachine):
         return sqlite3.connect(self.path, isolation_level=None, check_same_thread=False)
 
     def apply(self, op):
-        if op.payload.startswith(b"!"):
-            raise ValueError(op.payload[1:].decode())
         return self.db.execute("insert into ops values (null, ?, ?)", (op.index, op.payload)).lastrowid
 
     def query(self, payload):
@@ -36,14 +34,14 @@ class OnSqlite(DiskStateMachine):
     def applied_index(self):
         return (self.db.execute("select op_index from ops order by number desc limit 1").fetchone() or [0])[0]
 
-    def checkpoint(self):
+    def pin_view(self):
         reader = self._connect()
         reader.executescript("begin; select 1 from ops limit 1")
         return reader
 
-    def save(self, directory, checkpoint):
-        with closing(checkpoint), closing(sqlite3.connect(f"{directory}/db")) as copy:
-            checkpoint.backup(copy)
+    def save(self, directory, view):
+        with closing(view), closing(sqlite3.connect(f"{directory}/db")) as copy:
+            view.backup(copy)
 
     def load(self, directory):
         self.load_count += 1
@@ -97,12 +95,12 @@ class OnTablet(DiskStateMachine):
     def applied_index(self):
         return (self.tablet.get(0) or (0, 0))[1]
 
-    def checkpoint(self):
+    def pin_view(self):
         return self.tablet.now()
 
-    def save(self, directory, checkpoint):
-        with Tablet.create(directory, self.schema, durability="os") as copy:
-            copy.upsert_arrow(self.tablet.scanner().set_snapshot(checkpoint))
+    def save(self, directory, view):
+        with Tablet.create(directory, self.schema, durability="os", block_cache_size=0) as copy:
+            copy.upsert_arrow(self.tablet.scanner().set_snapshot(view))
             copy.flush()
             copy.log.gc()
 
@@ -112,7 +110,8 @@ class OnTablet(DiskStateMachine):
         shutil.rmtree(f"{self.path}.old", ignore_errors=True)
         os.rename(self.path, f"{self.path}.old")
         shutil.rmtree(f"{self.path}.old")
-        with Tablet.create(self.path, self.schema) as new, Tablet.open(directory, read_only=True) as copy:
+        with Tablet.create(self.path, self.schema, block_cache_size=0) as new, \
+                Tablet.open(directory, read_only=True, block_cache_size=0) as copy:
             new.upsert_arrow(copy.scanner())
         self._open()
 

@@ -39,11 +39,11 @@ class InFile(DiskStateMachine):
     def applied_index(self):
         return self._state()[0]
 
-    def checkpoint(self):
+    def pin_view(self):
         return json.dumps(self._state())
 
-    def save(self, directory, checkpoint):
-        text = checkpoint or json.dumps(self._state())
+    def save(self, directory, view):
+        text = view or json.dumps(self._state())
         os.makedirs(f"{directory}/sub/empty")
         for name, part in ("head", text[:3]), ("nothing", ""), ("sub/tail", text[3:]):
             Path(directory, name).write_text(part)
@@ -177,19 +177,19 @@ async def test_a_state_that_is_ahead_of_the_log_is_refused_and_kept(tmp_path):
         assert (await group.restart(name)).machine.payloads() == [b"x"]
 
 
-@pytest.mark.parametrize("has_checkpoint", [True, False])
+@pytest.mark.parametrize("has_view", [True, False])
 @in_loop
-async def test_operations_are_applied_during_a_save_only_with_a_checkpoint(tmp_path, has_checkpoint):
+async def test_operations_are_applied_during_a_save_only_with_a_view(tmp_path, has_view):
     began, may_end = threading.Event(), threading.Event()
 
     class Slow(InFile):
-        def checkpoint(self):
-            return super().checkpoint() if has_checkpoint else None
+        def pin_view(self):
+            return super().pin_view() if has_view else None
 
-        def save(self, directory, checkpoint):
+        def save(self, directory, view):
             began.set()
             may_end.wait()
-            super().save(directory, checkpoint)
+            super().save(directory, view)
 
     async with OnDisk(tmp_path, "a", Slow) as group:
         replica = await group.leader()
@@ -198,7 +198,7 @@ async def test_operations_are_applied_during_a_save_only_with_a_checkpoint(tmp_p
         await until(began.is_set)
         during = replica.submit(b"during")
         await until(lambda: replica.status().commit_index == 3)
-        assert replica.status().applied_index == 2 + has_checkpoint
+        assert replica.status().applied_index == 2 + has_view
         may_end.set()
         assert (await saving).index == 2 and await during == 2
         group.state_of("a").unlink()
@@ -325,7 +325,7 @@ def lazily(self, *_):
     ({"save": lambda _, directory, __: os.symlink("x", f"{directory}/link")}, InvalidArgument, "symbolic link"),
     ({"save": lambda *_: next(iter(()))}, RuntimeError, "StopIteration"),
     ({"save": lazily}, WrongType, r"save\(\) returned a generator"),
-    ({"checkpoint": lazily}, WrongType, r"checkpoint\(\) returned a generator"),
+    ({"pin_view": lazily}, WrongType, r"pin_view\(\) returned a generator"),
     ({"applied_index": lambda self: 100 * InFile.applied_index(self)}, InvalidArgument, "only the operations up to 2")])
 @in_loop
 async def test_a_save_that_has_no_effect_fails_and_leaves_nothing(tmp_path, methods, error, text):
@@ -342,7 +342,7 @@ async def test_a_save_that_has_no_effect_fails_and_leaves_nothing(tmp_path, meth
     ({"load": lambda *_: None}, InvalidArgument, r"applied_index\(\) is 0, but it was 2"),
     ({"load": lazily}, WrongType, r"load\(\) returned a generator"),
     *[({"applied_index": lambda _, value=value: value}, WrongType, "whole number") for value in (None, (0,), -1)],
-    ({name: getattr(DiskStateMachine, name) for name in ("checkpoint", "save", "load")}, Unsupported, "a directory")])
+    ({name: getattr(DiskStateMachine, name) for name in ("pin_view", "save", "load")}, Unsupported, "a directory")])
 @in_loop
 async def test_a_replica_does_not_start_without_its_state(tmp_path, methods, error, text):
     async with OnDisk(tmp_path, "a") as group:
@@ -365,7 +365,7 @@ async def test_callbacks_may_return_coroutines(tmp_path):
 
         return lambda *arguments: run(*arguments)
 
-    names = "apply", "applied_index", "checkpoint", "save", "load"
+    names = "apply", "applied_index", "pin_view", "save", "load"
     machine = type("Later", (InFile,), {name: awaited(getattr(InFile, name)) for name in names})
     async with OnDisk(tmp_path, "a", machine) as group:
         await (await group.leader()).propose(b"x")
@@ -395,7 +395,7 @@ async def test_a_state_machine_moves_from_memory_to_disk_through_restore(tmp_pat
 
 
 @pytest.mark.parametrize(("names", "text"), [("", "applied_index"), ("applied_index save", "both save"),
-                                             ("applied_index checkpoint", "both save"),
+                                             ("applied_index pin_view", "both save"),
                                              ("applied_index snapshot", "never be called")])
 def test_methods_that_would_have_no_effect_are_refused(tmp_path, names, text):
     machine = type("Partial", (DiskStateMachine,), dict.fromkeys(names.split(), lazily))()
