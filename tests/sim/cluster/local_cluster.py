@@ -43,7 +43,7 @@ class Machines:
 
     def __init__(self, directory: Path) -> None:
         self.world = World(directory / "hosts")
-        self._timeline, self._launcher = directory / "timeline", Launcher(directory / "processes")
+        self._timeline, self.launcher = directory / "timeline", Launcher(directory / "processes")
         self.processes: dict[str, Process] = {}
         self._cuts: list[tuple[Host, Host]] = []
         self._domain, self._cluster_numbers = "", itertools.count(1)
@@ -72,7 +72,7 @@ class Machines:
     def launch(self, name: str, arguments: Sequence[str]) -> Process:
         """Run `kudu-storage ARGUMENTS` as the server of a host."""
         note(f"start {name}")
-        self.processes[name] = self._launcher.start(self.host(name), arguments)
+        self.processes[name] = self.launcher.start(self.host(name), arguments)
         return self.processes[name]
 
     def ask(self, what: str, **fields: Any) -> Any:

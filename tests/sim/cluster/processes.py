@@ -23,6 +23,7 @@ from sim.cluster.kernel import kernel
 from sim.cluster.world import Host, disturb
 
 _T = TypeVar("_T")
+Program = Callable[[list[str]], object]
 DESCRIPTORS_MAX = 16384         # as in kernel.h
 CRASH_STATUS = 101              # of a process that ended with an uncaught exception
 INVARIANT_STATUS = 102          # of one in which invariants.py has found a violation
@@ -186,11 +187,11 @@ class Launcher:
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)       # a killed child is gone at once
         self._mailbox.serve()
 
-    def start(self, host: Host, arguments: Sequence[str]) -> Process:
-        """Run `kudu-storage ARGUMENTS`."""
+    def start(self, host: Host, arguments: Sequence[str], program: Program = main) -> Process:
+        """Run `kudu-storage ARGUMENTS`, or another function of a module with these arguments."""
         number = next(self._numbers)
         output = self._directory / f"{number}.output"
-        index, real_pid = self._mailbox.call(_launch, host.index, list(arguments), number, output)
+        index, real_pid = self._mailbox.call(_launch, host.index, program, list(arguments), number, output)
         return Process(host, index, real_pid, _Mailbox(self._directory, number), output)
 
 
@@ -206,17 +207,17 @@ def _fork(host: int, run: Callable[[], NoReturn]) -> tuple[int, int]:
     return index, real_pid
 
 
-def _launch(host: int, arguments: list[str], number: int, output: Path) -> tuple[int, int]:
-    return _fork(host, lambda: _run_command(arguments, _Mailbox(output.parent, number), output))
+def _launch(host: int, program: Program, arguments: list[str], number: int, output: Path) -> tuple[int, int]:
+    return _fork(host, lambda: _run_command(program, arguments, _Mailbox(output.parent, number), output))
 
 
-def _run_command(arguments: list[str], mailbox: _Mailbox, output: Path) -> NoReturn:
+def _run_command(program: Program, arguments: list[str], mailbox: _Mailbox, output: Path) -> NoReturn:
     with open(output, "wb") as file:
         os.dup2(file.fileno(), 1)
     threading.Thread(target=mailbox.serve, daemon=True).start()
     status = 0
     try:
-        main(arguments)
+        program(arguments)
     except SystemExit as end:
         status = end.code if isinstance(end.code, int) else int(end.code is not None)
     except Exception:
