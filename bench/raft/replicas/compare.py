@@ -1,7 +1,8 @@
 """Replicated writes: three processes on the loopback, a client in the fourth; ours, etcd, pysyncobj, the limit in C.
 
-    python bench raft.replicas.compare [--rounds 5] [--seconds 3] [--systems ours uvloop etcd pysyncobj] [--json FILE]
+    python bench raft.replicas.compare [--rounds 5] [--seconds 3] [--systems ours connect etcd ...] [--json FILE]
 
+"ours" and "uvloop" serve an RPC service of their own, and "connect" is called through consensus.connect().
 Rounds are interleaved; each starts fresh groups on empty directories of the same disk. Prints, of each case, the median
 with the smallest and the largest, and ratios formed within a round. "local": proposers in the leader's own process.
 etcd is called by gRPC over HTTP/2 frames written by hand (http2.py), eight connections; the client's CPU is shown. On a
@@ -29,7 +30,7 @@ from bench.raft.replicas.systems import SYSTEMS, OurCaller, System
 # Name, calls in flight, values a call.
 CASES = (("64 in flight", 64, 1), ("64 in a call", 1, 64), ("one", 1, 1))
 WARM = (4, 64, 1.0)     # before them: a log's first segment is not like those that follow
-OURS = ("ours", "uvloop")
+OURS = ("ours", "uvloop", "connect")
 Row = dict[str, float]
 
 

@@ -21,6 +21,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, ClassVar
 
+import consensus
 from bench import command_of
 from bench.raft.replicas.http2 import GrpcConnection, connect
 from kudu_storage.rpc import ClientConnection, ConnectionOptions, Method
@@ -181,7 +182,7 @@ class Ours(System):
             if number in self.gone:
                 continue
             try:
-                caller = await self.caller(number)
+                caller = await self._own_service(number)
                 async with asyncio.timeout(1):
                     leads = (await caller.ask("Status"))["leads"]
                 await caller.close()
@@ -192,8 +193,9 @@ class Ours(System):
         return None
 
     async def caller(self, number: int | None = None) -> OurCaller:
-        if number is None:
-            number = await self.wait_for_leader()
+        return await self._own_service(await self.wait_for_leader() if number is None else number)
+
+    async def _own_service(self, number: int) -> OurCaller:
         return OurCaller(await connect_krpc("127.0.0.1", self.ports[number], ConnectionOptions(user="bench")))
 
 
@@ -202,6 +204,44 @@ class OursOnUvloop(Ours):
 
     def __init__(self, directory: Path, sync: bool, value_bytes: int = 1024) -> None:
         super().__init__(directory, sync, value_bytes, ("uvloop",))
+
+
+class ClientCaller(Caller):
+    """Tasks that each await one apropose() after another, as a program's would. Several values are several calls."""
+
+    def __init__(self, client: consensus.ReplicaClient) -> None:
+        self.client = client
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._follow_ups: list[tuple[list[bytes], Done]] | None = None     # while a task calls done()
+
+    def put(self, values: list[bytes], done: Done) -> None:
+        if self._follow_ups == []:
+            self._follow_ups.append((values, done))
+        else:
+            self._tasks.add(task := asyncio.create_task(self._work([(values, done)])))
+            task.add_done_callback(self._tasks.discard)
+
+    async def _work(self, calls: list[tuple[list[bytes], Done]]) -> None:
+        while calls:
+            (values, done), is_safe = calls.pop(), True
+            try:
+                await (self.client.apropose(values[0]) if len(values) == 1
+                       else asyncio.gather(*map(self.client.apropose, values)))
+            except Exception:
+                is_safe = False
+            self._follow_ups = calls
+            done(is_safe)
+            self._follow_ups = None
+
+    async def close(self) -> None:
+        await self.client.aclose()
+
+
+class OursWithClient(Ours):
+    """Called through consensus.connect(), which finds the leader by itself, and whose requests are applied once."""
+
+    async def caller(self, number: int | None = None) -> ClientCaller:     # type: ignore[override]
+        return ClientCaller(consensus.connect(self.peers))
 
 
 # -- etcd --------------------------------------------------------------------------------------------------------------
@@ -404,4 +444,5 @@ class SyncObj(System):
         return caller
 
 
-SYSTEMS: dict[str, type[System]] = {"ours": Ours, "uvloop": OursOnUvloop, "etcd": Etcd, "pysyncobj": SyncObj}
+SYSTEMS: dict[str, type[System]] = {"ours": Ours, "uvloop": OursOnUvloop, "connect": OursWithClient, "etcd": Etcd,
+                                    "pysyncobj": SyncObj}
