@@ -1,7 +1,7 @@
 """A client's session in one event loop: its connections, its guess of the leader, and its retries.
 
 S1  Every attempt of a proposal has the same client id and sequence number, so the group applies at most one of them
-    (consensus/replica/request_table.py). Therefore any failure of an attempt may be retried, on any member.
+    (consensus/replica/request_table.pyx). Therefore any failure of an attempt may be retried, on any member.
 S2  `Timeout.maybe_applied` is false only if each attempt is known not to have been applied.
 """
 from __future__ import annotations
@@ -10,7 +10,7 @@ import asyncio
 import math
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from consensus.replica.tls import Tls
@@ -37,10 +37,12 @@ from kudu_storage.errors import (
     NotLeader,
     RemoteError,
     ReplicaClosed,
+    RpcBackpressure,
     RpcError,
     Timeout,
 )
 from kudu_storage.rpc.channel import Channel
+from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Method
 
 # A member that does not respond is left after this time, by when the others have replaced a hung leader. The time
@@ -52,15 +54,18 @@ _PAUSE_S: Final = 0.002
 _PAUSE_S_MAX: Final = 0.1
 
 
-@dataclass(slots=True)
 class _Attempts:
-    """The attempts of one call so far."""
+    """The attempts of one call so far. Most calls have one, which sets none of the defaults."""
 
-    timeout: float | None
-    deadline: float
-    count: int = 0
-    attempt_s: float = _ATTEMPT_S
-    maybe_applied: bool = False
+    count = 0
+    attempt_s = _ATTEMPT_S
+    maybe_applied = has_refreshed_tls = False
+    cause = "no member was tried"
+    # By address, the servers that lack the group or refuse the connection. Waiting does not help with those.
+    obstacles: Mapping[str, RpcError] = {}
+
+    def __init__(self, timeout: float | None, now: float) -> None:
+        self.timeout, self.deadline = timeout, math.inf if timeout is None else now + timeout
 
 
 class Session:
@@ -86,7 +91,7 @@ class Session:
         sequence = self._next_sequence
         self._next_sequence += 1
         self._incomplete.add(sequence)
-        attempts = self._attempts(timeout)
+        attempts = _Attempts(timeout, self._loop.time())
         try:
             while True:
                 header = REQUEST_HEADER.pack(REQUEST_PREFIX, self._client_id, sequence, self._first_incomplete,
@@ -104,7 +109,7 @@ class Session:
 
     async def query(self, payload: bytes, timeout: float | None, member: str | None) -> Any:
         first = None if member is None else self._peers[member]
-        return result_of(await self._call(self._methods.query, payload, self._attempts(timeout), first))
+        return result_of(await self._call(self._methods.query, payload, _Attempts(timeout, self._loop.time()), first))
 
     async def close(self) -> None:
         self._is_closed = True
@@ -112,55 +117,65 @@ class Session:
         for channel in channels.values():
             await channel.close()
 
-    def _attempts(self, timeout: float | None) -> _Attempts:
-        return _Attempts(timeout, math.inf if timeout is None else self._loop.time() + timeout)
-
     async def _call(self, method: Method, message: bytes, attempts: _Attempts, address: str | None = None) -> bytes:
         """Try the members until one responds with an outcome."""
-        cause, lacking = "no member was tried", set[str]()
-        refusals: dict[str, AuthenticationRefused] = {}
-        has_refreshed = False
         while (left_s := attempts.deadline - self._loop.time()) > 0:
             if self._is_closed:
                 if attempts.maybe_applied:
                     raise Timeout("the client was closed while the proposal was in flight")
                 raise ReplicaClosed("the client is closed")
             address = address or self._leader
+            channel = self._channels.get(address) or self._open_channel(address)
+            timeout_s = left_s if left_s < attempts.attempt_s else attempts.attempt_s
             try:
-                reply = await self._channel(address).call(method, message, timeout_s=min(left_s, attempts.attempt_s))
+                # Channel.call() does the same in two more coroutines, so it serves only to wait for room.
+                replying: asyncio.Future[Reply] = self._loop.create_future()
+                try:
+                    call = channel.start_call(method, message, partial(_settle, replying), timeout_s=timeout_s)
+                except RpcBackpressure:
+                    reply = await channel.call(method, message, timeout_s=timeout_s)
+                else:
+                    try:
+                        reply = await replying
+                    except asyncio.CancelledError:
+                        call.cancel()
+                        raise
                 index, outcome = decode_response(reply.message)
-                self._known_index = max(self._known_index, index)
+                if index > self._known_index:
+                    self._known_index = index
                 return outcome
             except RpcError as error:
-                original = error.original if isinstance(error, RemoteError) else None
-                if isinstance(original, InvalidArgument) and not attempts.maybe_applied:
-                    raise original from None
-                attempts.maybe_applied |= method is self._methods.propose and _may_have_run(error)
-                if isinstance(error, CallTimeout) or isinstance(original, Timeout):
-                    attempts.attempt_s = doubled_s(attempts.attempt_s, _ATTEMPT_S_MAX)
-                if isinstance(error, NoSuchMethod):
-                    lacking.add(address)
-                    if len(lacking) == len(self._addresses) and not attempts.maybe_applied:
-                        raise NotFound(f"no server at {', '.join(self._addresses)} serves the group {self._group!r}",
-                                       advice="the replicas' group name; they need release 0.4.0 or later") from None
-                if isinstance(error, AuthenticationRefused) and (has_refreshed or self._tls is None):
-                    refusals[address] = error
-                    if len(refusals) == len(self._addresses) and not attempts.maybe_applied:
-                        raise
-                elif isinstance(error, AuthenticationRefused):      # Its files may have been renewed.
-                    await self._refresh_tls()
-                    has_refreshed = True
-                else:
-                    refusals.pop(address, None)
-                cause = f"the last error, from {address}: {(original or error).detail}"
-                cause += "".join(f"; {refusal.detail}" for other, refusal in refusals.items() if other != address)
-                self._leave(address, original)
+                await self._failed(method, address, error, attempts)
             address = None
             attempts.count += 1
             if attempts.count > 1:
                 await asyncio.sleep(min(backoff_s(_PAUSE_S, attempts.count - 2, _PAUSE_S_MAX), left_s))
-        raise Timeout(f"the group did not complete the request within {attempts.timeout:g} s; {cause}",
+        raise Timeout(f"the group did not complete the request within {attempts.timeout:g} s; {attempts.cause}",
                       maybe_applied=attempts.maybe_applied)
+
+    async def _failed(self, method: Method, address: str, error: RpcError, attempts: _Attempts) -> None:
+        """Prepare the next attempt, or raise if none can succeed."""
+        original = error.original if isinstance(error, RemoteError) else None
+        if isinstance(original, InvalidArgument) and not attempts.maybe_applied:
+            raise original from None
+        attempts.maybe_applied |= method is self._methods.propose and _may_have_run(error)
+        if isinstance(error, CallTimeout) or isinstance(original, Timeout):
+            attempts.attempt_s = doubled_s(attempts.attempt_s, _ATTEMPT_S_MAX)
+        obstacles = attempts.obstacles = {other: why for other, why in attempts.obstacles.items() if other != address}
+        attempts.cause = "; ".join([f"the last error, from {address}: {(original or error).detail}",
+                                    *(why.detail for why in obstacles.values())])
+        if isinstance(error, AuthenticationRefused) and self._tls is not None and not attempts.has_refreshed_tls:
+            await self._refresh_tls()       # Its files may have been renewed.
+            attempts.has_refreshed_tls = True
+        elif isinstance(error, AuthenticationRefused | NoSuchMethod):
+            obstacles[address] = error
+        if len(obstacles) == len(self._addresses) and not attempts.maybe_applied:
+            if isinstance(error, AuthenticationRefused):
+                raise error
+            if all(isinstance(why, NoSuchMethod) for why in obstacles.values()):
+                raise NotFound(f"no server at {', '.join(self._addresses)} serves the group {self._group!r}",
+                               advice="the replicas' group name; they need release 0.4.0 or later") from None
+        self._leave(address, original)
 
     async def _refresh_tls(self) -> None:
         assert self._tls is not None
@@ -177,11 +192,18 @@ class Session:
             self._addresses.append(hint)
         self._leader = hint or self._addresses[(self._addresses.index(address) + 1) % len(self._addresses)]
 
-    def _channel(self, address: str) -> Channel:
-        channel = self._channels.get(address)
-        if channel is None:
-            channel = self._channels[address] = Channel(*split_address(address), self._options)
+    def _open_channel(self, address: str) -> Channel:
+        channel = self._channels[address] = Channel(*split_address(address), self._options)
         return channel
+
+
+def _settle(replying: asyncio.Future[Reply], outcome: Reply | RpcError) -> None:
+    if replying.cancelled():
+        return
+    if isinstance(outcome, Reply):
+        replying.set_result(outcome)
+    else:
+        replying.set_exception(outcome)
 
 
 def _may_have_run(error: RpcError) -> bool:

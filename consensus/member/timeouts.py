@@ -14,6 +14,8 @@ def seconds_of(timeout: Any) -> float | None:
     A replica is stricter than common.arguments.seconds(): it rejects a bool, and raises Timeout for a negative timeout
     before anything is proposed.
     """
+    if type(timeout) is float and 0 <= timeout < math.inf:
+        return timeout
     if isinstance(timeout, bool):
         raise WrongType(f"timeout must be a number of seconds or None, not {timeout}")
     seconds = arguments.seconds(timeout, "timeout")

@@ -1,4 +1,4 @@
-"""Says which callers may use the RPC services of a replica that has mutual TLS (tls.M2). Opens nothing."""
+"""Says which callers may use the RPC services of a replica that has mutual TLS (replica/tls.M2). Opens nothing."""
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping

@@ -10,7 +10,7 @@
         4  CRC-32C of all of that
         .  the configuration, the state
         4  CRC-32C of these
-From version 2 on, the state begins with the 8-byte size of the table of requests (request_table.py), and that table.
+From version 2 on, the state begins with the 8-byte size of the table of requests (request_table.pyx), and that table.
 In version 3, the rest of the state is the list of the directory's files (manifest.py).
 Numbers are little-endian. Log GC may remove the operations up to `index`, but only once the file is durable.
 """

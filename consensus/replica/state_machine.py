@@ -8,7 +8,7 @@ A3  Each applied operation gets a COMMIT in the log, with one append per batch o
     COMMIT when the log was opened do not get another.
 A4  An exception that the machine's surroundings cause is not a result. The applier fails at that operation, which the
     next start applies again.
-A5  A client's request is applied at most once (request_table.py). Its result is the response to that client.
+A5  A client's request is applied at most once (request_table.pyx). Its result is the response to that client.
 """
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ _WARNING_S_MAX: Final = 30 * 86400
 _log = logging.getLogger(__name__)
 
 
-@unlisted("check_member", "connection_options", "refresh", "server_options")
+@unlisted("connection_options", "server_options")
 class Tls:
     """The certificates for mutual TLS, for `RaftReplica(tls=)` and `consensus.connect(tls=)`.
 
@@ -77,7 +77,7 @@ class Tls:
         self._is_members = True
 
     def refresh(self) -> None:
-        """Use the files if they have changed (M3), and warn of an expiry. Blocks."""
+        """Read the files now, use them if they have changed and are valid, and log a warning about a near expiry."""
         with self._locks.setdefault(os.getpid(), threading.Lock()):
             warning = ""
             try:

@@ -2,7 +2,7 @@
 
     python bench raft.replicas.state_on_disk [--machines sqlite tablet] [--size 1GiB] [--dir DIRECTORY]
 
-Three processes with the default timing hold the state, which is incompressible. One follower is down while it is filled,
+Three processes with the default timing hold the state, which is incompressible. One follower is down during the fill,
 and then needs the leader's snapshot. Prints for each phase how long it took, the longest pause of a member's event loop
 (by how much a timer of 5 ms was late), the client's longest write, the elections, and the peak resident size of the
 largest member. It needs about eight times the state's size on the disk.

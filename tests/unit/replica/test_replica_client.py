@@ -158,7 +158,8 @@ async def test_a_retry_gets_its_first_result_after_a_snapshot_and_a_restart(tmp_
 @simulated
 @in_loop
 async def test_clients_that_the_group_has_forgotten_go_on(tmp_path, monkeypatch):
-    monkeypatch.setattr(request_table.RequestTable.__init__, "__defaults__", (request_table.Limits(2, 100), 1000))
+    monkeypatch.setattr("consensus.replica.replica.RequestTable",
+                        lambda: request_table.RequestTable(request_table.Limits(2, 100), 1000))
     async with Served(tmp_path, "a") as group:
         clients = [consensus.connect(group.peers) for _ in range(5)]
         assert [await client.apropose(b"x") for client in clients * 3] == list(range(1, 16))
