@@ -9,6 +9,8 @@ can carry it, and it has no limit on its size. Runs in the event loop; an execut
 
 X1  The follower says where to continue, so the leader remembers nothing between two attempts.
 X2  A follower receives one directory at a time. It discards that for another snapshot, and at a restart.
+X3  A complete directory is neither discarded nor received again: the snapshot file may name it even if writing that
+    file has failed.
 """
 from __future__ import annotations
 
@@ -58,6 +60,7 @@ class IncomingDirectory:
     def __init__(self, directories: SnapshotDirectories) -> None:
         self._directories = directories
         self._manifest: Manifest | None = None
+        self._completed: Manifest | None = None
         self._received_bytes = 0
 
     async def add(self, part: bytes) -> None:
@@ -73,6 +76,8 @@ class IncomingDirectory:
     async def complete(self, manifest: Manifest) -> None:
         """Make the directory durable, and hand it to the caller. Raises SnapshotIncomplete, CorruptionError or
         DiskError."""
+        if manifest == self._completed:
+            return
         if manifest != self._manifest:
             await self.discard()
             await in_thread(self._directories.prepare, manifest)
@@ -85,7 +90,7 @@ class IncomingDirectory:
         except BaseException:
             await self.discard()
             raise
-        self._manifest = None
+        self._manifest, self._completed = None, manifest
 
     async def discard(self) -> None:
         manifest, self._manifest = self._manifest, None

@@ -14,10 +14,18 @@ from support.replicas.replica_group import Group, Register
 from support.waiting import in_loop, until
 
 from consensus import DiskStateMachine, RaftReplica
-from consensus.replica import copies, directory_transfer
+from consensus.replica import copies, directory_transfer, snapshot_manager
 from consensus.replica.manifest import Entry, Manifest, decode_manifest, encode_manifest
 from consensus.transport.client_wire import REQUEST_HEADER, REQUEST_PREFIX, decode_response, result_of
-from kudu_storage.errors import BadFormat, CorruptionError, InvalidArgument, ResultUnavailable, Unsupported, WrongType
+from kudu_storage.errors import (
+    BadFormat,
+    CorruptionError,
+    DiskError,
+    InvalidArgument,
+    ResultUnavailable,
+    Unsupported,
+    WrongType,
+)
 
 pytestmark = pytest.mark.simulated
 
@@ -275,6 +283,22 @@ async def test_a_transfer_resumes_and_outlasts_the_leaders_next_snapshots(tmp_pa
         assert follower.machine.payloads() == leader.machine.payloads()
         await until(lambda: len(group.directories(leader.name)) == 1)
         await advance(leader)
+
+
+@in_loop
+async def test_a_directory_is_received_once_although_its_snapshot_file_fails(tmp_path, monkeypatch):
+    def write_and_fail(*arguments):
+        monkeypatch.setattr(snapshot_manager, "write_snapshot", write)
+        write(*arguments)
+        raise DiskError("cannot sync the directory")
+
+    offsets, write = watch_parts(monkeypatch, lambda _: asyncio.sleep(0)), snapshot_manager.write_snapshot
+    async with OnDisk(tmp_path) as group:
+        leader, name = await group.leave_behind()
+        monkeypatch.setattr(snapshot_manager, "write_snapshot", write_and_fail)
+        follower = await group.start(name)
+        await group.level()
+        assert offsets.count(0) == 1 and follower.machine.payloads() == leader.machine.payloads()
 
 
 @in_loop
