@@ -95,7 +95,8 @@ def test_a_summary_is_the_first_line_of_a_docstring() -> None:
 def test_cited_files_exist() -> None:
     """A citation is the end of a file's path, with as many directories as its writer likes."""
     files = [*ROOT.glob("*.py"), GENERATED_STUB,
-             *(path for name in (*PACKAGES, "tests", "bench", "docs") for path in (ROOT / name).rglob("*.p*"))]
+             *(path for name in (*PACKAGES, "tests", "bench", "docs", "examples")
+               for path in (ROOT / name).rglob("*.p*"))]
     names = {"/".join(parts[first:]) for path in files for parts in [path.relative_to(ROOT).parts]
              for first in range(len(parts))}
     missing = []

@@ -20,12 +20,13 @@ SOURCES = Path(__file__).with_name("porcupine")
 
 class Operation(NamedTuple):
     client: int
-    kind: str       # insert, upsert, update, delete or read
+    kind: str       # insert, upsert, update, delete, read, swap (compare-and-swap), or "maybe swap" without a response
     key: int
     value: int      # written or read; ABSENT for a delete
     refused: bool   # the key was present for an insert, or absent for an update or a delete
     began: int
     ended: int
+    expected: int = ABSENT      # the value that a swap replaces
 
 
 class NoChecker(Exception):

@@ -64,3 +64,14 @@ def test_an_insert_may_be_missed_only_until_it_is_acknowledged(kind: str, value:
 def test_of_two_inserts_exactly_one_stands(refused: bool, tmp_path: Path) -> None:
     with pytest.raises(Broken, match="Illegal"):
         require_linearizable([Operation(client, "insert", 1, client, refused, 10, 20) for client in (1, 2)], tmp_path)
+
+
+@pytest.mark.usefixtures("porcupine")
+def test_a_swap_needs_its_expected_value_which_a_swap_without_a_response_may_have_written(tmp_path: Path) -> None:
+    first, second = Operation(1, "swap", 1, 1, False, 10, 20), Operation(2, "swap", 1, 2, False, 30, 40)
+    release = Operation(1, "maybe swap", 1, ABSENT, False, 21, 99, expected=1)
+    require_linearizable([first, release, second], tmp_path)
+    require_linearizable([first, release, Operation(2, "read", 1, 1, False, 30, 40)], tmp_path)
+    for history in ([first, second], [first, release._replace(began=41), second]):
+        with pytest.raises(Broken, match="Illegal"):
+            require_linearizable(history, tmp_path)

@@ -19,19 +19,26 @@ import (
 const absent = int64(0)
 
 type operation struct {
-	Client  int
-	Kind    string
-	Key     int64
-	Value   int64
-	Refused bool
-	Began   int64
-	Ended   int64
+	Client   int
+	Kind     string
+	Key      int64
+	Value    int64
+	Refused  bool
+	Began    int64
+	Ended    int64
+	Expected int64
 }
 
 func step(state, input, _ interface{}) (bool, interface{}) {
 	value, op := state.(int64), input.(operation)
 	if op.Kind == "read" {
 		return op.Value == value, value
+	}
+	if op.Kind == "swap" || op.Kind == "maybe swap" {
+		if value == op.Expected {
+			return true, op.Value
+		}
+		return op.Kind == "maybe swap", value
 	}
 	mustBeRefused := op.Kind == "insert" && value != absent ||
 		(op.Kind == "update" || op.Kind == "delete") && value == absent
