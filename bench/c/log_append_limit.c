@@ -398,7 +398,7 @@ int main(int argc, char **argv) {
         job.scratch = need(malloc(job.body_bytes));
     }
     if (has_option(argc, argv, "--sync"))
-        append_durably(option_number(argc, argv, "--producers", 1), option_number(argc, argv, "--seconds", 2),
+        append_durably(option_number(argc, argv, "--producers", 1), atof(option(argc, argv, "--seconds", "2")),
                        has_option(argc, argv, "--one-thread"));
     else
         append_all();

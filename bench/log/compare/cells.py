@@ -49,9 +49,11 @@ class Cell:
     base: str = "c"
     batch: int = 1
     entry_bytes: int = 0
-    mode: str = ""              # append: each, grouped; durable: threads, asyncio; open: clean, killed
+    mode: str = ""              # append: each, grouped, prepared; durable: threads, asyncio; open: clean, killed
     compression: str = "none"
     producers: int = 1
+    durability: str = "os"      # of the log in an append cell
+    calls_max: int = 1 << 40    # for work that is too slow for the scale
 
 
 def size_text(size_bytes: int) -> str:
@@ -111,7 +113,7 @@ def chosen(patterns: list[str]) -> list[Cell]:
 
 def call_count(cell: Cell, scale: Scale) -> int:
     """Append calls of a cell; at least a few."""
-    return max(4, min(scale.append_calls, scale.append_bytes // (cell.entry_bytes * cell.batch)))
+    return max(4, min(cell.calls_max, scale.append_calls, scale.append_bytes // (cell.entry_bytes * cell.batch)))
 
 
 def envelope_bytes(entry_bytes: int, last_index: int) -> int:

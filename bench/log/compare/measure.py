@@ -23,8 +23,8 @@ from typing import Any
 from bench import ROOT, command_of
 from bench.log.compare import cells, peers
 from bench.log.compare.cells import Cell, Scale
+from bench.log.compare.work import drop_from_page_cache
 
-PROGRAMS = ("log_append_limit", "log_read_limit", "ring_cache")
 POOL_BYTES = 2 << 20       # beyond what LZ4 looks back (64 KiB), within a cache
 POOL_ENTRIES_MAX = 1024
 CACHE_WINDOW = 8192
@@ -69,7 +69,6 @@ class Bench:
         self.work, self.scale = work, scale
         self.native_cache = self._has_cache()
         self.absent = {name: why for name in peers.PEERS if (why := peers.missing(name)) is not None}
-        self._build()
 
     @staticmethod
     def _has_cache() -> bool:
@@ -79,14 +78,15 @@ class Bench:
             return False
         return True
 
-    def _build(self) -> None:
-        flags = ["-std=gnu11", "-O3", "-Wall", *(["-msse4.2"] if os.uname().machine == "x86_64" else []),
-                 f"-I{ROOT / 'kudu_storage' / '_native/base'}"]
-        for program in PROGRAMS:
-            source = str(ROOT / "bench" / "c" / f"{program}.c")
-            for target, more in ((program, []), (f"{program}.so", ["-shared", "-fPIC"])):
-                subprocess.run([os.environ.get("CC", "cc"), *flags, *more, "-o", str(self.work / target), source,
-                                "-lpthread", "-ldl"], check=True)
+    def _built(self, program: str, *, shared: bool = False) -> str:
+        """Return the path of a C program, or of its shared object. It is compiled when it is first needed."""
+        target = self.work / (f"{program}.so" if shared else program)
+        if not target.exists():
+            flags = ["-std=gnu11", "-O3", "-Wall", *(["-msse4.2"] if os.uname().machine == "x86_64" else []),
+                     f"-I{ROOT / 'kudu_storage' / '_native/base'}", *(["-shared", "-fPIC"] if shared else [])]
+            subprocess.run([os.environ.get("CC", "cc"), *flags, "-o", target, ROOT / "bench" / "c" / f"{program}.c",
+                            "-lpthread", "-ldl"], check=True)
+        return str(target)
 
     def pool(self, entry_bytes: int) -> Path:
         """A power of two of payloads: text-like bytes, which LZ4 makes about half as long."""
@@ -121,7 +121,7 @@ class Bench:
     def _run_into(self, outcome: Outcome, system: str, state: dict[str, Path]) -> None:
         result = None
         try:
-            result = self._run(outcome.cell, system, state)
+            result = self.run_once(outcome.cell, system, state)
         except Failed as error:
             outcome.absent[system] = f"failed: {error}"
         outcome.runs[system].append(result)
@@ -134,7 +134,8 @@ class Bench:
         peer = needed_peer(system)
         return self.absent.get(peer) if peer is not None else None
 
-    def _run(self, cell: Cell, system: str, state: dict[str, Path]) -> Result:
+    def run_once(self, cell: Cell, system: str, state: dict[str, Path]) -> Result:
+        """Run one program in a fresh directory. `state` has the data that reading cells need. Raises Failed."""
         directory = Path(tempfile.mkdtemp(prefix="run.", dir=self.work))
         try:
             result = getattr(self, f"_{cell.kind}")(cell, system, directory, state)
@@ -149,7 +150,7 @@ class Bench:
         calls = cells.call_count(cell, self.scale)
         if system in C_FLAGS:
             return self._c_append(cell, system, directory, calls)
-        return self._python("append", cell, system, directory, calls=calls, mode=cell.mode,
+        return self._python("append", cell, system, directory, calls=calls, mode=cell.mode, durability=cell.durability,
                             compression=cell.compression, grouped_calls=cells.GROUPED_CALLS)
 
     def _c_append(self, cell: Cell, system: str, directory: Path, calls: int) -> Result:
@@ -164,7 +165,7 @@ class Bench:
             envelope = cells.envelope_bytes(cell.entry_bytes, 1 << 16)
             return self._c("log_append_limit", "--dir", directory, "--data", self.pool(cell.entry_bytes),
                            "--entry-bytes", cell.entry_bytes, "--envelope", envelope, "--sync",
-                           "--seconds", max(1, round(self.scale.durable_seconds)), "--producers", cell.producers,
+                           "--seconds", self.scale.durable_seconds, "--producers", cell.producers,
                            *C_FLAGS[system])
         return self._python("durable", cell, system, directory, durable=True, mode=cell.mode, producers=cell.producers,
                             seconds=self.scale.durable_seconds)
@@ -199,6 +200,20 @@ class Bench:
             return self._c("ring_cache", "--messages", calls * cell.batch, "--message-bytes", cell.entry_bytes,
                            "--window", CACHE_WINDOW, "--batch", cell.batch)
         return self._python("cache", cell, system, directory, calls=calls, window=CACHE_WINDOW)
+
+    def _replicate(self, cell: Cell, system: str, directory: Path, state: dict[str, Path]) -> Result:
+        calls = cells.call_count(cell, self.scale)
+        if system in C_FLAGS:
+            return self._c_append(cell, system, directory, calls)
+        return self._python(cell.kind, cell, system, directory, module="log.cache_work", calls=calls, mode=cell.mode)
+
+    def _fault_in(self, cell: Cell, system: str, directory: Path, state: dict[str, Path]) -> Result:
+        result = self._replicate(cell, system, directory, state)
+        if system not in C_FLAGS:
+            return result
+        if cell.mode == "cold":
+            drop_from_page_cache(directory)
+        return _in_entries(self._c("log_read_limit", *_segments(directory)), cell.batch)
 
     def _memory(self, cell: Cell, system: str, directory: Path, state: dict[str, Path]) -> Result:
         calls = self.scale.memory_bytes // (cell.batch * cell.entry_bytes)
@@ -245,16 +260,17 @@ class Bench:
         state["picks"].write_bytes(struct.pack(f"={len(picks)}I", *picks))
 
     # -- processes -----------------------------------------------------------------------------------------------------
-    def _python(self, job: str, cell: Cell, system: str, directory: Path, **more: Any) -> Result:
+    def _python(self, job: str, cell: Cell, system: str, directory: Path, module: str = "log.compare.work",
+                **more: Any) -> Result:
         spec = {"job": job, "system": system, "directory": str(directory), "batch": cell.batch,
                 "entry_bytes": cell.entry_bytes, "pool": str(self.pool(cell.entry_bytes)), **more}
-        return _result_of([*command_of("log.compare.work"), json.dumps(spec)])
+        return _result_of([*command_of(module), json.dumps(spec)])
 
     def _c(self, program: str, *arguments: object, lz4: bool = False) -> Result:
         texts = [str(argument) for argument in arguments]
         if not lz4:
-            return _result_of([str(self.work / program), *texts])
-        return _result_of([*command_of("log.compare.work"), "--c", str(self.work / f"{program}.so"), *texts,
+            return _result_of([self._built(program), *texts])
+        return _result_of([*command_of("log.compare.work"), "--c", self._built(program, shared=True), *texts,
                         "--lz4-lib", str(_lz4_library())])
 
 

@@ -146,9 +146,9 @@ class KuduLog(Peer):
         return count
 
     @classmethod
-    def with_defaults(cls, directory: Path) -> KuduLog:
+    def with_options(cls, directory: Path, **options: str) -> KuduLog:
         peer = cls.__new__(cls)
-        peer.open(directory)
+        peer.open(directory, **options)
         return peer
 
     def scan_objects(self) -> int:
@@ -369,6 +369,11 @@ def versions() -> dict[str, str]:
 def make_batches(pool: list[bytes], calls: int, batch: int, first: int = 0) -> Iterator[list[bytes]]:
     """Fresh entries: an 8-byte counter and one of the pool's payloads (a power of two). The driver of all programs."""
     return _batches([payload[8:] for payload in pool], calls, batch, first)
+
+
+def prepared_batches(pool: list[bytes], calls: int, batch: int) -> Iterator[list[bytes]]:
+    """Batches that are made now and then repeated, so that iterating costs next to nothing."""
+    return itertools.islice(itertools.cycle(list(make_batches(pool, len(pool) // batch, batch))), calls)
 
 
 def make_producers(pool: list[bytes], count: int) -> list[Iterator[list[bytes]]]:

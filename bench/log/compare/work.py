@@ -24,7 +24,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from bench.log.compare.peers import PEERS, KuduLog, Peer, make_batches, make_producers
+from bench.log.compare.peers import PEERS, KuduLog, Peer, make_batches, make_producers, prepared_batches
 
 WARM_UP_CALLS_MAX = 32
 
@@ -56,6 +56,9 @@ def read_pool(spec: Spec) -> list[bytes]:
 
 
 def open_peer(spec: Spec) -> Peer:
+    if spec.get("durability", "os") != "os":
+        return KuduLog.with_options(Path(spec["directory"]), durability=spec["durability"],
+                                    compression=spec["compression"])
     return PEERS[spec["system"]](Path(spec["directory"]), spec.get("durable", False), spec.get("compression", "none"))
 
 
@@ -64,7 +67,10 @@ def append(spec: Spec) -> Result:
     peer = open_peer(spec)
     warm_up_calls = min(WARM_UP_CALLS_MAX, calls // 50 + 1)
     peer.each(make_batches(pool, warm_up_calls, batch))
-    batches = make_batches(pool, calls, batch, warm_up_calls * batch)
+    if spec["mode"] == "prepared":
+        batches = prepared_batches(pool, calls, batch)
+    else:
+        batches = make_batches(pool, calls, batch, warm_up_calls * batch)
     clock = Clock()
     if spec["mode"] == "grouped":
         peer.grouped(batches, spec["grouped_calls"])
@@ -224,8 +230,7 @@ def cache(spec: Spec) -> Result:
     """Insert `batch` messages a call, then evict what is older than `window`. The messages are made before: a cache
     copies them, so that the same ones may come again."""
     pool, batch, window, calls = read_pool(spec), spec["batch"], spec["window"], spec["calls"]
-    made = list(make_batches(pool, len(pool) // batch, batch))
-    batches = (made[number % len(made)] for number in range(calls))
+    batches = prepared_batches(pool, calls, batch)
     system = spec["system"]
     if system == "kudu":
         from kudu_storage._native.wal.cache import LogCache
@@ -257,7 +262,7 @@ def memory(spec: Spec) -> Result:
     """With default options: appends and a full read; how far the process's peak rises."""
     pool = read_pool(spec)
     before, clock = peak_rss_bytes(), Clock()
-    peer = KuduLog.with_defaults(Path(spec["directory"]))
+    peer = KuduLog.with_options(Path(spec["directory"]))
     peer.grouped(make_batches(pool, spec["calls"], spec["batch"]), spec["grouped_calls"])
     count = peer.scan()
     peer.close()
@@ -269,6 +274,14 @@ def peak_rss_bytes() -> int:
         if line.startswith("VmHWM:"):
             return int(line.split()[1]) * 1024
     raise RuntimeError("no VmHWM in /proc/self/status")
+
+
+def drop_from_page_cache(directory: Path) -> None:
+    for path in directory.rglob("*"):
+        if path.is_file():
+            with path.open("rb") as file:
+                os.fdatasync(file)      # The kernel keeps dirty pages.
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def report_and_die(result: Result) -> None:
