@@ -169,6 +169,13 @@ class CalledWithin(KuduStorageError, RuntimeError):
     retry = True
 
 
+class OutcomeUnknown(KuduStorageError):
+    """A write to a shared log or tablet may or may not have taken effect, because its owner ended meanwhile."""
+
+    kind = "outcome_unknown"
+    fault = "peer"
+
+
 # -- the disk's fault --------------------------------------------------------------------------------------------------
 class CorruptionError(KuduStorageError, ValueError):
     """Stored data is corrupt. The subclasses distinguish the kinds of corruption."""

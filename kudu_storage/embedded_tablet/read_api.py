@@ -68,10 +68,11 @@ class TabletReading(Scannable):
 
     def __getitem__(self, column: str | int) -> Column:
         """Return a column for building predicates, as in `t["id"] >= 1`."""
-        position = self.schema.find(column) if isinstance(column, str) else whole_number(column, "a column index")
-        if position is None or not 0 <= position < len(self.schema):
-            raise InvalidArgument(f"no column named {column!r}", advice=f"one of {', '.join(self.schema.names)}")
-        return Column(self.schema.columns[position])
+        schema = self.schema
+        position = schema.find(column) if isinstance(column, str) else whole_number(column, "a column index")
+        if position is None or not 0 <= position < len(schema):
+            raise InvalidArgument(f"no column named {column!r}", advice=f"one of {', '.join(schema.names)}")
+        return Column(schema.columns[position])
 
     def scanner(self, timeout: float | None = None) -> Scanner:
         """Return a new scanner. `timeout` limits how long a snapshot scan waits for operations in flight."""

@@ -13,6 +13,7 @@ B6  Opening, creating and closing are atomic with respect to signals: a handler'
 """
 from __future__ import annotations
 
+import importlib
 import logging
 import os
 from collections.abc import Mapping, Sequence
@@ -44,7 +45,7 @@ from kudu_storage.replay.recovered_rows import recover_rows
 from kudu_storage.replay.rowsets_on_disk import age_of_history
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.operations import Record, WriteOperation
+from kudu_storage.table.operations import KINDS, Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy
 from kudu_storage.tablet.maintenance.operations import Done, Maintenance
@@ -55,12 +56,14 @@ from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.tablet.writes.arrow_writes import write_arrow
 from kudu_storage.tablet.writes.open_sessions import ClosingSessions
-from kudu_storage.tablet.writes.session import Session, new_operation
+from kudu_storage.tablet.writes.session import Session
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
 from kudu_storage.tablet_copy_files.held_files import FileHolder, HeldFiles
 from kudu_storage.tablet_lifecycle.maintained import MaintainedTablet, SchedulerBudget
 from kudu_storage.tablet_lifecycle.open_checks import check_group
 from kudu_storage.wal.log import Log, check_log_options
+from kudu_storage.wal.log_directory import ensure_directory
+from kudu_storage.wal.options import check_shared, check_types
 
 _log = logging.getLogger(__name__)
 _LOG_OPTIONS = frozenset({"durability", "segment_size", "compression", "queue_size", "cache_size", "retention"})
@@ -124,7 +127,7 @@ class Tablet(TabletReading):
                tablet_id: str | None = None, history_seconds: int | None = None,
                fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
                fs_target_data_dirs_per_tablet: int = DATA_DIRS_PER_TABLET, disk: Disk | None = None,
-               **options: Any) -> Tablet:
+               shared: bool = False, **options: Any) -> Tablet:
         """Durably create a table of one tablet, and open it. Formats a Kudu file system first if there is none.
 
         Args:
@@ -137,7 +140,7 @@ class Tablet(TabletReading):
                 all.
             history_seconds: The minimum time for which an overwritten row version is kept for snapshot scans; -1 means
                 forever. The default is a week.
-            disk, options: As for `open()`.
+            disk, shared, options: As for `open()`.
 
         Raises:
             InvalidArgument: A directory holds something else, or the table exists.
@@ -146,6 +149,10 @@ class Tablet(TabletReading):
         """
         _check_options(options)
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
+        if _is_shared(shared, read_only=False, disk=disk):
+            return _open_shared(roots, fs_metadata_dir, options, is_new=True, must_create=True, schema=schema,
+                                table_name=table_name, tablet_id=tablet_id, history_seconds=history_seconds,
+                                fs_target_data_dirs_per_tablet=fs_target_data_dirs_per_tablet)
         with uninterrupted, new_tablet(roots, schema, table_name=table_name, tablet_id=tablet_id, disk=disk,
                         compression=options.get("compression", "lz4"),
                         history_seconds=HISTORY_SECONDS_DEFAULT if history_seconds is None else history_seconds,
@@ -155,7 +162,7 @@ class Tablet(TabletReading):
     @classmethod
     def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, *, create: Schema | None = None,
              table_name: str | None = None, fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
-             disk: Disk | None = None, read_only: bool = False, **options: Any) -> Tablet:
+             disk: Disk | None = None, read_only: bool = False, shared: bool = False, **options: Any) -> Tablet:
         """Open a tablet that `create()` or a Kudu server made, and replay its log.
 
         Other tablets of the same file system may be open in this process.
@@ -172,6 +179,8 @@ class Tablet(TabletReading):
             read_only: Open a fixed view of the files, which `refresh()` updates. It writes nothing and takes no lock,
                 so another process or a server may write the tablet meanwhile, and the replica may have several
                 voters. Of the options, only `block_cache_size` and `history_seconds` apply.
+            shared: Let any number of processes of this machine open the tablet at once, also across a fork. All of
+                them must pass it, and the same `durability`.
             **options: The options below.
 
         Other Parameters:
@@ -205,6 +214,11 @@ class Tablet(TabletReading):
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
         if not isinstance(read_only, bool):
             raise WrongType(f"read_only must be a bool, not {read_only!r:.80}", advice="True or False")
+        if _is_shared(shared, read_only=read_only, disk=disk):
+            if schema is None:
+                choose(roots, tablet_id, table_name)        # No file is made in a directory that has no such table.
+            return _open_shared(roots, fs_metadata_dir, options, is_new=schema is not None, create=schema,
+                                table_name=table_name, tablet_id=tablet_id)
         if read_only:
             if schema is not None:
                 raise InvalidArgument("cannot create a table with read_only=True", path=str(roots.wal_root),
@@ -408,43 +422,52 @@ class Tablet(TabletReading):
             error_limit: The number of row errors kept for `get_pending_errors()`.
             flush_interval: The longest time, in seconds, that an operation stays buffered in background mode.
         """
-        self._rows.require_usable()
-        return Session(self._leader, flush_mode=flush_mode, timeout=seconds(timeout), buffer_size=buffer_size,
+        return Session(self._writer(), flush_mode=flush_mode, timeout=seconds(timeout), buffer_size=buffer_size,
                        error_limit=bounded(error_limit, "the number of errors to keep"),
                        flush_interval=seconds(flush_interval, "an interval") or 0.0)
 
     def new_insert(self, record: Record = None) -> WriteOperation:
         """Return an INSERT operation, which fails if the key exists. `record` is a dict by column name, or a
         sequence of values in column order. Pass the operation to `Session.apply()`."""
-        return new_operation(self.schema, "insert", record)
+        return self._new_operation("insert", record)
 
     def new_insert_ignore(self, record: Record = None) -> WriteOperation:
         """Return an INSERT_IGNORE operation, which does nothing if the key exists."""
-        return new_operation(self.schema, "insert_ignore", record)
+        return self._new_operation("insert_ignore", record)
 
     def new_upsert(self, record: Record = None) -> WriteOperation:
         """Return an UPSERT operation, which inserts the row or updates the existing one."""
-        return new_operation(self.schema, "upsert", record)
+        return self._new_operation("upsert", record)
 
     def new_upsert_ignore(self, record: Record = None) -> WriteOperation:
         """Return an UPSERT_IGNORE operation, an upsert that ignores updates of immutable columns."""
-        return new_operation(self.schema, "upsert_ignore", record)
+        return self._new_operation("upsert_ignore", record)
 
     def new_update(self, record: Record = None) -> WriteOperation:
         """Return an UPDATE operation, which fails if the key does not exist."""
-        return new_operation(self.schema, "update", record)
+        return self._new_operation("update", record)
 
     def new_update_ignore(self, record: Record = None) -> WriteOperation:
         """Return an UPDATE_IGNORE operation, which does nothing if the key does not exist."""
-        return new_operation(self.schema, "update_ignore", record)
+        return self._new_operation("update_ignore", record)
 
     def new_delete(self, record: Record = None) -> WriteOperation:
         """Return a DELETE operation, which fails if the key does not exist."""
-        return new_operation(self.schema, "delete", record)
+        return self._new_operation("delete", record)
 
     def new_delete_ignore(self, record: Record = None) -> WriteOperation:
         """Return a DELETE_IGNORE operation, which does nothing if the key does not exist."""
-        return new_operation(self.schema, "delete_ignore", record)
+        return self._new_operation("delete_ignore", record)
+
+    def _new_operation(self, kind: str, record: Record) -> WriteOperation:
+        return WriteOperation(KINDS[kind], self._rows.schema, record)
+
+    def _writer(self) -> SoleLeader:
+        self._rows.require_usable()
+        return self._leader
+
+    def _arrow_writer(self) -> SoleLeader:
+        return self._leader
 
     def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: Literal["raise", "collect"] = "raise",
                     timeout: float | None = None, error_limit: int = 1000) -> WriteReport:
@@ -464,7 +487,7 @@ class Tablet(TabletReading):
         """
         if on_error not in ("raise", "collect"):
             raise InvalidArgument(f"unknown on_error mode {on_error!r}", advice='"raise" or "collect"')
-        report = write_arrow(self._leader, data, text(op, "op", '"upsert", "insert" and the like'),
+        report = write_arrow(self._arrow_writer(), data, text(op, "op", '"upsert", "insert" and the like'),
                              timeout=seconds(timeout), error_limit=bounded(error_limit, "the number of errors to keep"))
         if report.refused and on_error == "raise":
             raise RowErrors(report.errors, report.refused)
@@ -573,6 +596,26 @@ def _check_options(options: Mapping[str, Any]) -> None:
         raise InvalidArgument(f"unknown option {unknown[0]!r}", advice=", ".join(sorted(known)))
     _Settings.of(options)
     check_log_options(**_log_options(options))
+
+
+def _is_shared(shared: bool, *, read_only: bool, disk: Disk | None) -> bool:
+    check_types(shared=(shared, bool))
+    if shared:
+        check_shared(read_only=read_only, disk=disk)
+    return shared
+
+
+def _open_shared(roots: ServerRoots, fs_metadata_dir: _Path, options: Mapping[str, Any], *, is_new: bool,
+                 **arguments: Any) -> Tablet:
+    """The owner may be another process with another working directory, so it gets absolute paths."""
+    directory = str(roots.wal_root)
+    if is_new:
+        ensure_directory(directory, True, Disk())
+    arguments.update(options, fs_data_dirs=[str(root) for root in roots.data_roots],
+                     fs_metadata_dir=str(roots.metadata_root) if fs_metadata_dir else "")
+    tablet: Tablet = importlib.import_module("kudu_storage.shared.tablet").SharedTablet(
+        directory, arguments, check_log_options(**_log_options(options)), _Settings.of(options).limits.cell_bytes)
+    return tablet
 
 
 def _warn_if_overruled(history_seconds: int | None, superblock: Superblock) -> None:

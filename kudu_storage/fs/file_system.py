@@ -24,7 +24,16 @@ from kudu_storage.errors import BadFormat, DiskError, InvalidArgument, KuduStora
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.blocks.directories import DATA, FILE, INSTANCE_FILE, LOG, create_directories, open_directories
 from kudu_storage.fs.blocks.report import FsReport, OrphanedBlock
-from kudu_storage.fs.files.layout import CONSENSUS_META, INSTANCE, TABLET_META, TEMPORARY_INFIX, WALS, superblocks_in
+from kudu_storage.fs.files.layout import (
+    CONSENSUS_META,
+    INSTANCE,
+    OWNER_LOCK_NAME,
+    OWNER_SOCKET_NAME,
+    TABLET_META,
+    TEMPORARY_INFIX,
+    WALS,
+    superblocks_in,
+)
 from kudu_storage.fs.instance import Instance, read_instance, write_instance
 from kudu_storage.fs.named_blocks import doubts, read_named_blocks
 from kudu_storage.fs.roots import ServerRoots
@@ -69,8 +78,10 @@ def format_file_system(roots: ServerRoots, *, uuid: str | None = None, block_man
 
 
 def contents(root: Path) -> list[str]:
-    """The sorted names in a root, without what an interrupted format has left there (F1). Raises OSError."""
-    return sorted(path.name for path in root.iterdir() if not _is_left_by_format(path)) if root.exists() else []
+    """The sorted names in a root, without the files of sharing and of an interrupted format (F1). Raises OSError."""
+    return sorted(path.name for path in root.iterdir()
+                  if path.name not in (OWNER_LOCK_NAME, OWNER_SOCKET_NAME) and not _is_left_by_format(path)
+                  ) if root.exists() else []
 
 
 def _is_left_by_format(path: Path) -> bool:

@@ -62,7 +62,8 @@ class _OpenFileSystem:
             raise DirectoryLocked(f"tablet {tablet_id} is already open in this process, or a tablet copy of it is "
                                   "in progress",
                                   path=str(self.directories[0].path),
-                                  advice="use or close the open tablet, or wait for the tablet copy to finish")
+                                  advice="use or close the open tablet, open both with shared=True, or wait for the "
+                                         "tablet copy to finish")
         self.tenant_count += 1
         if tablet_id is not None:
             self.tablets.add(tablet_id)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import errno
+import importlib
 import os
 import secrets
 import threading
@@ -47,14 +48,14 @@ from kudu_storage.wal.asyncio_support import Awaiting, aside
 from kudu_storage.wal.consumer_positions import ConsumerPositions
 from kudu_storage.wal.log_batches import Maker, Part, entry_bytes, prepare, read_batches
 from kudu_storage.wal.log_consumers import LogConsumers
-from kudu_storage.wal.log_directory import LogDirectory, directory_path, ensure_directory
+from kudu_storage.wal.log_directory import LogDirectory, directory_path, ensure_directory, require_log
 from kudu_storage.wal.log_gc import ClosedSegments, Collector
 from kudu_storage.wal.log_index import clear_above
 from kudu_storage.wal.log_reader import LogReading, Source
 from kudu_storage.wal.log_recovery import Recovered, recover, sync_file
 from kudu_storage.wal.log_truncation import truncate_segments
 from kudu_storage.wal.log_view import LogView
-from kudu_storage.wal.options import FSYNC, OS, LogOptions, check_log_options, check_types
+from kudu_storage.wal.options import FSYNC, OS, LogOptions, check_log_options, check_shared, check_types
 from kudu_storage.wal.reader import list_segments
 from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, SegmentFacts
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
@@ -109,7 +110,7 @@ class Log(LogConsumers, LogAppender):
              cache_size: int | str = 16 * MIB, retention: RetentionPolicy | None = None, tablet_id: str | None = None,
              schema: Schema | None = None, schema_version: int = 0, begin: OpId | None = None,
              disk: Disk | None = None, read_only: bool = False, auto_gc: bool = False,
-             when_full: str = "raise") -> Log:
+             when_full: str = "raise", shared: bool = False) -> Log:
         """Open a log for appending and reading.
 
         Args:
@@ -133,16 +134,20 @@ class Log(LogConsumers, LogAppender):
                 so another process may write the log meanwhile. Of the other options, only `tablet_id` is allowed.
             auto_gc: Run `gc()` once a second, in a thread.
             when_full: What appending does if the queue is full: "raise" LogBackpressure, or "wait" for room.
+            shared: Let any number of processes of this machine open the log at once, also across a fork. All of them
+                must pass it, and the same `durability`.
 
         Raises:
             NotFound: There is no log at `path`, and `create` is false.
-            LogLocked: The log is already open for writing.
+            LogLocked: The log is already open for writing, and not both openings are shared.
             CorruptionError: The log is corrupt before its last intact entry.
             InvalidArgument: An option is invalid, or the log belongs to another tablet.
             DiskError: The log's files cannot be read or written.
         """
         place = directory_path(path)
-        check_types(read_only=(read_only, bool))
+        check_types(read_only=(read_only, bool), shared=(shared, bool))
+        if shared:
+            check_shared(read_only=read_only, disk=disk)
         if read_only:
             if create or begin is not None:
                 raise InvalidArgument("cannot create a log with read_only=True", path=place,
@@ -161,6 +166,14 @@ class Log(LogConsumers, LogAppender):
         given_schema = schema_fields(schema or OPAQUE_SCHEMA, schema_version)
         disk = Disk() if disk is None else disk
         ensure_directory(place, create, disk)
+        if shared:
+            require_log(place, create)
+            opened: Log = importlib.import_module("kudu_storage.shared.log").open_shared(place, options, {
+                "create": create, "durability": durability, "segment_size": options.segment_bytes,
+                "compression": compression, "queue_size": options.queued_bytes_max,
+                "cache_size": options.cache_bytes_max, "retention": retention, "tablet_id": tablet_id, "schema": schema,
+                "schema_version": schema_version, "begin": begin, "auto_gc": auto_gc, "when_full": when_full})
+            return opened
         directory: LogDirectory | None = None
         try:
             with uninterrupted:

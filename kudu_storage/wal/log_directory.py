@@ -79,6 +79,12 @@ def ensure_directory(directory: str, create: bool, disk: Disk) -> None:
         disk.sync_dir(os.path.dirname(made))
 
 
+def require_log(directory: str, create: bool) -> None:
+    """Raise NotFound if the directory holds no log, unless one is to be created. Raises DiskError."""
+    if not create and not os.path.exists(os.path.join(directory, LOCK_NAME)) and not list_segments(directory):
+        raise no_log(directory, "create=True to create a log")
+
+
 def _lock(directory: str, create: bool, disk: Disk) -> LockFile:
     """Lock the directory against other writers, in this process and in others.
 
@@ -87,8 +93,7 @@ def _lock(directory: str, create: bool, disk: Disk) -> LockFile:
     name = os.path.join(directory, LOCK_NAME)
     try:
         there = os.path.exists(name)
-        if not there and not create and not list_segments(directory):
-            raise no_log(directory, "create=True to create a log")
+        require_log(directory, create)
         lock = LockFile(name, os.O_RDWR if there else os.O_RDWR | os.O_CREAT)
     except OSError as error:
         if isinstance(error, NotFound):
@@ -102,7 +107,8 @@ def _lock(directory: str, create: bool, disk: Disk) -> LockFile:
         lock.close()
         if isinstance(error, BlockingIOError):
             raise LogLocked("the log is open for writing elsewhere", path=directory,
-                            advice="close the other writer, or read the log with kudu-storage wal") from error
+                            advice="shared=True in every process that opens it, read_only=True, or close the other "
+                                   "writer") from error
         raise
     return lock
 

@@ -72,6 +72,15 @@ def check_types(**arguments: tuple[object, type]) -> None:
             raise WrongType(f"{name} must be a {kind.__name__}, not {type(value).__name__}")
 
 
+def check_shared(*, read_only: bool, disk: object) -> None:
+    """Raise InvalidArgument for the arguments that do not go with `shared=True`."""
+    if read_only:
+        raise InvalidArgument("read_only=True and shared=True exclude each other",
+                              advice="shared=True alone, which reads the latest writes of all processes")
+    if disk is not None:
+        raise InvalidArgument("a disk cannot be given with shared=True, because another process may do the writing")
+
+
 def _durability(text: str) -> tuple[int, float]:
     """Parse a durability option into its mode and its sync interval in seconds."""
     if not isinstance(text, str):

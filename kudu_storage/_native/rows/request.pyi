@@ -26,6 +26,10 @@ class RowBatch:
 
         Raises InvalidArgument naming the column; then nothing was added.
         """
+    def encoded(self) -> tuple[int, bytes, bytes]:
+        """Return the number of operations, and the two byte strings of their RowOperationsPB."""
+    def restored(self, count: int, rows: bytes, indirect_data: bytes) -> RowBatch:
+        """Return a new batch with what encoded() gave for a batch of the same columns."""
     def replicate(self, tablet_id: bytes, schema: bytes, term: int, index: int, timestamp: int) -> bytes:
         """A kudu.consensus.ReplicateMsg with all operations. `schema`: the client's SchemaPB, serialised."""
     def append_to(self, log: LogWriter, tablet_id: bytes, schema: bytes, term: int, index: int,

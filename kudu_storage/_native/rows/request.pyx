@@ -254,6 +254,21 @@ cdef class RowBatch:
         self.count, self.rows.size, self.indirect.size = count, rows, indirect
         self.rows.failed = self.indirect.failed = False
 
+    def encoded(self):
+        return (self.count, PyBytes_FromStringAndSize(<const char*> self.rows.data, <Py_ssize_t> self.rows.size),
+                PyBytes_FromStringAndSize(<const char*> self.indirect.data, <Py_ssize_t> self.indirect.size))
+
+    def restored(self, int64_t count, bytes rows not None, bytes indirect_data not None):
+        cdef RowBatch batch = self.empty_copy()
+        if rows:
+            buffer_append(&batch.rows, rows, <size_t> len(rows))
+        if indirect_data:
+            buffer_append(&batch.indirect, indirect_data, <size_t> len(indirect_data))
+        if batch.rows.failed or batch.indirect.failed:
+            raise MemoryError()
+        batch.count = count
+        return batch
+
     # -- the message -----------------------------------------------------------------------------------------------
     cdef Write _measured(self, bytes tablet_id, bytes schema, int64_t term, int64_t index, uint64_t timestamp) noexcept:
         cdef Write write

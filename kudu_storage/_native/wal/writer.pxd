@@ -41,7 +41,7 @@ cdef class LogWriter:
     cdef Batch* reserve(self, int64_t term, int64_t index, uint64_t timestamp, size_t message_bytes,
                         uint8_t** message) except? NULL
     cdef Append queue_reserved(self, Batch* batch, Append after)
-    cdef Append _append_payloads(self, PyObject** payloads, Py_ssize_t count, uint64_t timestamp)
+    cdef Append _append_payloads(self, PyObject** payloads, Py_ssize_t count, uint64_t timestamp, announce)
     cdef Append _append_body(self, bytes body, bint replace, bint lazy)
     cdef Append _queue(self, Batch* batch, int64_t next_index, int64_t first_term, bint lazy=*, Append after=*,
                        bint replace=*)

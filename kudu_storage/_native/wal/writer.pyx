@@ -281,8 +281,26 @@ cdef class LogWriter:
         if self.compresses_here and held is payloads:
             held = list(held)       # other threads may run meanwhile
         while token is None:
-            token = self._append_payloads((<PyListObject*> held).ob_item, PyList_GET_SIZE(held), timestamp)
+            token = self._append_payloads((<PyListObject*> held).ob_item, PyList_GET_SIZE(held), timestamp, None)
         return token
+
+    def append_announced(self, list payloads not None, announce):
+        """Like append_many(), but first call `announce(term, index, timestamp)` with the first entry's id and time.
+
+        It is called again if another thread appends in between, which it prevents by keeping the GIL. If it raises,
+        nothing is appended.
+        """
+        cdef list held = [payload_bytes(payload) for payload in payloads]
+        cdef Append token = None
+        if not held:
+            raise InvalidArgument("a batch must have at least one entry")
+        while token is None:
+            token = self._append_payloads((<PyListObject*> held).ob_item, PyList_GET_SIZE(held), 0, announce)
+        return token
+
+    def skip_timestamps(self, uint64_t count):
+        """Leave out so many of the timestamps that the next entries would get."""
+        self.core.last_timestamp = self._next_timestamp() + count
 
     cdef Append append_one(self, payload):
         """append_many() of one."""
@@ -290,10 +308,10 @@ cdef class LogWriter:
         cdef PyObject* item = <PyObject*> held
         cdef Append token = None
         while token is None:
-            token = self._append_payloads(&item, 1, 0)
+            token = self._append_payloads(&item, 1, 0, None)
         return token
 
-    cdef Append _append_payloads(self, PyObject** payloads, Py_ssize_t count, uint64_t timestamp):
+    cdef Append _append_payloads(self, PyObject** payloads, Py_ssize_t count, uint64_t timestamp, announce):
         """Of bytes objects, which the caller holds. None: the next index is another by now."""
         cdef Py_ssize_t i
         cdef size_t body = 0, size
@@ -314,6 +332,8 @@ cdef class LogWriter:
                 make_envelope(&envelope, term, index + i, timestamp, size)
             body += envelope.bytes + size
         self._check_size(body)
+        if announce is not None:
+            announce(term, index, timestamp)
         batch = batch_new(body)
         if batch == NULL:
             raise MemoryError()
@@ -918,6 +938,7 @@ cdef class LogAppender:
     """The native base class of Log, which appends a batch without a Python frame."""
     cdef public LogWriter _writer
     cdef public bint _waits_for_room        # if the queue is full; the subclass has _append_many_with_room()
+    cdef public LogAppender _owned          # of a shared log, which has no writer: the log that this process owned last
 
     def append(self, payload):
         """Queue one opaque entry. Returns at once a token: `.wait(timeout=)`, or await it.
@@ -925,29 +946,39 @@ cdef class LogAppender:
         Raises:
             LogBackpressure, LogPoisoned, LogClosed, InvalidArgument.
         """
-        if self._writer is None:
-            raise _not_opened()
+        cdef LogWriter writer = _writer_of(self)
+        if writer is None:
+            return self._append_without_writer([payload])
         if self._waits_for_room:
             try:
-                return self._writer.append_one(payload)
+                return writer.append_one(payload)
             except LogBackpressure:
                 pass
             return self._append_many_with_room([payload])
-        return self._writer.append_one(payload)
+        return writer.append_one(payload)
 
     def append_many(self, payloads):
         """Queue opaque entries as one batch, acknowledged together. As append()."""
-        if self._writer is None:
-            raise _not_opened()
         cdef list batch = payloads if type(payloads) is list else payload_list(payloads)
+        cdef LogWriter writer = _writer_of(self)
+        if writer is None:
+            return self._append_without_writer(batch)
         if self._waits_for_room:
             try:
-                return self._writer.append_many(batch)
+                return writer.append_many(batch)
             except LogBackpressure:
                 pass
             return self._append_many_with_room(batch)
-        return self._writer.append_many(batch)
+        return writer.append_many(batch)
+
+    def _append_without_writer(self, list payloads):
+        raise LogClosed("the log was not opened", advice="Log.open() makes one")
 
 
-cdef object _not_opened():
-    return LogClosed("the log was not opened", advice="Log.open() makes one")
+cdef inline LogWriter _writer_of(LogAppender log):
+    """Return the writer that a log appends to in this process, or None."""
+    cdef LogWriter writer
+    if log._owned is None:
+        return log._writer
+    writer = log._owned._writer
+    return None if writer.closed or writer.is_foreign() else writer

@@ -330,7 +330,8 @@ def _lock(instance: Path) -> LockFile:
         lock.close()
         if error.errno in (errno.EAGAIN, errno.EACCES):
             raise DirectoryLocked("the data directory is open for writing elsewhere", path=str(instance),
-                                  advice="stop the server, or close the tablets that use the directory") from error
+                                  advice="stop the server, close the tablets that use the directory, or open them with "
+                                         "shared=True in every process") from error
         raise
     return lock
 

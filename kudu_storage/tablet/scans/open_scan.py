@@ -4,7 +4,7 @@ H1  The view and snapshot are held until close(), and by each Reading until it e
 """
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -59,10 +59,17 @@ class OpenScan:
         self.moment = moment
         self.op_index = op_index
         self.columns = view.schema
-        self.schema = self._scan(self._wanted).schema
+        self.schema = self._tablet_scan(self._wanted).schema
         self._known: tuple[int, bytes | None] = 0, wanted.after     # so many rows, and the last one's key
 
-    def _scan(self, wanted: Wanted) -> TabletScan:
+    @property
+    def is_closed(self) -> bool:
+        return self._view is None
+
+    def _scan(self, wanted: Wanted) -> Iterable[ColumnBlock]:
+        return self._tablet_scan(wanted)
+
+    def _tablet_scan(self, wanted: Wanted) -> TabletScan:
         view = self._view
         if view is None:
             raise InvalidArgument("the scanner is closed", advice="a new scanner()")
@@ -77,7 +84,7 @@ class OpenScan:
         """Start a pass over all rows."""
         return Reading(self._blocks(self._scan(self._wanted), outlives_close))
 
-    def _blocks(self, scan: TabletScan, outlives_close: bool) -> Iterator[ColumnBlock]:
+    def _blocks(self, scan: Iterable[ColumnBlock], outlives_close: bool) -> Iterator[ColumnBlock]:
         blocks = iter(scan)
         while True:
             try:
@@ -88,7 +95,7 @@ class OpenScan:
             if block is None:
                 return
             self._rows.require_usable()
-            if self._view is None and not outlives_close:
+            if self.is_closed and not outlives_close:
                 raise InvalidArgument("the scanner was closed while its rows were read", advice="a new scanner()")
             if len(block):
                 yield block
@@ -123,10 +130,16 @@ class OpenScan:
         keys = [column.name for column in self.columns.key_columns]
         left = number - passed
         if left:
-            for block in self._blocks(self._scan(replace(self._wanted, names=keys, after=after, limit=left)), True):
-                after = self._key_at(block, len(block) - 1, range(len(keys)))
+            after = self._last_key_of(replace(self._wanted, names=keys, after=after, limit=left))
         self._known = number, after
         return after
+
+    def _last_key_of(self, keys: Wanted) -> bytes | None:
+        """Return the encoded key of the last row of a scan of the key columns."""
+        last = keys.after
+        for block in self._blocks(self._scan(keys), True):
+            last = self._key_at(block, len(block) - 1, range(len(self.columns.key_columns)))
+        return last
 
     def close(self) -> None:
         """Release the stores. A Reading that outlives this keeps them until it ends."""

@@ -15,7 +15,7 @@ from __future__ import annotations
 import datetime
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Literal, NoReturn, get_args
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, get_args
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.memrowset.row_scan import RowScan
@@ -46,6 +46,17 @@ THREADS_MAX = 256
 CLOCKS_DIFFER = from_micros(1_000_000)
 ReadMode = Literal["latest", "snapshot", "read_your_writes"]
 READ_MODES = get_args(ReadMode)
+
+
+class ScanRequest(NamedTuple):
+    """All that a scanner was told before it is opened."""
+
+    wanted: Wanted
+    mode: ReadMode
+    at: int | None
+    since: int | None
+    resumed: ScanPosition | None
+    timeout: float | None
 
 
 class Scanner:
@@ -427,6 +438,14 @@ class Scanner:
             self._rows.require_usable()
             self._scan = self._open()
         return self._scan
+
+    def _request(self) -> ScanRequest:
+        return ScanRequest(self._wanted, self._mode, self._at, self._since, self._resumed, self._timeout)
+
+    def _open_as(self, request: ScanRequest) -> OpenScan:
+        """Open the scan that another scanner was configured for."""
+        self._wanted, self._mode, self._at, self._since, self._resumed, self._timeout = request
+        return self._opened()
 
     def _open(self) -> OpenScan:
         self._check_resumed()

@@ -53,7 +53,7 @@ def note_closed(session: OpenSession) -> None:
 
 def open_sessions(leader: SoleLeader | None = None) -> list[OpenSession]:
     """Return the open sessions of one tablet, or of all."""
-    return [session for session in _open if leader is None or session.leader is leader]
+    return [session for session in _open if leader is None or session.leader.rows is leader.rows]
 
 
 def log_unwritten(count: int, why: str) -> None:

@@ -449,8 +449,9 @@ class Session:
             operation = sent.operation
             try:
                 self._leader.settle(operation)
-            except NoSpace:
-                self._take_back_lost()
+            except KuduStorageError:
+                if operation.is_lost:
+                    self._take_back_lost()
                 raise
             self._sent.popleft()
             self._held_bytes -= sent.batch.size_bytes

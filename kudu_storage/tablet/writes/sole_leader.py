@@ -207,7 +207,8 @@ class SoleLeader:
             self._budget.report_usage(self.rows.memory_bytes, self._sink.bytes_from([0])[0])
 
     # -- writing -------------------------------------------------------------------------------------------------------
-    def append(self, batch: RowBatch, after: InFlight | None = None) -> InFlight:
+    def append(self, batch: RowBatch, after: InFlight | None = None, *,
+               announce: Callable[[int, int, int], object] | None = None) -> InFlight:
         """Assign an OpId and a timestamp, and queue the batch in the log. The batch accepts no more rows afterwards.
 
         A batch for an earlier schema is mapped to the tablet's columns by name, as a server does.
@@ -215,6 +216,8 @@ class SoleLeader:
         Args:
             after: The same sender's previous operation. If that was lost for lack of space, this one fails too
                 (NoSpace), even if there is space again: the newer one must not be in the log without it.
+            announce: Called with the term, index and timestamp before the operation is queued with them. If it raises,
+                nothing is appended.
 
         Raises:
             LogBackpressure: Nothing was appended.
@@ -235,7 +238,7 @@ class SoleLeader:
             operation = self._append(
                 lambda op_id, at: self._sink.replicate_write(
                     batch, rows.tablet_id.encode(), columns.client_bytes, op_id, at, behind),
-                batch, projection=None if columns is rows.columns else columns.projection)
+                batch, projection=None if columns is rows.columns else columns.projection, announce=announce)
             self._unreported_bytes += batch.size_bytes
             heavy = self._unreported_bytes >= REPORT_EVERY_BYTES
             if heavy:
@@ -326,10 +329,13 @@ class SoleLeader:
         self.wait(last, timeout)
 
     def _append(self, queue: Callable[[OpId, int], Token | None], batch: RowBatch | None = None, *,
-                projection: Projection | None = None, alteration: Alteration | None = None) -> InFlight:
+                projection: Projection | None = None, alteration: Alteration | None = None,
+                announce: Callable[[int, int, int], object] | None = None) -> InFlight:
         while True:
             op_id = OpId(self._term, self._sink.next_index())
             timestamp = self._clock.timestamp()
+            if announce is not None:
+                announce(*op_id, timestamp)
             token = queue(op_id, timestamp)
             if token is not None:
                 operation = InFlight(op_id, timestamp, batch, token, projection, alteration)

@@ -1,0 +1,5 @@
+def send_some(fd: int, data: bytes) -> int:
+    """Send what the socket takes now, and return the number of bytes. Raises OSError."""
+
+def send_numbers(fd: int, header: bytes, first: int, second: int, third: int) -> None:
+    """Send a short header and three numbers of 64 bits. Raises BlockingIOError if nothing was sent, or OSError."""

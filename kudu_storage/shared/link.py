@@ -1,0 +1,378 @@
+"""One process's link to a shared log or tablet: it owns the directory, or sends requests to the process that does.
+
+L1  Requests reach an owner in the order in which they were submitted. When the owner ends, those without a response
+    are sent to the next one in that order, each with the last announcement that was received for it.
+L2  An owner puts a request's announcement into the socket before the request has any effect, and all that it sent is
+    read before the link connects again. So a request without an announcement can be repeated.
+L3  `local` is set only while no append is in flight, so that appends to it do not overtake earlier ones.
+L4  If no owner can be found or elected, the waiting requests fail, and the next request tries again.
+"""
+from __future__ import annotations
+
+import contextlib
+import itertools
+import logging
+import os
+import threading
+import time
+from concurrent.futures import Future
+from typing import Any, Final, Generic, TypeVar
+
+from kudu_storage._native.base.uninterrupted import finalizer, uninterrupted
+from kudu_storage.common.backoff import doubled_s
+from kudu_storage.errors import DiskError, KuduStorageError, OutcomeUnknown, WaitTimeout
+from kudu_storage.shared import sockets
+from kudu_storage.shared.connection import Connection
+from kudu_storage.shared.messages import (
+    ANNOUNCEMENT,
+    NOTICE,
+    PROTOCOL_VERSION,
+    REQUEST,
+    RESULT,
+    decode,
+    encode,
+    message,
+)
+from kudu_storage.shared.owner import Owner
+from kudu_storage.shared.service import Arguments, Service
+from kudu_storage.shared.threads import start_thread
+
+_log = logging.getLogger(__name__)
+_POLL_FIRST_S: Final = 0.002        # while another process has the lock, but does not listen yet
+_POLL_MAX_S: Final = 0.05
+_S = TypeVar("_S", bound=Service)
+
+
+class Call(Future[Any]):
+    """A request and its outcome. It cannot be cancelled."""
+
+    announcement = b""
+
+    def __init__(self, request: bytes, queued_bytes: int) -> None:
+        super().__init__()
+        self.request = request
+        self.queued_bytes = queued_bytes
+
+    def cancel(self) -> bool:
+        return False
+
+    def wait(self, timeout: float | None = None) -> None:
+        """Wait until there is an outcome. Raises WaitTimeout."""
+        try:
+            self.exception(timeout)
+        except TimeoutError:
+            raise WaitTimeout(f"the owner of the shared directory has not responded within {timeout} s",
+                              advice="wait again; the request may still succeed") from None
+
+    async def settled(self) -> None:
+        """Like wait(), in an event loop."""
+        import asyncio
+
+        def wake(_: object) -> None:
+            with contextlib.suppress(RuntimeError):     # The loop is closed.
+                loop.call_soon_threadsafe(lambda: woken.done() or woken.set_result(None))
+
+        if not self.done():
+            loop = asyncio.get_running_loop()
+            woken: asyncio.Future[None] = loop.create_future()
+            self.add_done_callback(wake)
+            await woken
+
+
+class Link(Generic[_S]):
+    """It is thread-safe, and belongs to one process.
+
+    Attributes:
+        local: The service, while this process owns it.
+        queued_bytes: The size of the appends that have no response yet.
+        notice_count: It grows whenever what was cached from an owner may be outdated.
+    """
+
+    def __init__(self, directory: str, service_type: type[_S], arguments: Arguments,
+                 closed_error: type[KuduStorageError]) -> None:
+        self.directory = directory
+        self.local: _S | None = None
+        self.queued_bytes = 0
+        self.notice_count = 0
+        self.is_closed = False
+        self.is_inherited = False
+        self._service_type, self._arguments, self._closed_error = service_type, arguments, closed_error
+        self._ids = itertools.count(1)
+        self._lock = threading.RLock()      # Guards the attributes above, and the next five.
+        self._calls: dict[int, Call] = {}
+        self._unreported: Call | None = None    # the first append that failed, until a caller has its error
+        self._standing: dict[int, bytes] = {}
+        self._connection: Connection | None = None
+        self._has_thread = False
+        self._electing: threading.Lock | None = None    # Guards the next two. See _election_lock().
+        self._owner: Owner | None = None
+        self._service: _S | None = None
+
+    def for_child(self) -> Link[_S]:
+        """Return a link that takes this one's place in a forked child, and connects at its first request."""
+        link = Link(self.directory, self._service_type, self._arguments, self._closed_error)
+        link.is_closed, self.is_closed, self.is_inherited, self.local = self.is_closed, True, True, None
+        self._lock = threading.RLock()
+        for call in self._calls.values():       # Another thread of the parent may have held a call's lock.
+            Call.__init__(call, b"", 0)
+            call.set_exception(self.closed_error())
+        return link
+
+    def open(self) -> None:
+        """Find or become the owner, in the calling thread. Raises what opening the log or tablet raises."""
+        connection = self._connect(may_be_local=True)
+        if connection is not None:
+            self._has_thread = True
+            start_thread(lambda: self._run(connection))
+
+    def close(self, left_by: str | None = None) -> None:
+        """Fail the waiting requests. If this process is the owner, close the service and raise its errors."""
+        with uninterrupted:
+            with self._lock:
+                if self.is_closed:
+                    return
+                self.is_closed, self.local = True, None
+                if self._connection is not None:
+                    self._connection.end()
+            self._fail_calls(self.closed_error())
+            with self._election_lock():
+                self._resign(left_by)
+
+    def closed_error(self) -> KuduStorageError:
+        if self.is_inherited:
+            return self._closed_error("this object was created before a fork, and belongs to the parent process",
+                                      path=self.directory, advice="create it again in this process")
+        return self._closed_error(f"the {self._service_type.kind} is closed", path=self.directory)
+
+    # -- requests ------------------------------------------------------------------------------------------------------
+    def submit(self, name: str, *arguments: object) -> Call:
+        """Send a request without waiting."""
+        request_id = next(self._ids)
+        call = Call(message(REQUEST, request_id, encode((name, arguments))), 0)
+        with uninterrupted, self._lock:
+            self._send(request_id, call)
+        return call
+
+    def submit_append(self, name: str, argument: object, size_bytes: int) -> Call | None:
+        """Like submit(), but count the request in `queued_bytes`. Returns None if it has to go to `local` (L3)."""
+        request_id = next(self._ids)
+        call = Call(message(REQUEST, request_id, encode((name, (argument,)))), size_bytes)
+        with uninterrupted, self._lock:
+            if self.local is not None:
+                return None
+            self._send(request_id, call)
+        return call
+
+    def oldest_append(self) -> Call | None:
+        with self._lock:
+            return next((call for call in self._calls.values() if call.queued_bytes), None)
+
+    def raise_unreported(self) -> None:
+        """Raise the error of the first append that has failed since the last call, unless its token has raised it."""
+        call, self._unreported = self._unreported, None
+        if call is not None:
+            call.result()
+
+    def note_reported(self, call: Call) -> None:
+        if self._unreported is call:
+            self._unreported = None
+
+    def call(self, name: str, *arguments: object) -> Any:
+        return self.submit(name, *arguments).result()
+
+    def new_handle(self) -> Handle:
+        return Handle(self, next(self._ids))
+
+    def keep(self, handle: Handle, name: str, *arguments: object) -> Any:
+        """Like call(), and repeat the request for each later owner until the handle is released."""
+        result = self.call(name, handle.id, *arguments)
+        self._standing[handle.id] = message(REQUEST, 0, encode((name, (handle.id, *arguments))))
+        return result
+
+    def release(self, handle_id: int) -> None:
+        """Let the owner close what it holds under a handle. A finalizer may call it."""
+        self._standing.pop(handle_id, None)
+        if not self.is_closed and (connection := self._connection) is not None:
+            with uninterrupted:
+                connection.send(message(REQUEST, 0, encode(("release", (handle_id,)))))
+
+    def _send(self, request_id: int, call: Call) -> None:
+        if self.is_closed:
+            raise self.closed_error()
+        if not self._has_thread:
+            start_thread(lambda: self._run(None))
+            self._has_thread = True
+        self._calls[request_id] = call
+        self.queued_bytes += call.queued_bytes
+        if self._connection is not None:
+            self._connection.send(call.request)
+
+    # -- the thread that receives --------------------------------------------------------------------------------------
+    def _run(self, connection: Connection | None) -> None:
+        try:
+            while True:
+                connection = connection or self._connect(may_be_local=False)
+                assert connection is not None
+                try:
+                    self._resend(connection)
+                    while messages := connection.receive():
+                        for received in messages:
+                            self._receive(*received)
+                finally:
+                    self._connection = None
+                    connection.close()
+                    connection = None
+        except Exception as error:      # L4
+            if not self.is_closed:
+                _log.warning("cannot reach or become the owner of a shared directory: %s", error)
+                self._fail_calls(error)
+
+    def _resend(self, connection: Connection) -> None:
+        with self._lock:
+            if self.is_closed:
+                raise self.closed_error()
+            self.notice_count += 1
+            messages = list(self._standing.values())
+            for request_id, call in self._calls.items():
+                if call.announcement:
+                    messages.append(message(ANNOUNCEMENT, request_id, call.announcement))
+                messages.append(call.request)
+            connection.send(b"".join(messages))
+            self._connection = connection
+            if not self.queued_bytes:
+                self.local = self._service
+
+    def _receive(self, kind: int, request_id: int, body: bytes) -> None:
+        if kind == NOTICE:
+            self.notice_count += 1
+            return
+        with self._lock:
+            call = self._calls.get(request_id)
+            if call is None:
+                return
+            if kind == ANNOUNCEMENT:
+                call.announcement = body
+                return
+            del self._calls[request_id]
+            self.queued_bytes -= call.queued_bytes
+            if kind != RESULT and call.queued_bytes:
+                self._unreported = self._unreported or call
+            if not self.queued_bytes and not self.is_closed:
+                self.local = self._service
+        call.request = b""
+        try:
+            value = decode(body)
+        except Exception as error:
+            kind, value = 0, error
+        if kind == RESULT:
+            call.set_result(value)
+        else:
+            call.set_exception(value)
+
+    def _fail_calls(self, error: Exception) -> None:
+        with self._lock:
+            calls, self._calls, self.queued_bytes, self._has_thread = self._calls, {}, 0, False
+            self._unreported = self._unreported or next((call for call in calls.values() if call.queued_bytes), None)
+        for call in calls.values():
+            # When the link is closed, the announcement of a living owner may still be on its way.
+            if call.announcement or (self.is_closed and call.queued_bytes):
+                call.set_exception(OutcomeUnknown(f"the outcome of a write cannot be looked up: {error}",
+                                                  advice="check whether it took effect"))
+            else:
+                call.set_exception(error)
+
+    # -- finding the owner ---------------------------------------------------------------------------------------------
+    def reconsider(self, service: _S) -> None:
+        """Stop using a local service that has been closed after a failure. The next request opens it again."""
+        with self._lock:
+            if self._service is service:
+                self.local = self._service = None
+
+    def _connect(self, *, may_be_local: bool) -> Connection | None:
+        """Return a connection to the owner. With `may_be_local`, return None if this process has become the owner."""
+        pause_s = _POLL_FIRST_S
+        try:
+            while True:
+                if self.is_closed:
+                    raise self.closed_error()
+                if self._owner is not None:
+                    self._elect()
+                if (connection := self._greet()) is not None:
+                    return connection
+                if self._elect() and may_be_local:
+                    self.local = self._service
+                    return None
+                time.sleep(pause_s)
+                pause_s = doubled_s(pause_s, _POLL_MAX_S)
+        except OSError as error:
+            if isinstance(error, KuduStorageError):
+                raise
+            raise DiskError(f"cannot share the directory: {error.strerror}", path=self.directory) from error
+
+    def _greet(self) -> Connection | None:
+        if (sock := sockets.connect(self.directory)) is None:
+            return None
+        connection = Connection(sock)
+        try:
+            greeting = PROTOCOL_VERSION, self._service_type.kind, self._arguments, self._owner is not None
+            connection.send(message(REQUEST, 0, encode(("greet", greeting))))
+            while messages := connection.receive():
+                for kind, _, body in messages:
+                    if kind == RESULT:
+                        self._arguments = decode(body)
+                        return connection
+                    if kind != NOTICE:
+                        raise decode(body)
+        except BaseException:
+            connection.close()
+            raise
+        connection.close()
+        return None
+
+    def _elect(self) -> bool:
+        """Become or remain the owner, with an open service, if no other process is. Returns whether it is the owner."""
+        with self._election_lock():
+            if self.is_closed:
+                return False
+            if self._owner is not None and not self._owner.is_current:
+                self._resign_quietly()
+            self._owner = self._owner or Owner.elect(self.directory, self._service_type)
+            if self._owner is not None and (self._service is None or self._service.has_failed):
+                try:
+                    self.local = self._service = None
+                    service, self._arguments = self._owner.attach(self._service_type.kind, self._arguments)
+                    assert isinstance(service, self._service_type)
+                    self._service = service
+                    self._owner.listen()
+                except BaseException:
+                    self._resign_quietly()
+                    raise
+            return self._owner is not None
+
+    def _election_lock(self) -> threading.Lock:
+        """The lock is made at its first use, because a forked worker may patch `threading` after the link was made."""
+        with self._lock:
+            self._electing = self._electing or threading.Lock()
+            return self._electing
+
+    def _resign(self, left_by: str | None) -> None:
+        owner, service = self._owner, self._service
+        self.local = self._owner = self._service = None
+        if owner is not None and not self.is_inherited:
+            owner.close(service, left_by)
+
+    def _resign_quietly(self) -> None:
+        self._service = None
+        self._resign(None)
+
+
+class Handle:
+    """The name of something that an owner holds for this process. It is released when it is dropped."""
+
+    def __init__(self, link: Link[Any], handle_id: int) -> None:
+        self.link, self.id, self._pid = link, handle_id, os.getpid()
+
+    @finalizer
+    def __del__(self) -> None:
+        if os.getpid() == self._pid:
+            self.link.release(self.id)

@@ -1,0 +1,109 @@
+"""What an owner offers for one log or tablet, and how an operation says when it runs."""
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, ClassVar, Self, TypeVar
+
+from kudu_storage.errors import InvalidArgument, LogClosed, OutcomeUnknown, TabletClosed
+from kudu_storage.shared.connection import Announce, Connection
+from kudu_storage.shared.messages import ANNOUNCEMENT, NOTICE, message
+from kudu_storage.wal.log import Log
+
+Arguments = Mapping[str, Any]
+_T = TypeVar("_T")
+
+
+@dataclass(slots=True)
+class Later:
+    """An operation's result that waits for the log. The requests that have arrived meanwhile are started first."""
+
+    finish: Callable[[], object]
+
+
+@dataclass(slots=True)
+class Aside:
+    """An operation's result that may take long, and is computed in a thread of its own."""
+
+    finish: Callable[[], object]
+
+
+@dataclass(slots=True)
+class Request:
+    """A guest's request.
+
+    Attributes:
+        held: What the guest holds in this owner, by handle. Each is closed when the guest releases it or leaves.
+        announcement: What an earlier owner announced before it ended. Without one, the request has had no effect.
+    """
+
+    id: int
+    connection: Connection
+    held: dict[int, Any]
+    announcement: tuple[int, int, int] | None
+
+    def announcing(self, act: Callable[[Announce], _T]) -> _T:
+        return self.connection.announcing(self.id, act)
+
+    def at_most_once(self, what: str, path: str, act: Callable[[], object]) -> Aside:
+        """Run an operation that must not be repeated, and whose effect a later owner cannot look up."""
+        if self.announcement is not None:
+            raise OutcomeUnknown(f"the owner of the shared directory ended during {what}", path=path,
+                                 advice="check whether it took effect")
+
+        def run() -> object:
+            self.announcing(lambda announce: announce(0, 0, 0))
+            try:
+                return act()
+            except (LogClosed, TabletClosed):       # It has not begun, so the next owner may run it.
+                self.connection.send(message(ANNOUNCEMENT, self.id))
+                raise
+
+        return Aside(run)
+
+
+class Service:
+    """An open log or tablet in its owner's process. A request for "name" calls the method `serve_name`."""
+
+    kind: ClassVar[str]
+
+    def __init__(self, key: str, log: Log) -> None:
+        self.key = key
+        self.log = log
+        self.connections: set[Connection] = set()
+
+    @classmethod
+    def find(cls, directory: str, arguments: Arguments) -> str | None:
+        """Return the key of the service that a process asks for, or None if it has to be created."""
+        raise NotImplementedError
+
+    @classmethod
+    def open(cls, directory: str, arguments: Arguments) -> Self:
+        raise NotImplementedError
+
+    def admit(self, arguments: Arguments) -> Arguments:
+        """Raise unless this is what a process asks for. Returns the arguments with which it asks a later owner."""
+        raise NotImplementedError
+
+    def close(self, left_by: str | None = None) -> None:
+        """`left_by` is the name of the exception that ended the `with` block."""
+        raise NotImplementedError
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether it has to be opened again."""
+        return self.log._closed or bool(self.log.writer.state["poisoned"])
+
+    def require_durability(self, durability: str) -> None:
+        if durability != (own := self.log._options.durability_text):
+            raise InvalidArgument(f"cannot use durability {durability!r}, because another process shares the directory "
+                                  f"with durability {own!r}", path=self.log.path,
+                                  advice="the same durability in all processes")
+
+    def notify_guests(self) -> None:
+        for connection in tuple(self.connections):
+            connection.send(message(NOTICE, 0))
+
+    def serve_release(self, request: Request, handle: int) -> None:
+        if (held := request.held.pop(handle, None)) is not None:
+            held.close()

@@ -1,0 +1,251 @@
+"""The tablet that `Tablet.open(shared=True)` returns. A call goes to this process's own tablet, or to the owner's."""
+from __future__ import annotations
+
+import contextlib
+import datetime
+import functools
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, TypeVar, cast
+
+from kudu_storage.common.arguments import seconds, values_in
+from kudu_storage.common.hybrid_time import hybrid_time_of
+from kudu_storage.common.refusals import refuse
+from kudu_storage.common.sizes import parse_bytes
+from kudu_storage.embedded_tablet.tablet import Tablet
+from kudu_storage.errors import KuduStorageError, TabletClosed, Unsupported, WrongType
+from kudu_storage.schema.alterer import SchemaAlterer
+from kudu_storage.schema.schema import Schema
+from kudu_storage.shared.guest_rows import Description, GuestRows
+from kudu_storage.shared.guest_scans import GuestChangeStream, GuestScanner
+from kudu_storage.shared.guest_writes import GuestLeader
+from kudu_storage.shared.link import Link
+from kudu_storage.shared.log import SharedLog
+from kudu_storage.shared.membership import Membership
+from kudu_storage.shared.service import Arguments
+from kudu_storage.shared.tablet_service import TabletService
+from kudu_storage.table.operations import KINDS, Record, WriteOperation
+from kudu_storage.table.result import Row
+from kudu_storage.tablet.maintenance.operations import Done
+from kudu_storage.tablet.scans.scanner import Scanner
+from kudu_storage.tablet.stores.history import checked_history_seconds
+from kudu_storage.tablet.writes.open_sessions import ClosingSessions
+from kudu_storage.tablet.writes.session import Session, new_operation
+from kudu_storage.tablet.writes.sole_leader import SoleLeader
+from kudu_storage.wal.log import Log
+from kudu_storage.wal.options import LogOptions
+
+if TYPE_CHECKING:
+    from kudu_storage.changes import ChangeStream
+
+_At = int | datetime.datetime | None
+_T = TypeVar("_T")
+
+
+class SharedTablet(Tablet):
+    """A tablet that any number of processes have open. It has the methods of `Tablet`, and can be used after a fork.
+
+    Args:
+        arguments: What the owner opens; see TabletService.
+    """
+
+    def __init__(self, directory: str, arguments: Arguments, log_options: LogOptions, cell_bytes_max: int) -> None:
+        self.path = directory
+        self._membership = membership = Membership(Link(directory, TabletService, arguments, TabletClosed))
+        self._finalizer = membership.close_when_dropped(self, functools.partial(_close_quietly, membership))
+        self._log_options = log_options
+        service = membership.local
+        try:
+            found = service.describe() if service is not None else membership.link.call("describe", -1)
+        except BaseException:
+            self._finalizer()
+            raise
+        self._known = GuestRows(membership.link, Description(*found), cell_bytes_max)
+        self.tablet_id = self._known.tablet_id
+
+    @property
+    def _own(self) -> Tablet | None:
+        """The tablet, if this process owns it."""
+        service = self._membership.local
+        return None if service is None else service.tablet
+
+    @property
+    def _guest(self) -> GuestRows:
+        rows, link = self._known, self._membership.link
+        if rows.link is not link:       # in a forked child
+            rows = self._known = GuestRows(link, rows.description, rows.cell_bytes_max)
+        return rows
+
+    def _keeping(self, made: _T) -> _T:
+        """Keep this tablet open while something that it has made lives, as an unshared one is."""
+        vars(made)["_shared_tablet"] = self
+        return made
+
+    def _call(self, name: str, **options: Any) -> Any:
+        if (own := self._own) is not None:
+            return getattr(own, name)(**options)
+        return self._membership.link.call("tablet", name, options)
+
+    # -- opening and closing -------------------------------------------------------------------------------------------
+    @property
+    def closed(self) -> bool:
+        return self._membership.link.is_closed
+
+    def refresh(self) -> None:
+        self._guest.require_usable()
+
+    def _close(self, left_by: str | None) -> None:
+        if self.closed:
+            return
+        self._finalizer.detach()
+        if (service := self._membership.local) is not None:
+            self._guest.description = Description(*service.describe())
+        sessions = ClosingSessions(cast(SoleLeader, GuestLeader(self._guest)), left_by)
+        try:
+            try:
+                sessions.flush()
+            finally:
+                self._membership.link.close(left_by)
+        except BaseException:
+            sessions.end(may_raise=False)
+            raise
+        sessions.end(may_raise=True)
+
+    # -- what it is ----------------------------------------------------------------------------------------------------
+    @property
+    def schema(self) -> Schema:
+        return self._describe().schema if (own := self._own) is None else own.schema
+
+    @property
+    def table_name(self) -> str:
+        return self._describe().table_name if (own := self._own) is None else own.table_name
+
+    def _describe(self) -> Description:
+        return self._guest.description if self.closed else self._guest.describe()
+
+    @property
+    def log(self) -> Log:
+        return self._keeping(_LogOfTablet(self._membership, f"{self.path}/wals/{self.tablet_id}", self._log_options))
+
+    def stats(self) -> dict[str, Any]:
+        return dict(self._call("stats"))
+
+    def _refusal(self, what: str) -> KuduStorageError:
+        return Unsupported(f"{what} is not available with shared=True, because another process may own the tablet",
+                           path=self.path)
+
+    def __repr__(self) -> str:
+        role = "closed" if self.closed else "shared" if self._own is None else "shared, owned by this process"
+        return f"<Tablet {self.tablet_id} in {self.path!r}, {role}>"
+
+    # -- writing -------------------------------------------------------------------------------------------------------
+    def _writer(self) -> SoleLeader:
+        if (own := self._own) is not None:
+            return own._writer()
+        rows = self._guest
+        rows.require_usable()
+        return cast(SoleLeader, GuestLeader(rows))
+
+    def _arrow_writer(self) -> SoleLeader:
+        if self._own is None:
+            self._describe()
+        return self._writer()
+
+    def new_session(self, *arguments: Any, **options: Any) -> Session:
+        return self._keeping(super().new_session(*arguments, **options))
+
+    def _new_operation(self, kind: str, record: Record) -> WriteOperation:
+        if (service := self._membership.link.local) is not None:
+            return WriteOperation(KINDS[kind], service.tablet._rows.schema, record)
+        return self._guest.with_schema(lambda schema: new_operation(schema, kind, record))
+
+    def alter(self, alterer: SchemaAlterer, *, timeout: float | None = None) -> Schema:
+        if (service := self._membership.local) is not None:
+            return service.alter(alterer, timeout)
+        if not isinstance(alterer, SchemaAlterer):
+            raise WrongType(f"{alterer!r:.80} is not a table alterer", advice="new_table_alterer()")
+        link, timeout = self._membership.link, seconds(timeout)
+        basis = link.call("alter", None, None, None, timeout)
+        while basis is not None:
+            schema = alterer.schema(*basis)
+            basis = link.call("alter", basis, schema, alterer.table_name, timeout)
+        self._describe()
+        return schema
+
+    def set_history_seconds(self, history_seconds: int, *, timeout: float | None = None) -> None:
+        self._call("set_history_seconds", history_seconds=checked_history_seconds(history_seconds),
+                   timeout=seconds(timeout))
+
+    def flush(self) -> None:
+        self._call("flush")
+
+    def compact(self, *, budget: int | str = "256MiB") -> list[Done]:
+        return list(self._call("compact", budget=parse_bytes(budget)))
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+    def scanner(self, timeout: float | None = None) -> Scanner:
+        if (own := self._own) is not None:
+            return self._keeping(own.scanner(timeout))
+        self._guest.describe()
+        return self._keeping(GuestScanner(self._guest, timeout))
+
+    def get(self, key: Any, *, at: _At = None) -> Row | None:
+        if (service := self._membership.local) is not None:
+            return service.tablet.get(key, at=at)
+        return cast(Row | None, self._look_up("get", self._guest.plain_key(key), at))
+
+    def get_many(self, keys: Iterable[Any], *, at: _At = None) -> list[Row | None]:
+        if (own := self._own) is not None:
+            return own.get_many(keys, at=at)
+        rows = self._guest
+        wanted = values_in(keys, "keys", "get_many([key])", rows.schema.primary_keys())
+        return list(self._look_up("get_many", [rows.plain_key(key) for key in wanted], at))
+
+    def contains(self, key: Any, *, at: _At = None) -> bool:
+        if (service := self._membership.local) is not None:
+            return service.tablet.contains(key, at=at)
+        return bool(self._look_up("contains", self._guest.plain_key(key), at))
+
+    def _look_up(self, name: str, keys: object, at: _At) -> Any:
+        return self._membership.link.call("look_up", name, keys, _hybrid_time(at))
+
+    def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0) -> ChangeStream:
+        if (own := self._own) is not None:
+            return self._keeping(own.changes(since, follow=follow, timeout=timeout))
+        self._guest.require_usable()
+        return self._keeping(GuestChangeStream(self._guest, since, follow, timeout))
+
+    def now(self) -> int:
+        return int(self._call("now"))
+
+    def checksum(self, at: _At = None) -> int:
+        return int(self._call("checksum", at=_hybrid_time(at)))
+
+    def count(self, at: _At = None) -> int:
+        return int(self._call("count", at=_hybrid_time(at)))
+
+    def _estimate_rows(self) -> int:
+        return int(self._call("_estimate_rows"))
+
+
+refuse(SharedTablet, methods=("hold_files",), properties=("maintenance", "maintained"))
+
+
+class _LogOfTablet(SharedLog):
+    def _close(self, left_by: str | None) -> None:
+        raise self._refusal("close()")
+
+    def _refusal(self, what: str) -> KuduStorageError:
+        return Unsupported(f"{what} is not available for the log of a shared tablet", path=self._path)
+
+
+refuse(_LogOfTablet, methods=(
+    "append", "append_many", "append_entries", "aappend_many", "truncate_after", "set_schema"))
+
+
+def _hybrid_time(at: _At) -> int | None:
+    return None if at is None else hybrid_time_of(at)
+
+
+def _close_quietly(membership: Membership[TabletService]) -> None:
+    with contextlib.suppress(KuduStorageError):
+        membership.link.close("the end of the tablet's use")
