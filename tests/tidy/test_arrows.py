@@ -31,6 +31,7 @@ ARROWS = {
         "bootstrap": "replay",
         "tablet_lifecycle": "_native fs wal tablet replay",
         "embedded_tablet": "_native table query changes fs wal cfile tablet tablet_copy_files replay tablet_lifecycle",
+        "shared": "_native table changes fs wal tablet embedded_tablet",
         "directories": "_native table query fs wal tablet embedded_tablet",
         "tablet_replica_files": "_native fs wal tablet tablet_copy_files replay tablet_lifecycle",
         "rpc": "_native",
