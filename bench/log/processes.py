@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import functools
+import itertools
 import multiprocessing
 import os
 import random
@@ -75,13 +76,14 @@ def run(writer: Any, process_count: int, seconds: float, parent: Path | None) ->
         with writer():      # This creates the files.
             pass
         barrier, results = FORK.Barrier(process_count), FORK.Queue()
-        workers = [FORK.Process(target=write_for, args=(seconds, writer, barrier, results)) for _ in range(process_count)]
+        workers = [FORK.Process(target=write_for, args=(seconds, writer, barrier, results))
+                   for _ in range(process_count)]
         for worker in workers:
             worker.start()
         runs = [results.get() for _ in workers]
         for worker in workers:
             worker.join()
-        times_us = [(after - before) * 1e6 for times in runs for before, after in zip(times, times[1:], strict=False)]
+        times_us = [(after - before) * 1e6 for times in runs for before, after in itertools.pairwise(times)]
         with writer() as (_, count):
             assert count() == len(times_us)
     return {"writes per second": len(times_us) / (max(times[-1] for times in runs) - min(times[0] for times in runs)),

@@ -55,6 +55,7 @@ class GuestServer:
                 self._held.popitem()[1].close()
 
     def _start(self, request: Request, body: bytes, waiting: list[tuple[int, Later]]) -> None:
+        result: Any
         try:
             name, arguments = decode(body)
             if self.service is None:

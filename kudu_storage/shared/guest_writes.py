@@ -12,8 +12,8 @@ from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.errors import LogBackpressure, NoSpace, RowInvalid, SchemaMismatch, TabletClosed
 from kudu_storage.schema.schema import Schema
+from kudu_storage.shared.call import Call
 from kudu_storage.shared.guest_rows import GuestRows
-from kudu_storage.shared.link import Call
 
 _SCHEMA_ERRORS_MAX: Final = 1000
 
@@ -34,14 +34,14 @@ class GuestOperation:
 
     @property
     def settled(self) -> bool:
-        return self.call.done()
+        return self.call.is_done
 
     acknowledged = settled
 
     @property
     def is_lost(self) -> bool:
         """Whether the batch is certainly not in the log, and may succeed if it is sent again."""
-        error = self.call.exception() if self.call.done() else None
+        error = self.call.error
         if error is None or isinstance(error, SchemaMismatch | TabletClosed):
             return False
         return isinstance(error, NoSpace) or not self.call.announcement

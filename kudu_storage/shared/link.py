@@ -9,19 +9,18 @@ L4  If no owner can be found or elected, the waiting requests fail, and the next
 """
 from __future__ import annotations
 
-import contextlib
 import itertools
 import logging
 import os
 import threading
 import time
-from concurrent.futures import Future
 from typing import Any, Final, Generic, TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer, uninterrupted
 from kudu_storage.common.backoff import doubled_s
-from kudu_storage.errors import DiskError, KuduStorageError, OutcomeUnknown, WaitTimeout
+from kudu_storage.errors import DiskError, KuduStorageError, OutcomeUnknown
 from kudu_storage.shared import sockets
+from kudu_storage.shared.call import Call
 from kudu_storage.shared.connection import Connection
 from kudu_storage.shared.messages import (
     ANNOUNCEMENT,
@@ -41,42 +40,6 @@ _log = logging.getLogger(__name__)
 _POLL_FIRST_S: Final = 0.002        # while another process has the lock, but does not listen yet
 _POLL_MAX_S: Final = 0.05
 _S = TypeVar("_S", bound=Service)
-
-
-class Call(Future[Any]):
-    """A request and its outcome. It cannot be cancelled."""
-
-    announcement = b""
-
-    def __init__(self, request: bytes, queued_bytes: int) -> None:
-        super().__init__()
-        self.request = request
-        self.queued_bytes = queued_bytes
-
-    def cancel(self) -> bool:
-        return False
-
-    def wait(self, timeout: float | None = None) -> None:
-        """Wait until there is an outcome. Raises WaitTimeout."""
-        try:
-            self.exception(timeout)
-        except TimeoutError:
-            raise WaitTimeout(f"the owner of the shared directory has not responded within {timeout} s",
-                              advice="wait again; the request may still succeed") from None
-
-    async def settled(self) -> None:
-        """Like wait(), in an event loop."""
-        import asyncio
-
-        def wake(_: object) -> None:
-            with contextlib.suppress(RuntimeError):     # The loop is closed.
-                loop.call_soon_threadsafe(lambda: woken.done() or woken.set_result(None))
-
-        if not self.done():
-            loop = asyncio.get_running_loop()
-            woken: asyncio.Future[None] = loop.create_future()
-            self.add_done_callback(wake)
-            await woken
 
 
 class Link(Generic[_S]):
@@ -113,9 +76,8 @@ class Link(Generic[_S]):
         link = Link(self.directory, self._service_type, self._arguments, self._closed_error)
         link.is_closed, self.is_closed, self.is_inherited, self.local = self.is_closed, True, True, None
         self._lock = threading.RLock()
-        for call in self._calls.values():       # Another thread of the parent may have held a call's lock.
-            Call.__init__(call, b"", 0)
-            call.set_exception(self.closed_error())
+        for call in self._calls.values():
+            call.fail_in_child(self.closed_error())
         return link
 
     def open(self) -> None:
@@ -259,15 +221,14 @@ class Link(Generic[_S]):
                 self._unreported = self._unreported or call
             if not self.queued_bytes and not self.is_closed:
                 self.local = self._service
-        call.request = b""
         try:
             value = decode(body)
         except Exception as error:
             kind, value = 0, error
         if kind == RESULT:
-            call.set_result(value)
+            call.finish(value, None)
         else:
-            call.set_exception(value)
+            call.finish(None, value)
 
     def _fail_calls(self, error: Exception) -> None:
         with self._lock:
@@ -276,10 +237,10 @@ class Link(Generic[_S]):
         for call in calls.values():
             # When the link is closed, the announcement of a living owner may still be on its way.
             if call.announcement or (self.is_closed and call.queued_bytes):
-                call.set_exception(OutcomeUnknown(f"the outcome of a write cannot be looked up: {error}",
-                                                  advice="check whether it took effect"))
+                call.finish(None, OutcomeUnknown(f"the outcome of a write cannot be looked up: {error}",
+                                                 advice="check whether it took effect"))
             else:
-                call.set_exception(error)
+                call.finish(None, error)
 
     # -- finding the owner ---------------------------------------------------------------------------------------------
     def reconsider(self, service: _S) -> None:

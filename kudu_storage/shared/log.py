@@ -18,7 +18,8 @@ from kudu_storage.common.refusals import refuse
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.errors import InvalidArgument, KuduStorageError, LogBackpressure, LogClosed, Unsupported, WrongType
 from kudu_storage.shared import log_service
-from kudu_storage.shared.link import Call, Handle, Link
+from kudu_storage.shared.call import Call
+from kudu_storage.shared.link import Handle, Link
 from kudu_storage.shared.log_reading import GuestFollower, read_entries
 from kudu_storage.shared.log_service import LogService
 from kudu_storage.shared.membership import Membership
@@ -71,7 +72,7 @@ class GuestAppend:
 
     @property
     def done(self) -> bool:
-        return self._call.done() and bool(self._outcome())
+        return self._call.is_done and bool(self._outcome())
 
     def wait(self, timeout: float | None = None) -> GuestAppend:
         if timeout is not None:
@@ -91,7 +92,7 @@ class GuestAppend:
             raise
 
     def __repr__(self) -> str:
-        is_written = self._call.done() and self._call.exception() is None
+        is_written = self._call.is_done and self._call.error is None
         return f"<Append {self.first}..{self.last}>" if is_written else "<Append, not acknowledged>"
 
 

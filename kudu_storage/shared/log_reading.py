@@ -11,7 +11,7 @@ from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.errors import InvalidArgument, LogClosed, NotYetWritten
-from kudu_storage.shared.link import Call
+from kudu_storage.shared.call import Call
 from kudu_storage.wal.abandoned import waiting_thread
 
 if TYPE_CHECKING:
