@@ -42,6 +42,8 @@ class GuestServer:
                 for kind, request_id, body in messages:
                     if kind == ANNOUNCEMENT:
                         announcement = NUMBERS.unpack(body)
+                    elif self.service is not None and self.service.has_failed:
+                        self.end()
                     elif not self._has_ended:
                         self.in_flight.add(request_id)
                         self._start(Request(request_id, self.connection, self._held, announcement), body, waiting)
@@ -53,6 +55,14 @@ class GuestServer:
             self.connection.close()
             while self._held:
                 self._held.popitem()[1].close()
+
+    def end(self) -> None:
+        """Start no further request, so that the guest connects again."""
+        self._has_ended = True
+        if self.service is None:
+            self.connection.end()
+        else:
+            self.service.dismiss(self.connection)
 
     def _start(self, request: Request, body: bytes, waiting: list[tuple[int, Later]]) -> None:
         result: Any
@@ -100,8 +110,7 @@ class GuestServer:
             self.connection.send(message(ERROR, request_id, _encoded(error)))
         self.in_flight.discard(request_id)
         if is_leaving or self.service is None or self.service.has_failed:
-            self._has_ended = True
-            self.connection.end()
+            self.end()
 
 
 def _encoded(error: Exception) -> bytes:

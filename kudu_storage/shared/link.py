@@ -63,7 +63,7 @@ class Link(Generic[_S]):
         self._ids = itertools.count(1)
         self._lock = threading.RLock()      # Guards the attributes above, and the next five.
         self._calls: dict[int, Call] = {}
-        self._unreported: Call | None = None    # the first append that failed, until a caller has its error
+        self._unreported: BaseException | None = None       # of the first append that failed, until it is raised
         self._standing: dict[int, bytes] = {}
         self._connection: Connection | None = None
         self._has_thread = False
@@ -131,12 +131,12 @@ class Link(Generic[_S]):
 
     def raise_unreported(self) -> None:
         """Raise the error of the first append that has failed since the last call, unless its token has raised it."""
-        call, self._unreported = self._unreported, None
-        if call is not None:
-            call.result()
+        error, self._unreported = self._unreported, None
+        if error is not None:
+            raise error
 
     def note_reported(self, call: Call) -> None:
-        if self._unreported is call:
+        if self._unreported is call.error:
             self._unreported = None
 
     def call(self, name: str, *arguments: object) -> Any:
@@ -205,49 +205,44 @@ class Link(Generic[_S]):
                 self.local = self._service
 
     def _receive(self, kind: int, request_id: int, body: bytes) -> None:
-        if kind == NOTICE:
-            self.notice_count += 1
-            return
-        with self._lock:
-            call = self._calls.get(request_id)
-            if call is None:
-                return
-            if kind == ANNOUNCEMENT:
+        if kind == ANNOUNCEMENT:
+            if (call := self._calls.get(request_id)) is not None:
                 call.announcement = body
+            return
+        value, error = _outcome_of(kind, body) if body else (None, None)
+        with self._lock:
+            if kind == NOTICE:
+                self.notice_count += 1
+                self._unreported = self._unreported or error
+            if (call := self._calls.pop(request_id, None)) is None:
                 return
-            del self._calls[request_id]
             self.queued_bytes -= call.queued_bytes
-            if kind != RESULT and call.queued_bytes:
-                self._unreported = self._unreported or call
+            if call.queued_bytes:
+                self._unreported = self._unreported or error
             if not self.queued_bytes and not self.is_closed:
                 self.local = self._service
-        try:
-            value = decode(body)
-        except Exception as error:
-            kind, value = 0, error
-        if kind == RESULT:
-            call.finish(value, None)
-        else:
-            call.finish(None, value)
+        call.finish(value, error)
 
     def _fail_calls(self, error: Exception) -> None:
+        unknown = OutcomeUnknown(f"the outcome of a write cannot be looked up: {error}",
+                                 advice="check whether it took effect")
         with self._lock:
             calls, self._calls, self.queued_bytes, self._has_thread = self._calls, {}, 0, False
-            self._unreported = self._unreported or next((call for call in calls.values() if call.queued_bytes), None)
-        for call in calls.values():
             # When the link is closed, the announcement of a living owner may still be on its way.
-            if call.announcement or (self.is_closed and call.queued_bytes):
-                call.finish(None, OutcomeUnknown(f"the outcome of a write cannot be looked up: {error}",
-                                                 advice="check whether it took effect"))
-            else:
-                call.finish(None, error)
+            failures = [(call, unknown if call.announcement or (self.is_closed and call.queued_bytes) else error)
+                        for call in calls.values()]
+            self._unreported = self._unreported or next((own for call, own in failures if call.queued_bytes), None)
+        for call, own in failures:
+            call.finish(None, own)
 
     # -- finding the owner ---------------------------------------------------------------------------------------------
     def reconsider(self, service: _S) -> None:
-        """Stop using a local service that has been closed after a failure. The next request opens it again."""
+        """Stop using a local service that has failed. The next request opens it again."""
         with self._lock:
             if self._service is service:
                 self.local = self._service = None
+                if service.log._writer.is_poisoned:     # The tokens of this process may have failed unnoticed.
+                    self._unreported = self._unreported or service.log._writer.poisoned()
 
     def _connect(self, *, may_be_local: bool) -> Connection | None:
         """Return a connection to the owner. With `may_be_local`, return None if this process has become the owner."""
@@ -298,9 +293,10 @@ class Link(Generic[_S]):
             if self._owner is not None and not self._owner.is_current:
                 self._resign_quietly()
             self._owner = self._owner or Owner.elect(self.directory, self._service_type)
-            if self._owner is not None and (self._service is None or self._service.has_failed):
+            if self._service is not None and self._service.has_failed:
+                self.reconsider(self._service)
+            if self._owner is not None and self._service is None:
                 try:
-                    self.local = self._service = None
                     service, self._arguments = self._owner.attach(self._service_type.kind, self._arguments)
                     assert isinstance(service, self._service_type)
                     self._service = service
@@ -325,6 +321,14 @@ class Link(Generic[_S]):
     def _resign_quietly(self) -> None:
         self._service = None
         self._resign(None)
+
+
+def _outcome_of(kind: int, body: bytes) -> tuple[Any, BaseException | None]:
+    try:
+        value = decode(body)
+    except Exception as error:
+        return None, error
+    return (value, None) if kind == RESULT else (None, value)
 
 
 class Handle:

@@ -204,6 +204,10 @@ class SharedLog(Log):
         link.raise_unreported()
         call.result()
 
+    def sync(self) -> None:
+        self._forward("sync")
+        self._link.raise_unreported()
+
     # -- reading -------------------------------------------------------------------------------------------------------
     def read(self, from_index: int | None = None, max_bytes: int | str | None = None) -> Iterator[Entry]:
         if (service := self._membership.local) is not None:
@@ -287,7 +291,8 @@ def _forwarding(name: str) -> Callable[..., Any]:
 
 
 for _name in (*log_service.QUICK_METHODS, *log_service.SLOW_METHODS, *log_service.UNREPEATABLE_METHODS):
-    setattr(SharedLog, _name, functools.wraps(getattr(Log, _name))(_forwarding(_name)))
+    if _name not in vars(SharedLog):
+        setattr(SharedLog, _name, functools.wraps(getattr(Log, _name))(_forwarding(_name)))
 for _name in log_service.PROPERTIES:
     setattr(SharedLog, _name, property(_forwarding(_name), SharedLog._set_term if _name == "term" else None,
                                        doc=getattr(Log, _name).__doc__))

@@ -32,7 +32,7 @@ class Membership(Generic[_S]):
         """The service, if this process owns it."""
         link = self.link
         service = link.local
-        if service is not None and service.log._closed:
+        if service is not None and service.has_failed:
             link.reconsider(service)
             return None
         return service

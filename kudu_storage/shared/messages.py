@@ -23,7 +23,7 @@ REQUEST: Final = 1          # the name of an operation and its arguments
 RESULT: Final = 2
 ERROR: Final = 3
 ANNOUNCEMENT: Final = 4     # three numbers, or nothing to withdraw it; a guest sends it back before a repeated request
-NOTICE: Final = 5           # what the guest has cached is outdated
+NOTICE: Final = 5           # What the guest has cached is outdated. A body is an error for its next flush().
 
 HEADER: Final = struct.Struct("=QQB")
 NUMBERS: Final = struct.Struct("=QQQ")

@@ -157,7 +157,7 @@ class Owner:
         del self._services[service.key]
         _close_for_guests(service)
         for connection in tuple(service.connections):
-            connection.end()
+            service.dismiss(connection)
 
     def _accept_guests(self, listener: socket.socket) -> None:
         with listener, selectors.PollSelector() as selector:
@@ -198,7 +198,7 @@ class Owner:
         while any(guest.in_flight for guest in tuple(self._guests)) and time.monotonic() < until:
             time.sleep(_POLL_S)
         for guest in tuple(self._guests):
-            guest.connection.end()
+            guest.end()
 
     def _remove(self, name: str) -> None:
         with contextlib.suppress(OSError):

@@ -7,8 +7,9 @@ from typing import Any, ClassVar, Self, TypeVar
 
 from kudu_storage.errors import InvalidArgument, LogClosed, OutcomeUnknown, TabletClosed
 from kudu_storage.shared.connection import Announce, Connection
-from kudu_storage.shared.messages import ANNOUNCEMENT, NOTICE, message
+from kudu_storage.shared.messages import ANNOUNCEMENT, NOTICE, encode, message
 from kudu_storage.wal.log import Log
+from kudu_storage.wal.options import FSYNC
 
 Arguments = Mapping[str, Any]
 _T = TypeVar("_T")
@@ -92,13 +93,19 @@ class Service:
     @property
     def has_failed(self) -> bool:
         """Whether it has to be opened again."""
-        return self.log._closed or bool(self.log.writer.state["poisoned"])
+        return self.log._closed or self.log._writer.is_poisoned
 
     def require_durability(self, durability: str) -> None:
         if durability != (own := self.log._options.durability_text):
             raise InvalidArgument(f"cannot use durability {durability!r}, because another process shares the directory "
                                   f"with durability {own!r}", path=self.log.path,
                                   advice="the same durability in all processes")
+
+    def dismiss(self, connection: Connection) -> None:
+        """End a guest's connection, and tell it if entries that were acknowledged before their sync may be lost."""
+        if self.log._writer.is_poisoned and self.log._options.durability != FSYNC:
+            connection.send(message(NOTICE, 0, encode(self.log._writer.poisoned())))
+        connection.end()
 
     def notify_guests(self) -> None:
         for connection in tuple(self.connections):

@@ -19,7 +19,7 @@ from collections import namedtuple
 
 from kudu_storage.schema.cell_text import column_text, type_name
 
-FailedRow = namedtuple("FailedRow", "number code reason key")
+FailedRow = namedtuple("FailedRow", "number code reason key", module=__name__)
 
 cdef enum:
     # kudu.AppStatusPB.ErrorCode

@@ -578,6 +578,10 @@ cdef class LogWriter:
             if deadline != INT64_MAX and monotonic_us() >= deadline:
                 return state
 
+    @property
+    def is_poisoned(self):
+        return self.core.poison_errno != 0
+
     def poisoned(self):
         """The error that stands for a poisoned log."""
         what = (<bytes> self.core.poison_what).decode() if self.core.poison_what != NULL else "it was closed"
@@ -981,4 +985,4 @@ cdef inline LogWriter _writer_of(LogAppender log):
     if log._owned is None:
         return log._writer
     writer = log._owned._writer
-    return None if writer.closed or writer.is_foreign() else writer
+    return None if writer.closed or writer.core.poison_errno or writer.is_foreign() else writer

@@ -1,0 +1,52 @@
+"""Corrupt messages on a shared directory's socket end at most their own connection."""
+from __future__ import annotations
+
+import collections
+import contextlib
+import os
+import random
+
+import pytest
+from support.effort import tries
+
+from kudu_storage import Log
+from kudu_storage.errors import Unsupported
+from kudu_storage.shared.messages import REQUEST, decode, encode, message, take_messages
+
+REQUESTS = [("append", ([b"entry"],)), ("read", (1, None, None, None, 0)), ("log", ("get", (1,), {})),
+            ("anchor", (1, 1, "audit")), ("read_batches", (1, 1, 100)), ("release", (1,)), ("flush", ())]
+VALUES = [None, -1, 0, 1 << 70, 0.5, "", "close", b"\xff", [], [None], (), (1, 2), {}]
+
+
+def test_messages_are_found_wherever_the_stream_is_cut():
+    luck = random.Random(1)
+    sent = [(luck.randrange(6), number, luck.randbytes(luck.choice([0, 1, 100]))) for number in range(tries(2000))]
+    stream, received, found = b"".join(message(*parts) for parts in sent), bytearray(), []
+    while stream:
+        size = luck.randrange(200)
+        received += stream[:size]
+        stream = stream[size:]
+        found += take_messages(received)
+    assert (found, received) == (sent, b"")
+
+
+@pytest.mark.parametrize("value", [os.getpid, open, collections.OrderedDict(), Log, KeyboardInterrupt()])
+def test_a_message_can_name_only_values(value):
+    with pytest.raises(Unsupported, match="cannot be sent"):
+        decode(encode(value))
+
+
+def test_a_corrupt_request_leaves_the_owner_serving(tmp_path):
+    luck = random.Random(2)
+    with Log.open(tmp_path, create=True, shared=True), Log.open(tmp_path, shared=True) as guest:
+        guest.append(b"first").wait()
+        for _ in range(tries(400)):
+            name, arguments = luck.choice(REQUESTS)
+            body = encode((name, [luck.choice(VALUES) if luck.random() < 0.4 else own for own in arguments]))
+            if luck.random() < 0.3:
+                body = body[:luck.randrange(len(body))]
+            connection = guest._link._greet()
+            with contextlib.closing(connection):
+                connection.send(message(REQUEST, 1, body))
+                assert connection.receive()
+        assert bytes(guest.get(guest.append(b"last").wait().last.index)) == b"last" and bytes(guest.get(1)) == b"first"

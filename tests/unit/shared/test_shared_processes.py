@@ -1,0 +1,260 @@
+"""Shared logs and tablets in real processes, which fork, are killed, run gevent or belong to other users."""
+from __future__ import annotations
+
+import multiprocessing
+import os
+import random
+import signal
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+from support.effort import tries
+from support.sharing import is_owner, people_schema
+from support.waiting import WAIT_S, wait_until
+
+from kudu_storage import Log, Tablet
+from kudu_storage.errors import DiskError, LogClosed
+from kudu_storage.shared import connection
+
+pytestmark = pytest.mark.real_time
+FORK = multiprocessing.get_context("fork")
+
+
+@pytest.fixture
+def start():
+    """Starts a function in a forked process, which is killed when the test ends."""
+    def start(function, *arguments):
+        processes.append(FORK.Process(target=function, args=arguments))
+        processes[-1].start()
+        return processes[-1]
+
+    processes = []
+    yield start
+    for process in processes:
+        process.kill()
+        process.join()
+
+
+def require_success(process):
+    process.join(WAIT_S)
+    assert process.exitcode == 0
+
+
+def die(*_):
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+class SharedLogUser:
+    def __init__(self, path):
+        self.opened = Log.open(path, create=True, shared=True, segment_size="64KiB")
+
+    def write(self, number):
+        self.opened.append(b"%d" % number).wait()
+
+    def numbers(self):
+        return list(map(int, self.opened.payloads()))
+
+
+class SharedTabletUser:
+    """An insert that was repeated would fail."""
+
+    def __init__(self, path):
+        self.opened = Tablet.open(path, create=people_schema(), shared=True)
+
+    def write(self, number):
+        self.opened.new_session("sync").apply(self.opened.new_insert((number, "x")))
+
+    def numbers(self):
+        return [row[0] for row in self.opened.scanner().ordered()]
+
+
+USERS = pytest.mark.parametrize("user_type", [SharedLogUser, SharedTabletUser])
+
+
+@USERS
+@pytest.mark.parametrize("step", ["received", "announced", "written"])
+def test_a_write_takes_effect_once_whenever_its_owner_is_killed(tmp_path, start, user_type, step):
+    def own():
+        def announce(*arguments):
+            if step != "received":
+                send_numbers(*arguments)
+            if step != "written":
+                die()
+            connection.Connection.send = die
+
+        send_numbers, connection.send_numbers = connection.send_numbers, announce
+        with user_type(tmp_path).opened:
+            is_open.set()
+            signal.pause()
+
+    is_open = FORK.Event()
+    owner = start(own)
+    assert is_open.wait(WAIT_S)
+    user = user_type(tmp_path)
+    user.write(7)
+    owner.join(WAIT_S)
+    assert owner.exitcode == -signal.SIGKILL and user.numbers() == [7]
+    user.opened.close()
+
+
+@USERS
+def test_no_acknowledged_write_is_lost_or_repeated_while_processes_are_killed(tmp_path, start, user_type):
+    def write(slot):
+        user = user_type(tmp_path)
+        while True:
+            user.write(slot * 10**6 + counts[slot])
+            counts[slot] += 1
+            if is_owner(user.opened):
+                owner.value = slot
+
+    kill_count, luck = tries(12), random.Random(1)
+    counts, owner = FORK.RawArray("q", 4 + kill_count), FORK.RawValue("q", -1)
+    writers = {slot: start(write, slot) for slot in range(4)}
+    for new_slot in range(4, 4 + kill_count):
+        before = list(counts)
+        wait_until(lambda before=before: owner.value in writers and all(counts[slot] > before[slot] for slot in writers))
+        victim = writers.pop(owner.value if luck.random() < 0.7 else luck.choice(sorted(writers)))
+        victim.kill()
+        victim.join()
+        writers[new_slot] = start(write, new_slot)
+    for writer in writers.values():
+        assert writer.is_alive()
+        writer.kill()
+        writer.join()
+    user = user_type(tmp_path)
+    numbers = user.numbers()
+    user.opened.close()
+    for slot, count in enumerate(counts):
+        own = [number % 10**6 for number in numbers if number // 10**6 == slot]
+        assert own in (list(range(count)), list(range(count + 1)))
+
+
+@USERS
+def test_an_object_from_before_a_fork_works_in_children_and_outlasts_the_parents(tmp_path, start, user_type):
+    def write(number):
+        user.write(number)
+        has_written.wait()
+        is_closed.wait()
+        user.write(number + 2)
+
+    user, has_written, is_closed = user_type(tmp_path), FORK.Barrier(3), FORK.Event()
+    user.write(0)
+    children = [start(write, number) for number in (1, 2)]
+    has_written.wait(WAIT_S)
+    user.opened.close()
+    is_closed.set()
+    for child in children:
+        require_success(child)
+    user = user_type(tmp_path)
+    assert sorted(user.numbers()) == [0, 1, 2, 3, 4]
+    user.opened.close()
+
+
+def test_an_idle_child_does_not_hide_the_death_of_its_parent(tmp_path, start):
+    def own():
+        with Log.open(tmp_path, create=True, shared=True):
+            is_open.set()
+            is_connected.wait()
+            if os.fork():
+                die()
+            os.close(hold)
+            os.read(release, 1)
+            os._exit(0)
+
+    (release, hold), is_open, is_connected = os.pipe(), FORK.Event(), FORK.Event()
+    start(own)
+    try:
+        assert is_open.wait(WAIT_S)
+        with Log.open(tmp_path, shared=True) as log:
+            is_connected.set()
+            wait_until(lambda: is_owner(log))
+    finally:
+        os.close(hold)
+        os.close(release)
+
+
+def test_a_reader_from_before_a_fork_stays_with_the_parent(tmp_path, start):
+    def child():
+        with pytest.raises(LogClosed, match="fork"):
+            next(mail)
+        guest.close()
+
+    with Log.open(tmp_path, create=True, shared=True), Log.open(tmp_path, shared=True) as guest:
+        guest.append_many([b"1", b"2"]).wait()
+        mail = guest.consumer("mail")
+        assert bytes(next(mail)) == b"1"
+        require_success(start(child))
+        assert bytes(next(mail)) == b"2" and guest.append(b"3").wait().last.index == 3
+
+
+def test_a_consumer_is_taken_over_from_a_killed_process(tmp_path, start):
+    def consume():
+        with Log.open(tmp_path, create=True, shared=True) as log, log.consumer("mail") as mail:
+            log.append_many([b"1", b"2", b"3"]).wait()
+            next(mail), mail.commit(), next(mail)
+            is_reading.set()
+            signal.pause()
+
+    is_reading = FORK.Event()
+    reader = start(consume)
+    assert is_reading.wait(WAIT_S)
+    with Log.open(tmp_path, shared=True) as log:
+        assert not list(log.consumer("mail", timeout=0))
+        reader.kill()
+        mail = log.consumer("mail")
+        assert [bytes(next(mail)) for _ in range(2)] == [b"2", b"3"]
+
+
+GREENLETS = """
+import os, sys
+from kudu_storage import Log
+if sys.argv[2] == "before":     # as gunicorn's gevent workers do with --preload
+    owner, guest = [Log.open(sys.argv[1], create=True, shared=True) for _ in range(2)]
+    if os.fork():
+        owner.close(), guest.close()
+        sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
+from gevent import monkey
+monkey.patch_all()
+import gevent
+if sys.argv[2] == "after":
+    owner, guest = [Log.open(sys.argv[1], create=True, shared=True) for _ in range(2)]
+
+def write(log):
+    for _ in range(20):
+        log.append(b"x").wait()
+
+reader = gevent.spawn(lambda: next(entry.index for entry in guest.tail(1) if entry.index == 200))
+gevent.joinall([gevent.spawn(write, log) for log in (owner, guest, guest, guest, guest)], raise_error=True)
+owner.close()
+gevent.joinall([gevent.spawn(write, guest) for _ in range(5)], raise_error=True)
+print(reader.get(), guest.last.index)
+"""
+
+
+@pytest.mark.parametrize("opened", ["before", "after"])
+def test_greenlets_share_a_log_that_was_opened_before_or_after_the_patch(tmp_path, opened):
+    pytest.importorskip("gevent")
+    done = subprocess.run([sys.executable, "-c", GREENLETS, tmp_path, opened], capture_output=True, text=True,
+                          timeout=120)
+    assert (done.stdout, done.stderr) == ("200 200\n", "")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+@pytest.mark.parametrize("mode", [0o755, 0o777])
+def test_only_a_user_who_may_write_the_directory_is_served(start, mode):
+    def append():
+        os.setgroups([]), os.setgid(65534), os.setuid(65534)
+        if mode == 0o777:
+            Log.open(directory, shared=True).append(b"x").wait()
+        else:
+            with pytest.raises(DiskError, match="only users who may write"):
+                Log.open(directory, shared=True)
+
+    with tempfile.TemporaryDirectory() as directory:        # Other users cannot enter pytest's directories.
+        Path(directory).chmod(mode)
+        with Log.open(directory, create=True, shared=True) as log:
+            require_success(start(append))
+            assert log.last.index == (mode == 0o777)
