@@ -41,6 +41,7 @@ from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.fs.tenancy import Tenant, open_tenant
+from kudu_storage.process.forks import notice_fork
 from kudu_storage.replay.recovered_rows import recover_rows
 from kudu_storage.replay.rowsets_on_disk import age_of_history
 from kudu_storage.schema.alterer import SchemaAlterer
@@ -147,6 +148,7 @@ class Tablet(TabletReading):
             DirectoryLocked: A data directory is open for writing elsewhere.
             DiskError: A file operation failed.
         """
+        notice_fork()
         _check_options(options)
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
         if _is_shared(shared, read_only=False, disk=disk):
@@ -209,6 +211,7 @@ class Tablet(TabletReading):
             DiskError: A file operation failed.
             DirectoryFailed: The tablet has blocks in a failed data directory.
         """
+        notice_fork()
         _check_options(options)
         schema = wanted_schema(create)
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)

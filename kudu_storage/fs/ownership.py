@@ -29,13 +29,23 @@ def check_owner(roots: ServerRoots) -> None:
     for root in all_roots(roots):
         with suppress(OSError):     # opening the directory reports that
             directory = next(path for path in (root, *root.parents) if path.exists())
-            owner = _intended_owner(directory) if is_new else (root / INSTANCE).stat().st_uid
-            if owner and owner != _owner_of_new_files(directory):
-                name = _name_of(owner)
-                raise InvalidArgument(
-                    f"this directory belongs to user {name}, who could not open the files that root would write",
-                    path=str(directory), advice=f"run the command as that user, with `runuser -u {name} --`; or, to "
-                                                "run the server as root from now on, chown -R root its directories")
+            _refuse_root(directory, _intended_owner(directory) if is_new else (root / INSTANCE).stat().st_uid)
+
+
+def check_owner_of(path: Path) -> None:
+    """Raise InvalidArgument if this process is root's, and the file is another user's."""
+    if not os.geteuid():
+        with suppress(OSError):
+            _refuse_root(path.parent, path.stat().st_uid)
+
+
+def _refuse_root(directory: Path, owner: int) -> None:
+    if owner and owner != _owner_of_new_files(directory):
+        name = _name_of(owner)
+        raise InvalidArgument(
+            f"this directory belongs to user {name}, who could not open the files that root would write",
+            path=str(directory), advice=f"run the command as that user, with `runuser -u {name} --`; or, to run the "
+                                        "server as root from now on, chown -R root its directories")
 
 
 def _intended_owner(directory: Path) -> int:

@@ -29,6 +29,7 @@ from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.blocks.directories import DATA, INSTANCE_FILE, DataDirectory
 from kudu_storage.fs.named_blocks import needed_elsewhere, read_named_blocks
 from kudu_storage.fs.roots import ServerRoots
+from kudu_storage.process.forks import after_fork_in_child
 
 _logger = logging.getLogger("kudu_storage")
 
@@ -204,11 +205,11 @@ def _log_corruption(blocks: BlockManager) -> None:
                         entry.container, entry.error)
 
 
-def _after_fork_in_child() -> None:
+def _forget_parent() -> None:
     """Forget the parent's tablets in a forked child. Their descriptors stay open: closing them would free nothing."""
     global _lock
     _lock = threading.RLock()
     _open.clear()
 
 
-os.register_at_fork(after_in_child=_after_fork_in_child)
+after_fork_in_child(_forget_parent)

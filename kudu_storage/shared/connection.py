@@ -1,19 +1,18 @@
 """One end of a connection between a guest and its owner. Any thread may send without waiting, and one receives."""
 from __future__ import annotations
 
+import _thread
 import contextlib
 import functools
 import os
 import socket
-import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from typing import Final, TypeVar
 
 from kudu_storage.shared._sending import send_numbers, send_some
 from kudu_storage.shared.messages import ANNOUNCEMENT, HEADER, NUMBERS, take_messages
-from kudu_storage.shared.threads import start_thread
+from kudu_storage.shared.threads import Socket, Threads
 
 Announce = Callable[[int, int, int], object]
 
@@ -25,11 +24,13 @@ _T = TypeVar("_T")
 class Connection:
     """A failure to send ends the connection, which its receiver notices. Only the receiver may call close()."""
 
-    def __init__(self, sock: socket.socket) -> None:
+    def __init__(self, sock: Socket, threads: Threads) -> None:
         self._socket = sock
+        self.threads = threads
         self._pid = os.getpid()
         self._received = bytearray()
-        self._lock = threading.RLock()      # Guards what follows. A finalizer may send while its thread holds it.
+        # It guards what follows. A finalizer may send while its thread holds it. No greenlet yields while it does.
+        self._lock = _thread.RLock()
         self._unsent: deque[bytes] = deque()
         self._is_sending = False            # A call of send() or the draining thread is taking from `_unsent`.
         self._is_closed = False
@@ -58,7 +59,7 @@ class Connection:
                     sent = send_some(self._socket.fileno(), self._unsent[0])
                     if sent < len(self._unsent[0]):
                         self._unsent[0] = self._unsent[0][sent:]
-                        start_thread(self._drain)
+                        self.threads.start(self._drain)
                         return
                     self._unsent.popleft()
             except (OSError, RuntimeError, MemoryError):
@@ -78,7 +79,7 @@ class Connection:
                     raise BrokenPipeError("the guest's connection has ended")
                 if not self._is_sending:
                     return act(functools.partial(send_numbers, self._socket.fileno(), header))
-            time.sleep(_FULL_POLL_S)
+            self.threads.sleep(_FULL_POLL_S)
 
     def end(self) -> None:
         """Make both ends stop receiving, after the messages that they have already been sent."""

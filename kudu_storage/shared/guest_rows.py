@@ -27,15 +27,13 @@ class Description(NamedTuple):
 
 
 class GuestRows:
-    """It is thread-safe. Its description is kept until the owner reports a change, or a caller asks for a current one.
-    """
+    """It is thread-safe. Its description is replaced when the owner sends a newer one, or a caller asks for it."""
 
     def __init__(self, link: Link[TabletService], description: Description, cell_bytes_max: int) -> None:
         self.link = link
         self.tablet_id = description.tablet_id
         self.cell_bytes_max = cell_bytes_max
         self.description = description
-        self._notice_count = -1
         self._empty: tuple[Schema, RowBatch] | None = None      # for the schema that was used last
         self._pickled: tuple[Schema, bytes] | None = None
         self._keys: tuple[Schema, KeyEncoder] | None = None
@@ -57,15 +55,17 @@ class GuestRows:
 
     @property
     def schema(self) -> Schema:
-        is_known = self._notice_count == self.link.notice_count or self.link.is_closed
-        return (self.description if is_known else self.describe()).schema
+        """It waits for the owner only in a forked child that has not connected yet."""
+        if (sent := self.link.description) is None:
+            return (self.description if self.closed else self.describe()).schema
+        if sent[0] > self.description.version:
+            self.description = Description(*sent)
+        return self.description.schema
 
     def describe(self) -> Description:
         """Ask the owner for the current description."""
-        notice_count = self.link.notice_count
         if (changed := self.link.call("describe", self.description.version)) is not None:
             self.description = Description(*changed)
-        self._notice_count = notice_count
         return self.description
 
     def with_schema(self, act: Callable[[Schema], _T]) -> _T:

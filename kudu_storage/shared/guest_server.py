@@ -18,7 +18,6 @@ from kudu_storage.shared.messages import (
     message,
 )
 from kudu_storage.shared.service import Arguments, Aside, Later, Request, Service
-from kudu_storage.shared.threads import start_thread
 
 
 class GuestServer:
@@ -73,7 +72,7 @@ class GuestServer:
             else:
                 result = getattr(self.service, f"serve_{name}")(request, *arguments)
             if type(result) is Aside:
-                start_thread(lambda: self._finish([(request.id, result)]))
+                self.connection.threads.start(lambda: self._finish([(request.id, result)]))
                 return
         except Exception as error:
             self._fail(request.id, error)
@@ -89,7 +88,7 @@ class GuestServer:
                               advice="stop the processes of the other release first")
         kind, arguments, self.is_own = greeting
         self.service, pinned = self._attach(kind, arguments)
-        self.service.connections.add(self.connection)
+        self.service.welcome(self.connection)
         return pinned
 
     def _finish(self, waiting: list[tuple[int, Any]]) -> None:

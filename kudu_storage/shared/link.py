@@ -24,7 +24,9 @@ from kudu_storage.shared.call import Call
 from kudu_storage.shared.connection import Connection
 from kudu_storage.shared.messages import (
     ANNOUNCEMENT,
-    NOTICE,
+    DESCRIPTION,
+    ERROR,
+    FAILURE,
     PROTOCOL_VERSION,
     REQUEST,
     RESULT,
@@ -34,11 +36,12 @@ from kudu_storage.shared.messages import (
 )
 from kudu_storage.shared.owner import Owner
 from kudu_storage.shared.service import Arguments, Service
-from kudu_storage.shared.threads import start_thread
+from kudu_storage.shared.threads import PROGRAM_THREADS
 
 _log = logging.getLogger(__name__)
 _POLL_FIRST_S: Final = 0.002        # while another process has the lock, but does not listen yet
 _POLL_MAX_S: Final = 0.05
+_PATIENCE_S: Final = 1.0            # for another process to take over, if this one cannot open the files
 _S = TypeVar("_S", bound=Service)
 
 
@@ -48,7 +51,7 @@ class Link(Generic[_S]):
     Attributes:
         local: The service, while this process owns it.
         queued_bytes: The size of the appends that have no response yet.
-        notice_count: It grows whenever what was cached from an owner may be outdated.
+        description: The newest one that an owner has sent of a tablet.
     """
 
     def __init__(self, directory: str, service_type: type[_S], arguments: Arguments,
@@ -56,7 +59,7 @@ class Link(Generic[_S]):
         self.directory = directory
         self.local: _S | None = None
         self.queued_bytes = 0
-        self.notice_count = 0
+        self.description: tuple[Any, ...] | None = None
         self.is_closed = False
         self.is_inherited = False
         self._service_type, self._arguments, self._closed_error = service_type, arguments, closed_error
@@ -85,7 +88,7 @@ class Link(Generic[_S]):
         connection = self._connect(may_be_local=True)
         if connection is not None:
             self._has_thread = True
-            start_thread(lambda: self._run(connection))
+            PROGRAM_THREADS.start(lambda: self._run(connection))
 
     def close(self, left_by: str | None = None) -> None:
         """Fail the waiting requests. If this process is the owner, close the service and raise its errors."""
@@ -162,7 +165,7 @@ class Link(Generic[_S]):
         if self.is_closed:
             raise self.closed_error()
         if not self._has_thread:
-            start_thread(lambda: self._run(None))
+            PROGRAM_THREADS.start(lambda: self._run(None))
             self._has_thread = True
         self._calls[request_id] = call
         self.queued_bytes += call.queued_bytes
@@ -171,9 +174,11 @@ class Link(Generic[_S]):
 
     # -- the thread that receives --------------------------------------------------------------------------------------
     def _run(self, connection: Connection | None) -> None:
+        patience_s = 0.0
         try:
             while True:
-                connection = connection or self._connect(may_be_local=False)
+                connection = connection or self._connect(may_be_local=False, patience_s=patience_s)
+                patience_s = _PATIENCE_S
                 assert connection is not None
                 try:
                     self._resend(connection)
@@ -193,7 +198,6 @@ class Link(Generic[_S]):
         with self._lock:
             if self.is_closed:
                 raise self.closed_error()
-            self.notice_count += 1
             messages = list(self._standing.values())
             for request_id, call in self._calls.items():
                 if call.announcement:
@@ -209,10 +213,11 @@ class Link(Generic[_S]):
             if (call := self._calls.get(request_id)) is not None:
                 call.announcement = body
             return
-        value, error = _outcome_of(kind, body) if body else (None, None)
+        value, error = _outcome_of(kind, body)
         with self._lock:
-            if kind == NOTICE:
-                self.notice_count += 1
+            if kind == DESCRIPTION and (self.description is None or self.description[0] < value[0]):
+                self.description = value
+            elif kind == FAILURE:
                 self._unreported = self._unreported or error
             if (call := self._calls.pop(request_id, None)) is None:
                 return
@@ -244,13 +249,11 @@ class Link(Generic[_S]):
                 if service.log._writer.is_poisoned:     # The tokens of this process may have failed unnoticed.
                     self._unreported = self._unreported or service.log._writer.poisoned()
 
-    def _connect(self, *, may_be_local: bool) -> Connection | None:
+    def _connect(self, *, may_be_local: bool, patience_s: float = 0) -> Connection | None:
         """Return a connection to the owner. With `may_be_local`, return None if this process has become the owner."""
-        pause_s = _POLL_FIRST_S
-        try:
-            while True:
-                if self.is_closed:
-                    raise self.closed_error()
+        pause_s, until = _POLL_FIRST_S, time.monotonic() + patience_s
+        while not self.is_closed:
+            try:
                 if self._owner is not None:
                     self._elect()
                 if (connection := self._greet()) is not None:
@@ -258,26 +261,31 @@ class Link(Generic[_S]):
                 if self._elect() and may_be_local:
                     self.local = self._service
                     return None
-                time.sleep(pause_s)
-                pause_s = doubled_s(pause_s, _POLL_MAX_S)
-        except OSError as error:
-            if isinstance(error, KuduStorageError):
-                raise
-            raise DiskError(f"cannot share the directory: {error.strerror}", path=self.directory) from error
+            except KuduStorageError:
+                if time.monotonic() >= until:
+                    raise
+            except OSError as error:
+                if time.monotonic() >= until:
+                    raise DiskError(f"cannot share the directory: {error.strerror}", path=self.directory) from error
+            time.sleep(pause_s)
+            pause_s = doubled_s(pause_s, _POLL_MAX_S)
+        raise self.closed_error()
 
     def _greet(self) -> Connection | None:
         if (sock := sockets.connect(self.directory)) is None:
             return None
-        connection = Connection(sock)
+        connection = Connection(sock, PROGRAM_THREADS)
         try:
             greeting = PROTOCOL_VERSION, self._service_type.kind, self._arguments, self._owner is not None
             connection.send(message(REQUEST, 0, encode(("greet", greeting))))
             while messages := connection.receive():
+                for received in messages:
+                    self._receive(*received)
                 for kind, _, body in messages:
                     if kind == RESULT:
                         self._arguments = decode(body)
                         return connection
-                    if kind != NOTICE:
+                    if kind == ERROR:
                         raise decode(body)
         except BaseException:
             connection.close()
@@ -328,7 +336,7 @@ def _outcome_of(kind: int, body: bytes) -> tuple[Any, BaseException | None]:
         value = decode(body)
     except Exception as error:
         return None, error
-    return (value, None) if kind == RESULT else (None, value)
+    return (value, None) if kind in (RESULT, DESCRIPTION) else (None, value)
 
 
 class Handle:

@@ -2,8 +2,11 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import secrets
+import weakref
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
 from kudu_storage._native.wal.entries import Entry, EntryIterator
@@ -17,9 +20,12 @@ from kudu_storage.errors import (
     OutcomeUnknown,
     WaitTimeout,
 )
+from kudu_storage.fs.ownership import check_owner_of
 from kudu_storage.shared.service import Arguments, Aside, Later, Request, Service
+from kudu_storage.shared.threads import SYSTEM_THREADS
+from kudu_storage.wal.auto_gc import run_auto_gc
 from kudu_storage.wal.log import Log
-from kudu_storage.wal.tail_reader import wait_written
+from kudu_storage.wal.missing_log import LOCK_NAME
 
 # The members of Log that a guest may use by name. All but the last kind can be repeated.
 PROPERTIES: Final = ("durable", "first_index", "last", "may_have_lost_tail", "term")
@@ -36,6 +42,7 @@ _T = TypeVar("_T")
 
 class LogService(Service):
     kind = "log"
+    threads = SYSTEM_THREADS
 
     @classmethod
     def find(cls, directory: str, arguments: Arguments) -> str | None:
@@ -43,8 +50,11 @@ class LogService(Service):
 
     @classmethod
     def open(cls, directory: str, arguments: Arguments) -> Self:
-        log = Log.open(directory, **arguments)
+        check_owner_of(Path(directory, LOCK_NAME))
+        log = Log.open(directory, **{**arguments, "auto_gc": False})
         log.writer.skip_timestamps(secrets.randbelow(_SKIPPED_TIMESTAMPS_MAX))
+        if arguments["auto_gc"]:
+            cls.threads.start(functools.partial(run_auto_gc, weakref.WeakMethod(log.gc), cls.threads.sleep))
         return cls(cls.kind, log)
 
     def admit(self, arguments: Arguments) -> Arguments:
@@ -174,7 +184,7 @@ class LogService(Service):
 
     def _wait_for_entry(self, index: int, timeout_s: float) -> None:
         with contextlib.suppress(WaitTimeout, LogClosed):       # The caller's next step notices a closed log.
-            wait_written(self.log._writer, index, timeout_s)
+            self.threads.wait_written(self.log._writer, index, timeout_s)
 
 
 class _HeldAnchor:

@@ -23,7 +23,8 @@ REQUEST: Final = 1          # the name of an operation and its arguments
 RESULT: Final = 2
 ERROR: Final = 3
 ANNOUNCEMENT: Final = 4     # three numbers, or nothing to withdraw it; a guest sends it back before a repeated request
-NOTICE: Final = 5           # What the guest has cached is outdated. A body is an error for its next flush().
+DESCRIPTION: Final = 5      # of a tablet: its schema's version comes first
+FAILURE: Final = 6          # an error for the guest's next flush()
 
 HEADER: Final = struct.Struct("=QQB")
 NUMBERS: Final = struct.Struct("=QQQ")

@@ -2,8 +2,9 @@
 
 O1  The owner is the holder of a lock on a file in the directory, so ownership ends with its process.
 O2  The lock is released only after all that the owner opened is closed.
-O3  The locked file stays unless the owner closes without guests. So a new owner knows that guests may come back,
-    and keeps the log's entries until they have had time to look up their writes and to register their anchors.
+O3  The locked file stays unless the owner closes without guests, and awaits none of the previous owner. So a new owner
+    knows that guests may come back, and keeps the log's entries until they have had time to look up their writes and
+    to register their anchors.
 """
 from __future__ import annotations
 
@@ -11,9 +12,8 @@ import contextlib
 import fcntl
 import logging
 import os
-import selectors
+import select
 import socket
-import threading
 import time
 from collections import Counter
 from typing import Final
@@ -25,7 +25,7 @@ from kudu_storage.shared import sockets
 from kudu_storage.shared.connection import Connection
 from kudu_storage.shared.guest_server import GuestServer
 from kudu_storage.shared.service import Arguments, Service
-from kudu_storage.shared.threads import start_thread
+from kudu_storage.shared.threads import Socket
 
 _log = logging.getLogger(__name__)
 _GRACE_S: Final = 3.0           # for guests to come back (O3)
@@ -41,14 +41,16 @@ class Owner:
     def __init__(self, directory: str, service_type: type[Service], lock: LockFile, is_successor: bool) -> None:
         self._directory = directory
         self._service_type = service_type
+        self._threads = service_type.threads
         self._lock = lock
-        self._pid = os.getpid()
+        self._pid = os.getpid()     # A greenlet goes on in a forked child, where it must not act for the parent.
         self._took_over_at = time.monotonic() if is_successor else None
-        self._mutex = threading.RLock()     # Guards what follows. It is held while a service is opened or closed.
+        self._grace_until = 0.0
+        self._mutex = self._threads.new_lock()      # Guards what follows, and is held while a service opens or closes.
         self._services: dict[str, Service] = {}
         self._users: Counter[Service] = Counter()
         self._guests: set[GuestServer] = set()
-        self._listener: socket.socket | None = None
+        self._listener: Socket | None = None
         self._is_closed = False
 
     @classmethod
@@ -97,8 +99,8 @@ class Owner:
     def listen(self) -> None:
         """Begin to accept guests, unless it has begun. Raises OSError."""
         if self._listener is None:
-            self._listener = listener = sockets.listen(self._directory)
-            start_thread(lambda: self._accept_guests(listener))
+            self._listener = listener = sockets.listen(self._directory, self._threads)
+            self._threads.start(lambda: self._accept_guests(listener))
 
     def close(self, own: Service | None = None, left_by: str | None = None) -> None:
         """Close everything and let another process take over. Raises the errors of closing `own`."""
@@ -106,7 +108,8 @@ class Owner:
             self._is_closed = True
             services, self._services = list(self._services.values()), {}
         has_guests = any(not guest.is_own for guest in tuple(self._guests))
-        never_served = self._listener is None and self._took_over_at is not None
+        awaits_guests = self._took_over_at is not None and (
+            self._listener is None or time.monotonic() < self._grace_until)
         try:
             if own in services:
                 services.remove(own)
@@ -118,7 +121,7 @@ class Owner:
                 self._end_connections()
                 if self.is_current:
                     self._remove(OWNER_SOCKET_NAME)
-                    if not has_guests and not never_served:
+                    if not has_guests and not awaits_guests:
                         self._remove(OWNER_LOCK_NAME)
             finally:
                 self._lock.close()
@@ -132,16 +135,17 @@ class Owner:
                 if self._took_over_at is None or time.monotonic() > self._took_over_at + _OTHER_LOCKS_S:
                     error.advice = "close it where it was opened without shared=True"
                     raise
-                time.sleep(_POLL_S)
+                self._threads.sleep(_POLL_S)
         if self._took_over_at is not None:
             anchor = service.log.anchor(service.log.first_index, "guests of the previous owner")
+            self._grace_until = time.monotonic() + _GRACE_S
 
             def release() -> None:
-                time.sleep(_GRACE_S)
+                self._threads.sleep(_GRACE_S)
                 if os.getpid() == self._pid:
                     anchor.release()
 
-            start_thread(release)
+            self._threads.start(release)
         return service
 
     def _detach(self, service: Service) -> None:
@@ -159,17 +163,23 @@ class Owner:
         for connection in tuple(service.connections):
             service.dismiss(connection)
 
-    def _accept_guests(self, listener: socket.socket) -> None:
-        with listener, selectors.PollSelector() as selector:
-            selector.register(listener.fileno(), selectors.EVENT_READ)
-            while selector.select() and not self._is_closed and os.getpid() == self._pid:
+    def _accept_guests(self, listener: Socket) -> None:
+        if os.getpid() != self._pid:
+            return
+        poller, has_warned = self._threads.new_poller(), False
+        with contextlib.closing(listener):
+            poller.register(listener.fileno(), select.POLLIN)
+            while poller.poll() and not self._is_closed and os.getpid() == self._pid:
                 try:
-                    self._welcome(Connection(sockets.accept(listener)))
+                    self._welcome(Connection(sockets.accept(listener, self._threads), self._threads))
+                    has_warned = False
                 except BlockingIOError:
                     pass
                 except (OSError, RuntimeError, MemoryError) as error:
-                    _log.warning("%s: cannot serve another process now: %s", self._directory, error)
-                    time.sleep(_SHORTAGE_POLL_S)
+                    if not has_warned:
+                        _log.warning("%s: cannot serve another process now: %s", self._directory, error)
+                    has_warned = True
+                    self._threads.sleep(_SHORTAGE_POLL_S)
 
     def _welcome(self, connection: Connection) -> None:
         guest = GuestServer(connection, self.attach)
@@ -184,7 +194,7 @@ class Owner:
 
         self._guests.add(guest)
         try:
-            start_thread(serve)
+            self._threads.start(serve)
         except BaseException:
             self._guests.discard(guest)
             connection.close()

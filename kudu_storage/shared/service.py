@@ -7,7 +7,8 @@ from typing import Any, ClassVar, Self, TypeVar
 
 from kudu_storage.errors import InvalidArgument, LogClosed, OutcomeUnknown, TabletClosed
 from kudu_storage.shared.connection import Announce, Connection
-from kudu_storage.shared.messages import ANNOUNCEMENT, NOTICE, encode, message
+from kudu_storage.shared.messages import ANNOUNCEMENT, FAILURE, encode, message
+from kudu_storage.shared.threads import Threads
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.options import FSYNC
 
@@ -67,6 +68,7 @@ class Service:
     """An open log or tablet in its owner's process. A request for "name" calls the method `serve_name`."""
 
     kind: ClassVar[str]
+    threads: ClassVar[Threads]
 
     def __init__(self, key: str, log: Log) -> None:
         self.key = key
@@ -101,15 +103,14 @@ class Service:
                                   f"with durability {own!r}", path=self.log.path,
                                   advice="the same durability in all processes")
 
+    def welcome(self, connection: Connection) -> None:
+        self.connections.add(connection)
+
     def dismiss(self, connection: Connection) -> None:
         """End a guest's connection, and tell it if entries that were acknowledged before their sync may be lost."""
         if self.log._writer.is_poisoned and self.log._options.durability != FSYNC:
-            connection.send(message(NOTICE, 0, encode(self.log._writer.poisoned())))
+            connection.send(message(FAILURE, 0, encode(self.log._writer.poisoned())))
         connection.end()
-
-    def notify_guests(self) -> None:
-        for connection in tuple(self.connections):
-            connection.send(message(NOTICE, 0))
 
     def serve_release(self, request: Request, handle: int) -> None:
         if (held := request.held.pop(handle, None)) is not None:

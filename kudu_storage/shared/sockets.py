@@ -13,15 +13,17 @@ from collections.abc import Iterator
 
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.layout import OWNER_SOCKET_NAME
+from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.weak_members import WeakMembers
+from kudu_storage.shared.threads import PROGRAM_THREADS, Socket, Threads
 
-_sockets: WeakMembers[socket.socket] = WeakMembers()
+_sockets: WeakMembers[Socket] = WeakMembers()
 _forking = _thread.RLock()      # No thread forks between the creation of a socket and its entry in `_sockets`.
 
 
-def listen(directory: str) -> socket.socket:
+def listen(directory: str, threads: Threads) -> Socket:
     """Replace the directory's socket. The caller holds the owner's lock. Raises OSError."""
-    listener = _new_socket()
+    listener = _new_socket(threads)
     try:
         with _address_in(directory) as address:
             with contextlib.suppress(FileNotFoundError):
@@ -36,18 +38,18 @@ def listen(directory: str) -> socket.socket:
     return listener
 
 
-def accept(listener: socket.socket) -> socket.socket:
+def accept(listener: Socket, threads: Threads) -> Socket:
     """Raises BlockingIOError if no connection waits, or OSError."""
     with _forking:
-        accepted, _ = listener.accept()
+        accepted = threads.new_socket(listener._accept()[0])      # type: ignore[attr-defined]
         _sockets.add(accepted)
     accepted.settimeout(None)
     return accepted
 
 
-def connect(directory: str) -> socket.socket | None:
+def connect(directory: str) -> Socket | None:
     """Return a connection to the directory's owner, or None if none listens. Raises DiskError or OSError."""
-    connection = _new_socket()
+    connection = _new_socket(PROGRAM_THREADS)
     try:
         with _address_in(directory) as address:
             connection.connect(address)
@@ -62,9 +64,9 @@ def connect(directory: str) -> socket.socket | None:
     return connection
 
 
-def _new_socket() -> socket.socket:
+def _new_socket(threads: Threads) -> Socket:
     with _forking:
-        made = socket.socket(socket.AF_UNIX)
+        made = threads.new_socket()
         _sockets.add(made)
     made.settimeout(None)       # The program may have set a default.
     return made
@@ -104,5 +106,5 @@ def _close_in_child() -> None:
             os.close(inherited.detach())
 
 
-os.register_at_fork(before=lambda: _forking.acquire(), after_in_parent=lambda: _forking.release(),
-                    after_in_child=_close_in_child)
+os.register_at_fork(before=lambda: _forking.acquire(), after_in_parent=lambda: _forking.release())
+after_fork_in_child(_close_in_child)

@@ -18,12 +18,15 @@ from kudu_storage.embedded_tablet.logged_failures import logged_failures
 from kudu_storage.embedded_tablet.tablet import Tablet
 from kudu_storage.embedded_tablet.which_tablet import check_same, choose, find
 from kudu_storage.errors import InvalidArgument, LogBackpressure, NoSpace, OutcomeUnknown
-from kudu_storage.fs.roots import server_roots
+from kudu_storage.fs.ownership import check_owner
+from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.schema import Schema
+from kudu_storage.shared.connection import Connection
 from kudu_storage.shared.log_service import LogService
-from kudu_storage.shared.messages import decode
+from kudu_storage.shared.messages import DESCRIPTION, decode, encode, message
 from kudu_storage.shared.service import Arguments, Aside, Later, Request
+from kudu_storage.shared.threads import PROGRAM_THREADS
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
 from kudu_storage.tablet.scans.scanner import ScanRequest
 from kudu_storage.tablet.writes.sole_leader import FORMER_SCHEMAS_MAX, InFlight
@@ -40,6 +43,7 @@ class TabletService(LogService):
     """Its arguments are those of Tablet.open(), or those of Tablet.create() with "must_create"."""
 
     kind = "tablet"
+    threads = PROGRAM_THREADS
 
     def __init__(self, tablet: Tablet) -> None:
         super().__init__(tablet.tablet_id, tablet.log)
@@ -50,13 +54,13 @@ class TabletService(LogService):
     def find(cls, directory: str, arguments: Arguments) -> str | None:
         if arguments.get("must_create"):
             return None
-        which = (server_roots(directory, arguments["fs_data_dirs"], arguments["fs_metadata_dir"]),
-                 arguments["tablet_id"], arguments["table_name"])
+        which = _roots(directory, arguments), arguments["tablet_id"], arguments["table_name"]
         return choose(*which).tablet_id if arguments["create"] is None else find(*which)
 
     @classmethod
     def open(cls, directory: str, arguments: Arguments) -> Self:
         named = dict(arguments)
+        check_owner(_roots(directory, arguments))
         return cls(Tablet.create(directory, **named) if named.pop("must_create", False)
                    else Tablet.open(directory, **named))
 
@@ -98,7 +102,12 @@ class TabletService(LogService):
         try:
             return self.tablet.alter(alterer, timeout=timeout)
         finally:
-            self.notify_guests()
+            for connection in tuple(self.connections):
+                connection.send(message(DESCRIPTION, 0, encode(self.describe())))
+
+    def welcome(self, connection: Connection) -> None:
+        super().welcome(connection)
+        connection.send(message(DESCRIPTION, 0, encode(self.describe())))
 
     def serve_alter(self, request: Request, basis: tuple[Schema, int] | None, schema: Schema | None,
                     table_name: str | None, timeout: float | None) -> Aside:
@@ -196,6 +205,10 @@ class TabletService(LogService):
             assert isinstance(changes, TabletChangeStream)
             stream = request.held[handle] = _HeldStream(changes)
         return Aside(functools.partial(stream.step, rounds))
+
+
+def _roots(directory: str, arguments: Arguments) -> ServerRoots:
+    return server_roots(directory, arguments["fs_data_dirs"], arguments["fs_metadata_dir"])
 
 
 def _empty_batch(client_schema: bytes) -> RowBatch:

@@ -31,7 +31,6 @@ import contextlib
 import heapq
 import logging
 import math
-import os
 import random
 import threading
 import weakref
@@ -45,6 +44,7 @@ from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import InternalError, InvalidArgument, KuduStorageError, MemoryBackpressure, TabletClosed
+from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.machine_memory import machine_bytes
 from kudu_storage.process.tracebacks import drop_tracebacks
 from kudu_storage.process.weak_members import WeakMembers
@@ -658,7 +658,7 @@ def wait_for_dropped(tablet_id: str) -> None:
         _process_scheduler.wait_until_released(tablet_id)
 
 
-def _after_fork_in_child() -> None:
+def _forget_parent() -> None:
     """Reset the schedulers in a forked child (S7), where the locks of the parent's other threads stay held."""
     global _process_lock
     _process_lock = threading.RLock()
@@ -666,4 +666,4 @@ def _after_fork_in_child() -> None:
         scheduler._reset()
 
 
-os.register_at_fork(after_in_child=_after_fork_in_child)
+after_fork_in_child(_forget_parent)

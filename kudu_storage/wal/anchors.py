@@ -16,7 +16,7 @@ index raise Collected. Only then may files be removed.
 """
 from __future__ import annotations
 
-import threading
+import _thread
 import time
 from collections import deque
 from collections.abc import Callable
@@ -142,7 +142,7 @@ class AnchorRegistry:
     def __init__(self, *, clock: Callable[[], float] = time.time, floor: int = 0) -> None:
         # The collector can run in any line that holds the lock, and finalizers in it: hence one that its owner may take
         # again. `_changing` tells them, under the lock, that they are within such a line.
-        self._lock = threading.RLock()
+        self._lock = _thread.RLock()
         self._changing = False
         self._dropped: deque[Anchor] = deque()      # released, still in _held; any thread appends, without the lock
         self._clock = clock

@@ -1,7 +1,7 @@
 """The log's support for asyncio. It imports log_waiters.py, and so asyncio, only when the first token is awaited."""
 from __future__ import annotations
 
-import threading
+import _thread
 import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeVar
@@ -33,7 +33,7 @@ class Awaiting:
     """The lazily created waiters of one log, which serve its current writer."""
 
     def __init__(self, writer: LogWriter) -> None:
-        self._mutex = threading.RLock()         # guards making the waiters, and which writer they serve
+        self._mutex = _thread.RLock()           # guards making the waiters, and which writer they serve
         self._waiters: LoopWaiters | None = None
         self.serve(writer)
 

@@ -15,12 +15,14 @@ _INTERVAL_S: Final = 1.0
 
 def start_auto_gc(gc: Callable[[], object], stop: threading.Event) -> None:
     """Call the bound method `gc` until `stop` is set or its object is gone."""
-    threading.Thread(target=_run, args=(weakref.WeakMethod(gc), stop), name="kudu-storage log GC", daemon=True).start()
+    threading.Thread(target=run_auto_gc, args=(weakref.WeakMethod(gc), stop.wait), name="kudu-storage log GC",
+                     daemon=True).start()
 
 
-def _run(weak_gc: weakref.WeakMethod[Callable[[], object]], stop: threading.Event) -> None:
+def run_auto_gc(weak_gc: weakref.WeakMethod[Callable[[], object]], pause: Callable[[float], bool | None]) -> None:
+    """Run until `pause` returns True, or the log is closed or gone."""
     is_failing = False
-    while not stop.wait(_INTERVAL_S) and (gc := weak_gc()) is not None:
+    while not pause(_INTERVAL_S) and (gc := weak_gc()) is not None:
         try:
             gc()
             is_failing = False

@@ -9,9 +9,9 @@ C2  No position is above the next index. Positions move back before a truncation
 """
 from __future__ import annotations
 
+import _thread
 import os
 import re
-import threading
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -67,7 +67,7 @@ class ConsumerPositions:
 
     def __init__(self, directory: str, anchors: AnchorRegistry, disk: Disk, first_index: int, next_index: int) -> None:
         self._directory, self._registry, self._disk = directory, anchors, disk
-        self._lock = threading.RLock()
+        self._lock = _thread.RLock()
         self._files = consumer_files(directory)
         self._anchors: dict[str, Anchor] = {}
         self._uncertain: set[str] = set()       # A commit has failed, so the file may hold a higher position.

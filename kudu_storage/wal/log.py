@@ -6,6 +6,7 @@ is thread-safe and belongs to the process that opened it. Nothing is acknowledge
 """
 from __future__ import annotations
 
+import _thread
 import contextlib
 import dataclasses
 import errno
@@ -84,7 +85,7 @@ class Log(LogConsumers, LogAppender):
         self._options = options
         self._header = header
         self._recovered = recovered
-        self._mutex = threading.RLock()         # guards the list of segments, collection and truncation
+        self._mutex = _thread.RLock()         # guards the list of segments, collection and truncation
         self._reading = LogReading(directory.path, writer, self._mutex, header.tablet_id)
         self._closed_segments = ClosedSegments(recovered, self._reading)
         self._find = self._reading.find                 # of closed segments, those that were asked before

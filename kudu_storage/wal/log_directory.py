@@ -98,7 +98,8 @@ def _lock(directory: str, create: bool, disk: Disk) -> LockFile:
     except OSError as error:
         if isinstance(error, NotFound):
             raise
-        raise DiskError(f"cannot open the log's directory for writing: {error.strerror}", path=directory) from error
+        raise DiskError(f"cannot open the log's directory for writing: {LOCK_NAME}: {error.strerror}",
+                        path=directory) from error
     try:
         fcntl.flock(lock.fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         if not there:

@@ -15,12 +15,12 @@ descriptors of chunks are stale (IndexReader.invalidate()).
 """
 from __future__ import annotations
 
+import _thread
 import contextlib
 import os
 import re
 import struct
 import tempfile
-import threading
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -82,7 +82,7 @@ class IndexReader:
         self._directory = os.fspath(directory)
         # The lock is held over the pread too: a descriptor closed by invalidate() could be another file's by then.
         # Reentrant: a finalizer that the collector runs under it may look something up, too.
-        self._lock = threading.RLock()
+        self._lock = _thread.RLock()
         self._open: OrderedDict[int, int] = OrderedDict()       # chunk -> descriptor, the longest unused first
 
     def lookup(self, index: int) -> IndexSlot | None:

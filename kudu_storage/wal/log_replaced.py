@@ -6,7 +6,7 @@ footer shows that there is nothing to find. May not touch: segments, except to r
 """
 from __future__ import annotations
 
-import threading
+import _thread
 from collections.abc import Sequence
 from typing import Final
 
@@ -34,7 +34,7 @@ class ReplacedOperations:
     """Finds and caches the positions at which a log's closed segments replace their own operations."""
 
     def __init__(self) -> None:
-        self._lock = threading.RLock()         # a finalizer may read within
+        self._lock = _thread.RLock()         # a finalizer may read within
         self._known: dict[int, Cuts | None] = {}        # by sequence; under the lock
 
     def of_closed(self, segment: Segment, segments: Sequence[SegmentFacts], writer: LogWriter) -> Cuts | None:

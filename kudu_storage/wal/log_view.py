@@ -8,8 +8,8 @@ N4  An iterator keeps the view that it began with.
 """
 from __future__ import annotations
 
+import _thread
 import os
-import threading
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -91,7 +91,7 @@ class _View(LogReading):
     def __init__(self, directory: str, found: Found) -> None:
         writer: Any = _NoWriter()
         newest = (found.segments or found.empty)[-1:]
-        super().__init__(directory, writer, threading.RLock(), newest[0].header.tablet_id if newest else b"")
+        super().__init__(directory, writer, _thread.RLock(), newest[0].header.tablet_id if newest else b"")
         self.last = found.last_operation()[0]
         ends = {scanned.segment.sequence: scanned.end_offset for scanned in found.unclosed}
         self._known = {s.sequence: _Known(s, ends.get(s.sequence, s.end_offset)) for s in found.segments}

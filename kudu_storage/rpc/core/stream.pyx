@@ -1,5 +1,5 @@
 # cython: boundscheck=True, nonecheck=True
-"""The bytes of a connection, between its socket and its frames. The rules are link.L1 to link.L4.
+"""The bytes of a connection, between its socket and its frames. The rules are rpc/link.L1 to rpc/link.L4.
 
 A Stream and a Side call each other in C. Any other link or owner (TLS) is called by the protocols of rpc/link.py.
 Runs on one loop's thread.

@@ -14,7 +14,6 @@ T8  Every operation that the log must retain is at or above an anchor. Stores an
 """
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -30,6 +29,7 @@ from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.hybrid_clock import system_us
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed, TabletFailed, Unsupported
+from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.protos import pb
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
@@ -52,7 +52,7 @@ def _note_fork() -> None:
     _process = object()
 
 
-os.register_at_fork(after_in_child=_note_fork)
+after_fork_in_child(_note_fork)
 
 
 @dataclass(frozen=True, slots=True)

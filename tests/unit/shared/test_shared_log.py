@@ -62,7 +62,8 @@ def outcome_of(act):
 def use_everything(log):
     """Yield the results of all methods, without what depends on the time or the path."""
     async def append_in_a_loop():
-        return (await log.aappend(b"4")).last, (await log.aappend_many([b"5", b"6"])).first, (await log.append(b"7")).last
+        tokens = await log.aappend(b"4"), await log.aappend_many([b"5", b"6"]), await log.append(b"7")
+        return [(token.first, token.last) for token in tokens]
 
     token = log.append(bytearray(b"1")).wait()
     yield token.first, token.last, token.done, repr(token)
@@ -168,6 +169,13 @@ def test_a_dropped_guest_leaves_no_socket_and_no_anchor(path, owner):
     del guest, anchor
     gc.collect()
     wait_until(lambda: not owner._membership.local.connections and "forgotten" not in str(owner.gc_plan().blocked_by))
+
+
+def test_the_owner_runs_automatic_log_gc(path):
+    with Log.open(path, create=True, shared=True, auto_gc=True, **SMALL), Log.open(path, shared=True) as guest:
+        for _ in range(4):
+            guest.append(bytes(10_000)).wait()
+        wait_until(lambda: guest.first_index > 1)
 
 
 def test_closing_writes_the_appends_in_flight(owner, guest):
@@ -292,7 +300,7 @@ def test_readers_consumers_and_anchors_go_on_with_the_next_owner(path, owner, gu
 
 @pytest.mark.parametrize("durability", ["fsync", "os"])
 @pytest.mark.parametrize("first", [0, 1])
-def test_a_poisoned_log_is_reopened_and_those_who_may_have_lost_entries_are_told(path, durability, first):
+def test_a_poisoned_log_is_reopened_and_reports_a_possible_loss_once(path, durability, first):
     owner, guest = logs = [Log.open(path, create=True, shared=True, durability=durability) for _ in range(2)]
     owner.append(b"1").wait(), guest.append(b"2").wait()
     owner._membership.local.log.writer.poison(errno.EIO)

@@ -1,6 +1,8 @@
 """Shared logs and tablets in real processes, which fork, are killed, run gevent or belong to other users."""
 from __future__ import annotations
 
+import contextlib
+import ctypes
 import multiprocessing
 import os
 import random
@@ -8,6 +10,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 from pathlib import Path
 
 import pytest
@@ -16,7 +19,7 @@ from support.sharing import is_owner, people_schema
 from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Log, Tablet
-from kudu_storage.errors import DiskError, LogClosed
+from kudu_storage.errors import DiskError, InvalidArgument, LogClosed
 from kudu_storage.shared import connection
 
 pytestmark = pytest.mark.real_time
@@ -115,7 +118,7 @@ def test_no_acknowledged_write_is_lost_or_repeated_while_processes_are_killed(tm
     writers = {slot: start(write, slot) for slot in range(4)}
     for new_slot in range(4, 4 + kill_count):
         before = list(counts)
-        wait_until(lambda before=before: owner.value in writers and all(counts[slot] > before[slot] for slot in writers))
+        wait_until(lambda old=before: owner.value in writers and all(counts[slot] > old[slot] for slot in writers))
         victim = writers.pop(owner.value if luck.random() < 0.7 else luck.choice(sorted(writers)))
         victim.kill()
         victim.join()
@@ -151,6 +154,44 @@ def test_an_object_from_before_a_fork_works_in_children_and_outlasts_the_parents
     user = user_type(tmp_path)
     assert sorted(user.numbers()) == [0, 1, 2, 3, 4]
     user.opened.close()
+
+
+@USERS
+@pytest.mark.parametrize("role", ["owner", "guest"])
+def test_an_object_works_after_a_fork_without_pythons_hooks(tmp_path, user_type, role):
+    users, has_written, is_closed = [user_type(tmp_path) for _ in range(2)], FORK.Event(), FORK.Event()
+    user = users[role == "guest"]
+    user.write(0)
+    if not (pid := fork_without_hooks()):
+        try:
+            user.write(1)
+            has_written.set()
+            is_closed.wait()
+            user.write(3)
+        finally:
+            os._exit(0)
+    try:
+        assert has_written.wait(WAIT_S)
+        user.write(2)
+        users[1].opened.close(), users[0].opened.close()
+        is_closed.set()
+        user = user_type(tmp_path)
+        wait_until(lambda: user.numbers() == [0, 1, 2, 3])
+    finally:
+        os.kill(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
+    user.opened.close()
+
+
+def fork_without_hooks():
+    """As uWSGI does. A thread that waited for the GIL would hang the child, so the other threads must be idle."""
+    def are_idle():
+        others = set(os.listdir("/proc/self/task")) - {str(threading.get_native_id())}
+        with contextlib.suppress(OSError):
+            return all(") S " in Path(f"/proc/self/task/{task}/stat").read_text() for task in others)
+
+    wait_until(are_idle)
+    return ctypes.PyDLL(None).fork()
 
 
 def test_an_idle_child_does_not_hide_the_death_of_its_parent(tmp_path, start):
@@ -240,6 +281,71 @@ def test_greenlets_share_a_log_that_was_opened_before_or_after_the_patch(tmp_pat
     done = subprocess.run([sys.executable, "-c", GREENLETS, tmp_path, opened], capture_output=True, text=True,
                           timeout=120)
     assert (done.stdout, done.stderr) == ("200 200\n", "")
+
+
+TABLET_GREENLETS = """
+from gevent import monkey
+monkey.patch_all()
+import gevent, sys
+from kudu_storage import Tablet
+owner, guest = [Tablet.open(sys.argv[1], shared=True) for _ in range(2)]
+
+def write(tablet, first):
+    with tablet.new_session("sync") as session:
+        for key in range(first, first + 20):
+            session.apply(tablet.new_insert((key, "x")))
+
+writers = [gevent.spawn(write, tablet, 20 * number) for number, tablet in enumerate([owner, guest, guest])]
+gevent.joinall(writers, raise_error=True)
+guest.flush()
+owner.close()
+print(guest.scanner().count())
+"""
+
+
+def test_greenlets_share_a_tablet(tmp_path):
+    pytest.importorskip("gevent")
+    Tablet.create(tmp_path, people_schema()).close()
+    done = subprocess.run([sys.executable, "-c", TABLET_GREENLETS, tmp_path], capture_output=True, text=True,
+                          timeout=120)
+    assert (done.stdout, done.stderr) == ("60\n", "")
+
+
+PRELOADED = """
+from gevent import monkey
+monkey.patch_all()
+import gevent, os, sys
+from kudu_storage import Log
+log, fork, waitpid = Log.open(sys.argv[1], create=True, shared=True), *monkey.get_original("os", ["fork", "waitpid"])
+
+def work(name):
+    with log.consumer(name, timeout=0.001) as entries:
+        for _ in range(20):
+            log.append(b"x").wait()
+            list(entries), entries.commit(), log.gc()
+
+before, pid = len(os.listdir("/proc/self/fd")), fork()
+gevent.joinall([gevent.spawn(work, f"{name}{pid}") for name in ("a" if pid else "abcd")], raise_error=True)
+if pid:
+    waitpid(pid, 0)     # Like gunicorn's master, it now runs no greenlet.
+    print(log.last.index, len(os.listdir("/proc/self/fd")) < before + 20)
+"""
+
+
+def test_a_logs_owner_serves_whether_or_not_it_runs_gevents_loop(tmp_path):
+    pytest.importorskip("gevent")
+    done = subprocess.run([sys.executable, "-c", PRELOADED, tmp_path], capture_output=True, text=True, timeout=120)
+    assert (done.stdout, done.stderr) == ("100 True\n", "")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to another user")
+@USERS
+def test_root_does_not_become_the_owner_of_another_users_files(tmp_path, user_type):
+    user_type(tmp_path).opened.close()
+    for path in tmp_path.rglob("*"):
+        os.chown(path, 65534, 65534)
+    with pytest.raises(InvalidArgument, match="could not open the files that root would write"):
+        user_type(tmp_path)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")

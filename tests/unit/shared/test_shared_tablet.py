@@ -21,6 +21,7 @@ from kudu_storage.errors import (
     KuduStorageError,
     OutcomeUnknown,
     RowErrors,
+    RowExists,
     Unsupported,
 )
 from kudu_storage.shared import tablet_service
@@ -60,7 +61,7 @@ def outcome_of(act):
     try:
         return act()
     except RowErrors as error:
-        return [str(row_error) for row_error in error.errors]
+        return [(type(row_error), row_error.operation, row_error.key) for row_error in error.errors]
     except KuduStorageError as error:
         return type(error)
 
@@ -77,7 +78,7 @@ def use_everything(tablet):
     yield tablet.get(2), tablet.get({"id": 2}, at=before), tablet.get_many([1, 6]), tablet.contains(6)
     tablet.flush(), tablet.refresh(), tablet.set_history_seconds(3600), tablet.compact()
     yield tablet.count(), tablet.count(before), tablet.checksum(), tablet.table_name, sorted(tablet.stats())
-    yield tablet.log.last.index, len(list(tablet.log.read()))
+    yield tablet.log.last.index, [entry.index for entry in tablet.log.read()][-1]
     yield sorted(tablet.scanner().add_predicate(tablet.target["id"] > 100).read_all_tuples()), tablet.schema.names
     yield tablet.scanner().set_diff(before).read_all_tuples(), tablet.scanner().set_snapshot(before).count()
     page = tablet.scanner().ordered().set_projected_column_names(["name"]).set_limit(3)
@@ -156,6 +157,15 @@ def test_a_guest_uses_a_column_that_another_process_has_added(path, owner, guest
     assert guest.scanner().read_all_tuples() == [(1, "Ada", None), (2, None, 3)]
 
 
+def test_a_guest_buffers_rows_without_waiting_for_the_owner(owner, guest, monkeypatch):
+    add_age(owner)
+    assert guest.count() == 0
+    with guest.new_session() as session, monkeypatch.context() as patch:
+        patch.setattr(guest._membership.link, "submit", None)
+        session.apply(guest.new_insert((1, "Ada", 36)))
+    assert owner.get(1) == (1, "Ada", 36)
+
+
 def test_closing_a_guest_writes_the_rows_of_its_sessions(owner, guest):
     session = guest.new_session("background")
     session.apply(guest.new_insert((1, "Ada")))
@@ -176,7 +186,7 @@ def test_a_batch_whose_response_was_lost_keeps_its_row_errors(owner, guest, monk
         if is_flushed:
             owner.flush()
         owner.close()
-        assert flush.result() == ["insert of row {'id': 2}: a row with this key exists"]
+        assert flush.result() == [(RowExists, "insert", {"id": 2})]
     assert sorted(guest.scanner().read_all_tuples()) == [(2, "person 2"), (3, "new")]
 
 
