@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 from kudu_storage.cli.main import main
-from sim.cluster.kernel import kernel
+from sim.cluster.kernel import kernel, nanoseconds
 from sim.cluster.world import Host, disturb
 
 _T = TypeVar("_T")
@@ -171,6 +171,15 @@ class Process:
             return self._mailbox.call(function, *arguments)
         finally:
             self._apply_limit(self._descriptors_max)
+
+
+def wait_for_steps(processes: Sequence[Process], count: int, hold_s: float, timeout_s: float) -> Process | None:
+    """Wait until so many sends on Unix sockets and changes to files have happened, and return whose the last one was.
+
+    Its thread stands still there for `hold_s`, while the others go on. Returns None after the timeout.
+    """
+    index = kernel.wait_for_steps(count, nanoseconds(hold_s), nanoseconds(timeout_s))
+    return next((process for process in processes if process.is_alive and process._index == index), None)
 
 
 class Launcher:

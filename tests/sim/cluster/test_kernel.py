@@ -5,6 +5,7 @@ import asyncio
 import errno
 import os
 import random
+import select
 import socket
 import subprocess
 import sys
@@ -110,6 +111,32 @@ def test_keepalive_ends_an_idle_connection_that_the_network_drops(world: World) 
     time.sleep(2)
     with pytest.raises(TimeoutError):
         calling.recv(10)
+
+
+@simulated
+def test_a_unix_socket_blocks_only_its_thread_until_the_other_end_acts(world: World) -> None:
+    def echo() -> None:
+        poller = select.poll()
+        poller.register(listener, select.POLLIN)
+        poller.poll()
+        with listener.accept()[0] as accepted:
+            time.sleep(1)
+            accepted.sendall(b"".join(iter(lambda: accepted.recv(1000), b"")))
+            time.sleep(1)
+
+    os.chdir(world.own_host.add_disk("disk").path)
+    listener, calling, data = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX), os.urandom(100_000)
+    listener.bind("socket")
+    listener.listen()
+    threading.Thread(target=echo).start()
+    time.sleep(1)
+    calling.connect("socket")
+    calling.sendall(data)
+    assert now() == pytest.approx(2, abs=0.1)
+    time.sleep(1)
+    calling.shutdown(socket.SHUT_WR)
+    assert b"".join(iter(lambda: calling.recv(1000), b"")) == data
+    assert now() == pytest.approx(4, abs=0.1)
 
 
 @simulated

@@ -14,6 +14,8 @@ _SIGNATURES = {
     "notification_count": (c_uint32, c_uint32),
     "wait": (None, c_uint32, c_uint32),
     "notify": (None, c_uint32),
+    "wait_for_steps": (c_int, c_int, c_int64, c_int64),
+    "set_preemption": (None, c_uint32),
     "move_thread": (None, c_int),
     "leave": (c_int,),
     "reenter": (None, c_int),
@@ -56,7 +58,7 @@ _SIGNATURES = {
     "disk_at": (c_int, c_char_p),
 }
 # These release the GIL. The others keep it, so that no other thread runs between a check and a fault.
-_BLOCKING = {"wait", "wait_for_exit", "exit", "wait_for_names", "wait_for_write"}
+_BLOCKING = {"wait", "wait_for_exit", "exit", "wait_for_names", "wait_for_write", "wait_for_steps"}
 
 
 def _bind(name: str):

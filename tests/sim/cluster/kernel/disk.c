@@ -96,6 +96,7 @@ static void record_names(Disk *disk, Change change, int64_t kept, const char *pa
     int size = sprintf(reserve(disk, 2 * PATH_MAX), "%s%c%s", path, 0, new_path);
     record(disk, (Entry){.change = change, .inode = kept, .payload_size = size});
     count_down(disk);
+    count_step();
 }
 
 /* Before `size` bytes at `offset` change. Returns the blocks that the file takes. */
@@ -119,11 +120,12 @@ static int64_t record_change(Disk *disk, int fd, int64_t offset, int64_t size) {
     return status.st_blocks;
 }
 
-/* Keeps a file that is about to lose its name, and returns the number of its new link. */
+/* Keeps a file that is about to lose its name, and returns the number of its new link. The journal does not know
+ * when a socket was bound, so it cannot bring one back. */
 static int64_t keep(Disk *disk, const char *path) {
     struct stat status;
     char kept[PATH_MAX];
-    if (lstat(path, &status) || S_ISDIR(status.st_mode))
+    if (lstat(path, &status) || S_ISDIR(status.st_mode) || S_ISSOCK(status.st_mode))
         return 0;
     snprintf(kept, sizeof kept, "%s.removed/%ld", disk->path, (long)++disk->kept_count);
     if (link(path, kept))
@@ -166,6 +168,7 @@ EXPORT ssize_t pwrite64(int fd, const void *data, size_t size, off64_t offset) {
     charge(disk, fd, old_blocks);
     if (written > SECTOR_BYTES && wake(key_in(NONE, &disk->journal), THREADS_MAX))      /* see sim_wait_for_write() */
         sleep_for(kernel->stall_ns_max + MS);
+    count_step();
     return written;
 }
 
@@ -246,6 +249,7 @@ EXPORT int fsync(int fd) {
                          .offset = began_ns});
     if (S_ISDIR(status.st_mode))
         count_down(disk);
+    count_step();
     return 0;
 }
 

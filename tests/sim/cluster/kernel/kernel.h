@@ -18,6 +18,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/socket.h>
 #include <sys/types.h>
 #include <unistd.h>
 
@@ -45,7 +46,7 @@ typedef struct {
 } Host;
 
 typedef struct {
-    bool is_used, is_paused, has_exited;
+    bool is_used, is_paused, has_exited, has_unix_sockets;
     int status;
     pid_t real_pid, pid;
     uint64_t entropy;
@@ -67,6 +68,8 @@ typedef struct {
     uint64_t random, digest, switch_count;
     uint32_t preempt_one_in;    /* of the mutexes that are taken; 0 never preempts */
     int64_t stall_ns_max;       /* the longest that a runnable thread waits for a CPU */
+    int step_countdown, stepped_process;        /* see sim_wait_for_steps() */
+    int64_t step_hold_ns;
     int host_count, thread_end, pid_count;
     uint32_t notification_counts[EVENTS_MAX];
     Host hosts[HOSTS_MAX];
@@ -82,7 +85,7 @@ typedef struct {
     uint16_t port;
 } Address;
 
-typedef enum { OTHER, NEW_SOCKET, LISTENER, CONNECTED, DISK_FILE } Kind;
+typedef enum { OTHER, NEW_SOCKET, LISTENER, CONNECTED, DISK_FILE, UNIX_SOCKET } Kind;
 
 /* What this process knows about one of its file descriptors. */
 typedef struct {
@@ -106,9 +109,10 @@ static inline Kind kind_of(int fd) {
     return IS_SIMULATED && fd >= 0 && fd < DESCRIPTORS_MAX ? descriptors[fd].kind : OTHER;
 }
 
+/* Whether it is a TCP socket, which the real kernel does not know. */
 static inline bool is_socket(int fd) {
     Kind kind = kind_of(fd);
-    return kind != OTHER && kind != DISK_FILE;
+    return kind == NEW_SOCKET || kind == LISTENER || kind == CONNECTED;
 }
 
 /* What a thread can wait for: an address of its process, its process's descriptors, or a number that Python chooses. */
@@ -130,6 +134,7 @@ void sleep_for(int64_t duration_ns);
 int wake(uint64_t key, int count);
 void wake_pollers(int process, int host);               /* host NONE: those of all hosts */
 void maybe_preempt(void);
+void count_step(void);
 int add_thread(int process, int host);
 void start_thread(int thread);
 void become(int thread);
@@ -148,6 +153,12 @@ void network_close_process(int process);
 /* sockets.c */
 uint32_t socket_events(int fd);
 void socket_close(int fd);
+
+/* unix_sockets.c */
+int unix_adopt(int fd);
+void unix_wake_all(void);
+ssize_t unix_send(int fd, const struct msghdr *message, int flags);
+ssize_t unix_receive(int fd, void *buffer, size_t size, int flags);
 
 /* disk.c */
 void disk_begin(uint64_t seed);

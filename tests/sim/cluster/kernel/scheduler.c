@@ -149,6 +149,15 @@ void maybe_preempt(void) {
         sleep_for(wait_for_cpu_ns());
 }
 
+/* A step is what another process can notice: a send on a Unix socket, or a change or sync of a file. */
+void count_step(void) {
+    if (kernel->step_countdown && --kernel->step_countdown == 0) {
+        kernel->stepped_process = MY_PROCESS;
+        wake(key_in(NONE, &kernel->step_countdown), THREADS_MAX);
+        sleep_for(kernel->stall_ns_max + kernel->step_hold_ns);
+    }
+}
+
 /* -- threads ------------------------------------------------------------------------------------------------------- */
 int add_thread(int process, int host) {
     int thread = 0;
@@ -267,6 +276,9 @@ EXPORT void sim_kill(int index) {
         if (kernel->threads[thread].process == index)
             remove_thread(thread);
     network_close_process(index);
+    if (process->has_unix_sockets)
+        unix_wake_all();
+    process->has_unix_sockets = false;
 }
 
 EXPORT void sim_release_process(int process) {
@@ -328,6 +340,21 @@ EXPORT void sim_wait(uint32_t number, uint32_t seen_count) {
 EXPORT void sim_notify(uint32_t number) {
     kernel->notification_counts[number % EVENTS_MAX]++;
     wake(number, THREADS_MAX);
+}
+
+/* Waits for so many steps, and returns the process that took the last one, or NONE after the timeout. The thread that
+ * took it stands still for `hold_ns`, with all its locks. */
+EXPORT int sim_wait_for_steps(int count, int64_t hold_ns, int64_t timeout_ns) {
+    kernel->step_countdown = count;
+    kernel->step_hold_ns = hold_ns;
+    kernel->stepped_process = NONE;
+    wait_for(key_in(NONE, &kernel->step_countdown), kernel->now_ns + timeout_ns);
+    kernel->step_countdown = 0;
+    return kernel->stepped_process;
+}
+
+EXPORT void sim_set_preemption(uint32_t one_in) {
+    kernel->preempt_one_in = one_in;
 }
 
 /* Until sim_reenter(), the calling thread uses the real kernel. It keeps the turn, so the simulation stands still. */

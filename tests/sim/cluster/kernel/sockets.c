@@ -1,4 +1,4 @@
-/* The C library's sockets and name lookups, for non-blocking TCP over IPv4. UNIX sockets stay real.
+/* The C library's sockets and name lookups, for non-blocking TCP over IPv4. unix_sockets.c has the Unix sockets.
  *
  * A simulated socket holds a real descriptor that is never used, so that it counts against the process's limit.
  */
@@ -50,12 +50,16 @@ void socket_close(int fd) {
         tcp_close(descriptors[fd].index);
     else if (descriptors[fd].kind == LISTENER)
         tcp_stop_listening(descriptors[fd].index);
+    else if (descriptors[fd].kind == UNIX_SOCKET)
+        unix_wake_all();
 }
 
 /* -- connecting ---------------------------------------------------------------------------------------------------- */
 EXPORT int socket(int family, int type, int protocol) {
-    if (!IS_SIMULATED || family == AF_UNIX)
+    if (!IS_SIMULATED)
         return REAL(socket)(family, type, protocol);
+    if (family == AF_UNIX)
+        return unix_adopt(REAL(socket)(family, type, protocol));
     if (family == AF_INET && (type & ~(SOCK_CLOEXEC | SOCK_NONBLOCK)) == SOCK_DGRAM)
         return new_descriptor(OTHER);       /* Every call on it fails, also those that ask for the machine's interfaces. */
     if (family != AF_INET || (type & ~(SOCK_CLOEXEC | SOCK_NONBLOCK)) != SOCK_STREAM)
@@ -85,6 +89,8 @@ EXPORT int listen(int fd, int backlog) {
 }
 
 EXPORT int accept4(int fd, __SOCKADDR_ARG address, socklen_t *size, int flags) {
+    if (kind_of(fd) == UNIX_SOCKET)
+        return unix_adopt(REAL(accept4)(fd, address, size, flags));
     if (kind_of(fd) != LISTENER)
         return REAL(accept4)(fd, address, size, flags);
     if (!tcp_can_accept(descriptors[fd].index))
@@ -99,6 +105,8 @@ EXPORT int accept4(int fd, __SOCKADDR_ARG address, socklen_t *size, int flags) {
 }
 
 EXPORT int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t size) {
+    if (kind_of(fd) == UNIX_SOCKET)
+        unix_wake_all();
     if (!is_socket(fd))
         return REAL(connect)(fd, address, size);
     Descriptor *it = &descriptors[fd];
@@ -111,6 +119,8 @@ EXPORT int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t size) {
 }
 
 EXPORT int shutdown(int fd, int how) {
+    if (kind_of(fd) == UNIX_SOCKET)
+        unix_wake_all();
     if (!is_socket(fd))
         return REAL(shutdown)(fd, how);
     if (kind_of(fd) != CONNECTED || !end_at(descriptors[fd].index)->is_known)
@@ -163,6 +173,8 @@ EXPORT int getsockopt(int fd, int level, int name, void *value, socklen_t *size)
 
 /* -- bytes --------------------------------------------------------------------------------------------------------- */
 EXPORT ssize_t sendmsg(int fd, const struct msghdr *message, int flags) {
+    if (kind_of(fd) == UNIX_SOCKET)
+        return unix_send(fd, message, flags);
     if (!is_socket(fd))
         return REAL(sendmsg)(fd, message, flags);
     return kind_of(fd) == CONNECTED ? tcp_send(descriptors[fd].index, message->msg_iov, message->msg_iovlen)
@@ -170,7 +182,7 @@ EXPORT ssize_t sendmsg(int fd, const struct msghdr *message, int flags) {
 }
 
 EXPORT ssize_t send(int fd, const void *data, size_t size, int flags) {
-    if (is_socket(fd))
+    if (is_socket(fd) || kind_of(fd) == UNIX_SOCKET)
         return sendmsg(fd, &(struct msghdr){.msg_iov = &(struct iovec){(void *)data, size}, .msg_iovlen = 1}, flags);
     if (IS_SIMULATED)
         wake_pollers(MY_PROCESS, NONE);     /* asyncio wakes its loop through a socket pair */
@@ -178,6 +190,8 @@ EXPORT ssize_t send(int fd, const void *data, size_t size, int flags) {
 }
 
 EXPORT ssize_t recv(int fd, void *buffer, size_t size, int flags) {
+    if (kind_of(fd) == UNIX_SOCKET)
+        return unix_receive(fd, buffer, size, flags);
     if (!is_socket(fd))
         return REAL(recv)(fd, buffer, size, flags);
     return kind_of(fd) == CONNECTED ? tcp_receive(descriptors[fd].index, buffer, size) : FAIL(ENOTCONN);
