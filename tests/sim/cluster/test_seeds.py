@@ -1,6 +1,7 @@
 """A part of the search, and what makes a failing seed a bug report: it replays exactly and shrinks."""
 from __future__ import annotations
 
+import pickle
 import re
 import shutil
 import signal
@@ -14,6 +15,7 @@ from sim.cluster import line_coverage
 from sim.cluster.generator import draw_plan
 from sim.cluster.plan import Plan, Settings, Step
 from sim.cluster.runner import Result, Runner
+from sim.cluster.scripted import test_sharing
 from sim.cluster.settings import FIXED_FLAGS
 from sim.cluster.shrinker import shrink
 from sim.cluster.timeline import readable
@@ -49,6 +51,15 @@ def test_a_plan_takes_the_same_course_in_another_worker_with_the_product_elsewhe
         first, again = runner.run(plan), other.run(Plan.from_json(plan.to_json()))
     assert first.timeline == again.timeline.replace(str(tmp_path), str(BUILT))
     assert first.digest == again.digest != runner.run(replace(plan, seed=2)).digest
+
+
+@pytest.mark.slow
+def test_processes_that_share_a_log_take_the_same_course_in_another_worker() -> None:
+    script = pickle.dumps((test_sharing.test_a_shared_log_has_each_entry_once_and_its_consumers_miss_none,
+                           {"seed": 0}, None))
+    with Runner(runs_scripts=True) as one, Runner(runs_scripts=True) as other:
+        first, again = one.run_script(script, 0), other.run_script(script, 0)
+    assert first.digest == again.digest != 0 and first.late_imports == []
 
 
 @pytest.mark.slow

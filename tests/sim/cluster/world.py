@@ -1,6 +1,7 @@
 """The machines of a simulation: hosts with their clocks and disks, and the network between them."""
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import itertools
 import logging
@@ -66,8 +67,12 @@ class Disk:
         kernel.set_free_bytes(self._index, free_bytes)
 
     def used_bytes(self) -> int:
-        return sum(os.lstat(os.path.join(directory, name)).st_blocks * 512
-                   for directory, _, names in os.walk(self.path) for name in names)
+        blocks = 0
+        for directory, _, names in os.walk(self.path):
+            for name in names:
+                with contextlib.suppress(FileNotFoundError):        # A process may get a turn meanwhile.
+                    blocks += os.lstat(os.path.join(directory, name)).st_blocks
+        return blocks * 512
 
     def clear_shortage(self) -> None:
         self.free_bytes = self.capacity_bytes - self.used_bytes()

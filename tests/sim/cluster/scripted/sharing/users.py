@@ -1,0 +1,236 @@
+"""The programs that have a shared directory open. Each thread repeats one task, and reports what it does."""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import logging
+import random
+import threading
+import time
+import traceback
+
+import kudu_storage.client as kudu
+from kudu_storage import Log, Tablet
+from kudu_storage.errors import Collected, KuduStorageError, LogClosed, OutcomeUnknown, RowsNotWritten, TabletClosed
+from sim.cluster.processes import ProcessEnded
+from sim.cluster.scripted.sharing.events import Events
+from sim.cluster.world import now
+
+CONSUMERS = ("billing", "mail")
+WRITERS = ("first", "second")
+TICK_S = 0.1
+_NAME_BYTES = 24
+_running = []       # In a user's process, the user.
+
+
+def is_owner():
+    return bool(_running) and "owned by this process" in repr(_running[0].shared)
+
+
+def ask_to_close(process):
+    with contextlib.suppress(ProcessEnded):
+        process.call(_close)
+
+
+def _close():
+    while not _running:
+        time.sleep(0.01)
+    _running[0].is_closing.set()
+
+
+def stop_writing():
+    _running[0].writes = False
+
+
+class User:
+    """Its name is that of its process, and is never used again."""
+
+    def __init__(self, name, path, durability, events_path, seed):
+        self.name, self.path, self.durability, self.events = name, path, durability, Events(events_path)
+        self.rng = random.Random(seed)
+        self.shared, self.writes, self.is_closing = None, True, threading.Event()
+        self._numbers = itertools.count()
+
+    @classmethod
+    def main(cls, arguments):
+        logging.basicConfig(level=logging.INFO, format=f"%(levelname).1s %(module)s] {arguments[0]}: %(message)s")
+        _running.append(cls(*arguments))
+        _running[0].run()
+
+    def run(self):
+        """The directory is closed while the threads still use it."""
+        while self.shared is None and not self.is_closing.is_set():
+            with self.reporting_errors():
+                self.shared = self.open(self.path, self.durability)
+        if self.shared is None:
+            return
+        threads = [threading.Thread(target=self._repeat, args=task) for task in self.tasks()]
+        for thread in threads:
+            thread.start()
+        self.is_closing.wait()
+        with self.reporting_errors():
+            self.shared.close()
+        for thread in threads:
+            thread.join()
+
+    def _repeat(self, task, *arguments):
+        while not self.is_closing.is_set():
+            with self.reporting_errors():
+                task(*arguments)
+            self.rest()
+
+    def rest(self):
+        """All threads wake at about the same moments, so that their calls meet although they are few."""
+        time.sleep(TICK_S * self.rng.randint(1, 2) - now() % TICK_S + self.rng.uniform(0, 0.004))
+
+    def new_names(self, writer, count):
+        names = [f"{self.name} {writer} {next(self._numbers)}" for _ in range(count)]
+        self.events.add("began", f"{self.name} {writer}", names)
+        return names
+
+    @contextlib.contextmanager
+    def reporting_errors(self, names=None, began_s=None):
+        """names: of the write that fails if the block does."""
+        began_s = began_s or now()
+        try:
+            yield
+        except Exception as error:
+            if names and not isinstance(error, OutcomeUnknown):
+                self.events.add("refused", names)
+            cause = error.__cause__ if isinstance(error, RowsNotWritten) else error
+            if not (self.is_closing.is_set() and isinstance(cause, LogClosed | TabletClosed | OutcomeUnknown)):
+                self.events.add("failed", began_s, isinstance(cause, OSError | OutcomeUnknown),
+                                f"{self.name}: {traceback.format_exc()}")
+            if self.shared is None:
+                self.rest()
+
+
+def name_in(entry):
+    payload = bytes(entry.payload)
+    assert not payload[_NAME_BYTES:].strip(b".")
+    return payload[:_NAME_BYTES].decode().rstrip(".")
+
+
+def _wait_for_response_or_ownership(token):
+    """The next append then comes just when a guest has become the owner."""
+    until_s = now() + TICK_S
+    with contextlib.suppress(KuduStorageError):     # The token raises it again.
+        while not token.done and not is_owner() and now() < until_s:
+            time.sleep(0.0002)
+
+
+class LogUser(User):
+    _acknowledged_index = 0
+
+    @staticmethod
+    def open(path, durability):
+        return Log.open(path, create=True, shared=True, durability=durability, segment_size="16KiB", cache_size="16KiB",
+                        queue_size="32KiB", when_full="wait", compression="none", auto_gc=True)
+
+    def tasks(self):
+        return [*((self.append, writer) for writer in WRITERS), *((self.consume, name) for name in CONSUMERS),
+                (self.hold_anchor,)]
+
+    def append(self, writer):
+        if self.writes:
+            self.rng.choices([self._append_pipelined, self._append_in_event_loop], [9, 1])[0](writer)
+
+    def _new_batch(self, writer):
+        names = self.new_names(writer, self.rng.choice([1, 1, 1, 3]))
+        sizes = self.rng.choices([_NAME_BYTES, 700, 20_000], [60, 39, 1], k=len(names))
+        return names, [name.encode().ljust(size, b".") for name, size in zip(names, sizes, strict=True)]
+
+    def _append_pipelined(self, writer):
+        log, began_s, in_flight = self.shared, now(), []
+        for _ in range(self.rng.choice([1, 1, 2, 5])):
+            names, payloads = self._new_batch(writer)
+            with self.reporting_errors(names):
+                in_flight.append((names, log.append_many(payloads) if payloads[1:] else log.append(payloads[0])))
+            if self.rng.random() < 0.3:
+                time.sleep(self.rng.uniform(0, 0.002))
+            elif in_flight and self.rng.random() < 0.3:
+                _wait_for_response_or_ownership(in_flight[-1][1])
+        for names, token in in_flight:
+            with self.reporting_errors(names, began_s):
+                self._report(names, token.wait())
+
+    def _append_in_event_loop(self, writer):
+        names, payloads = self._new_batch(writer)
+        with self.reporting_errors(names):
+            self._report(names, asyncio.run(self.shared.aappend_many(payloads)))
+
+    def _report(self, names, token):
+        self.events.add("acknowledged", names, list(range(token.first.index, token.last.index + 1)))
+        self._acknowledged_index = token.last.index
+
+    def consume(self, name):
+        """Take a turn if it comes soon, and mostly leave some entries uncommitted."""
+        reader = f"{self.name} {next(self._numbers)}"
+        with self.shared.consumer(name, timeout=0.15) as consumer:
+            try:
+                for entry in itertools.islice(consumer, self.rng.randint(20, 150)):
+                    self.events.add("consumed", name, reader, entry.index, name_in(entry))
+                    if self.rng.random() < 0.1 or not self.writes:
+                        self.events.add("committing", name, entry.index)
+                        consumer.commit()
+                        self.events.add("committed", name, entry.index)
+            finally:
+                self.events.add("leaving", reader)
+
+    def hold_anchor(self):
+        """Log GC must keep the anchored entry. The anchor of an owner ends with its log, so only a guest holds one."""
+        log = self.shared
+        self.events.add("asking", self.name)
+        self.events.add("saw_last", self.name, log.last.index)
+        if not (index := self._acknowledged_index) or is_owner():
+            log.gc()
+            return
+        try:
+            anchor = log.anchor(index, self.name)
+        except Collected:
+            return
+        with anchor:
+            for _ in range(self.rng.choice([1, 3, 6, 35])):     # The last outlasts the grace period of a new owner.
+                self.rest()
+                log.gc()
+                self.events.add("read", index, name_in(log.get(index)))
+
+
+class TabletUser(User):
+    """Each row is inserted once, so a write that is applied twice fails with RowExists."""
+
+    @staticmethod
+    def open(path, durability):
+        builder = kudu.schema_builder()
+        builder.add_column("name").type(kudu.string).nullable(False).primary_key()
+        builder.add_column("filler", kudu.string)
+        return Tablet.open(path, create=builder.build(), shared=True, durability=durability)
+
+    def tasks(self):
+        return [*((self.insert, writer) for writer in WRITERS), (self.scan,)]
+
+    def insert(self, writer):
+        if not self.writes:
+            return
+        session = self.shared.new_session()
+        names = self.new_names(writer, self.rng.choice([1, 1, 3]))
+        try:
+            for name in names:
+                session.apply(self.shared.new_insert({"name": name, "filler": "." * self.rng.choice([0, 700])}))
+            session.flush()
+            self.events.add("acknowledged", names, None)
+        finally:
+            if session.discard() == len(names):     # A session keeps the rows that are certainly not in the log.
+                self.events.add("refused", names)
+
+    def scan(self):
+        if self.rng.random() < 0.2:
+            self.shared.flush()
+        elif self.rng.random() < 0.3:
+            self.events.add("asking", self.name)
+            self.events.add("scanned", self.name, names_in(self.shared))
+
+
+def names_in(tablet):
+    return [name for name, in tablet.scanner().set_projected_column_names(["name"]).read_all_tuples()]
