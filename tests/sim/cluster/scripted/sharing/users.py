@@ -12,7 +12,15 @@ import traceback
 
 import kudu_storage.client as kudu
 from kudu_storage import Log, Tablet
-from kudu_storage.errors import Collected, KuduStorageError, LogClosed, OutcomeUnknown, RowsNotWritten, TabletClosed
+from kudu_storage.errors import (
+    Collected,
+    KuduStorageError,
+    LogClosed,
+    OutcomeUnknown,
+    RowErrors,
+    RowsNotWritten,
+    TabletClosed,
+)
 from sim.cluster.processes import ProcessEnded
 from sim.cluster.scripted.sharing.events import Events
 from sim.cluster.world import now
@@ -69,7 +77,7 @@ class User:
         for thread in threads:
             thread.start()
         self.is_closing.wait()
-        with self.reporting_errors():
+        with self.reporting_errors(), contextlib.suppress(RowErrors):       # of the sessions that it flushes
             self.shared.close()
         for thread in threads:
             thread.join()
@@ -198,7 +206,9 @@ class LogUser(User):
 
 
 class TabletUser(User):
-    """Each row is inserted once, so a write that is applied twice fails with RowExists."""
+    """A write that is applied twice fails with RowExists. Some repeat one row, and only that one must be rejected."""
+
+    _acknowledged_name = None
 
     @staticmethod
     def open(path, durability):
@@ -215,13 +225,17 @@ class TabletUser(User):
             return
         session = self.shared.new_session()
         names = self.new_names(writer, self.rng.choice([1, 1, 3]))
+        repeated = [self._acknowledged_name] if self._acknowledged_name and self.rng.random() < 0.3 else []
         try:
-            for name in names:
+            for name in names + repeated:
                 session.apply(self.shared.new_insert({"name": name, "filler": "." * self.rng.choice([0, 700])}))
-            session.flush()
+            with contextlib.suppress(RowErrors):
+                session.flush()
+            assert len(session.get_pending_errors()[0]) == len(repeated)
+            self._acknowledged_name = names[0]
             self.events.add("acknowledged", names, None)
         finally:
-            if session.discard() == len(names):     # A session keeps the rows that are certainly not in the log.
+            if session.discard() == len(names + repeated):      # It has kept those that are certainly not in the log.
                 self.events.add("refused", names)
 
     def scan(self):
