@@ -4,30 +4,23 @@ To the checker, a lock is a register that holds its owner's number, and acquirin
 """
 from __future__ import annotations
 
-import contextlib
-import http.client
 import json
-import os
 import random
 import runpy
-import subprocess
-import sys
-import threading
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import pytest
 from soak.tablet_servers.history import ABSENT, NoChecker, Operation, checker, require_linearizable
-from support.ports import reserve_address, reserve_port
-from support.waiting import WAIT_S, wait_until
+from support.ports import reserve_address
+from support.waiting import wait_until
+from support.web_servers import EXAMPLES, NO_RESPONSE, WebServer, running_clients, uvicorn
 
 pytestmark = pytest.mark.real_time
 
-EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 MEMBERS = ("a", "b", "c")
 CLIENTS = range(1, 7)
 LOCKS = range(3)
@@ -37,46 +30,28 @@ NEVER = 2**62
 
 class Service:
     def __init__(self, directory: Path) -> None:
-        self._directory = directory
-        self._peers = json.dumps({member: reserve_address() for member in MEMBERS})
-        self._ports = {member: reserve_port() for member in MEMBERS}
-        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        peers = json.dumps({member: reserve_address() for member in MEMBERS})
+        self.servers = {member: WebServer(directory, member, uvicorn("lock_service"), MEMBER=member, PEERS=peers)
+                        for member in MEMBERS}
+
+    @property
+    def running(self) -> set[str]:
+        return {member for member, server in self.servers.items() if server.process is not None}
 
     def start(self, *members: str) -> None:
         for member in members:
-            with (self._directory / f"{member}.log").open("ab") as log:
-                self.running[member] = subprocess.Popen(
-                    [sys.executable, "-m", "uvicorn", "lock_service:app", "--app-dir", EXAMPLES, "--no-access-log",
-                     "--host", "127.0.0.1", "--port", str(self._ports[member])],
-                    cwd=self._directory, stdout=log, stderr=log,
-                    env={**os.environ, "MEMBER": member, "PEERS": self._peers,
-                         "PYTHONPATH": os.pathsep.join(filter(None, sys.path))})
+            self.servers[member].start()
         for member in members:
-            wait_until(lambda member=member: self._status(member), f"member {member} to be ready")
+            self.servers[member].get("/raft/status")
 
     def kill(self, *members: str) -> None:
         for member in members:
-            self.running[member].kill()
+            self.servers[member].process.kill()
         for member in members:
-            self.running.pop(member).wait()
+            self.servers[member].wait()
 
     def leader(self) -> str:
-        return wait_until(lambda: self._status(MEMBERS[0]), "a leader")["leader"]
-
-    def _status(self, member: str) -> dict[str, Any] | None:
-        assert self.running[member].poll() is None, (self._directory / f"{member}.log").read_text()
-        with contextlib.suppress(ConnectionRefusedError):
-            code, status = self.request(member, "GET", "/raft/status")
-            return status if code == 200 else None
-        return None
-
-    def request(self, member: str, method: str, path: str) -> tuple[int, Any]:
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self._ports[member], timeout=WAIT_S)) as server:
-            server.request(method, path)
-            response = server.getresponse()
-            body = response.read()
-        assert response.status != 500, (self._directory / f"{member}.log").read_text()
-        return response.status, json.loads(body)
+        return self.servers[MEMBERS[0]].get("/raft/status")["leader"]
 
 
 class Grant(NamedTuple):
@@ -94,25 +69,28 @@ class Load:
         self._service = service
         self.history: list[Operation] = []
         self.grants: list[Grant] = []
-        self.stopping = threading.Event()
+        self._choices = {client: random.Random(client) for client in CLIENTS}
+        self._held: dict[int, int] = {}     # the lock that a client holds, or may hold
 
-    def run_client(self, client: int) -> None:
-        choices = random.Random(client)
-        while not self.stopping.is_set():
-            lock = choices.choice(LOCKS)
-            owner = self.call(client, choices.choice(MEMBERS), choices.choice(["PUT", "PUT", "GET", "DELETE"]), lock)
-            while owner in (client, None) and not self.stopping.is_set():      # It holds the lock, or it may.
-                owner = self.call(client, choices.choice(MEMBERS), "DELETE", lock)
+    def step(self, client: int) -> None:
+        choices = self._choices[client]
+        if (lock := self._held.pop(client, None)) is not None:
+            method = "DELETE"
+        else:
+            method, lock = choices.choice(["PUT", "PUT", "GET", "DELETE"]), choices.choice(LOCKS)
+        if self.call(client, choices.choice(MEMBERS), method, lock) in (client, None):
+            self._held[client] = lock
 
     def call(self, client: int, member: str, method: str, lock: int) -> int | None:
         """Make one request, and return the lock's owner, or None if the response does not say."""
         expected, value = (ABSENT, client) if method == "PUT" else (client, ABSENT)
+        path = f"/locks/{lock}" + f"/{client}" * (method != "GET")
         began = time.monotonic_ns()
         try:
-            code, body = self._service.request(member, method, f"/locks/{lock}" + f"/{client}" * (method != "GET"))
+            code, body = self._service.servers[member].request(method, path)
         except ConnectionRefusedError:
             return None
-        except (ConnectionError, http.client.HTTPException):
+        except NO_RESPONSE:
             code, body = 503, {"maybe_applied": True}
         ended = time.monotonic_ns()
         if code == 503:
@@ -159,28 +137,22 @@ def test_the_history_is_linearizable_although_members_are_killed(service: Servic
         first = len(load.grants)
 
         def has_progressed() -> bool:
-            assert not [client.result() for client in clients if client.done()]
             members = [grant.member for grant in load.grants[first:]]
-            return len(members) >= GRANTS_PER_STEP and set(members) >= set(service.running)
+            return len(members) >= GRANTS_PER_STEP and set(members) >= service.running
 
-        wait_until(has_progressed, "locks to be granted")
+        wait(has_progressed, "locks to be granted")
 
-    with ThreadPoolExecutor(len(CLIENTS)) as pool:
-        clients = [pool.submit(load.run_client, client) for client in CLIENTS]
-        try:
-            wait_for_grants()
-            for fault in ("leader", 1, "leader", 2, 1, 3):
-                victims = [service.leader()] if fault == "leader" else random.sample(MEMBERS, fault)
-                print("killing", *victims)
-                service.kill(*victims)
-                if len(victims) == 1:
-                    wait_for_grants()
-                service.start(*victims)
+    faults = random.Random(0)
+    with running_clients(load.step, CLIENTS) as wait:
+        wait_for_grants()
+        for fault in ("leader", 1, "leader", 2, 1, 3):
+            victims = [service.leader()] if fault == "leader" else faults.sample(MEMBERS, fault)
+            print("killing", *victims)
+            service.kill(*victims)
+            if len(victims) == 1:
                 wait_for_grants()
-        finally:
-            load.stopping.set()
-    for client in clients:
-        client.result()
+            service.start(*victims)
+            wait_for_grants()
     for member in MEMBERS:
         for lock in LOCKS:
             wait_until(lambda member=member, lock=lock: load.call(0, member, "GET", lock), "a last read")
