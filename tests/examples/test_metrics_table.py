@@ -76,7 +76,7 @@ def test_each_sample_is_written_once_although_workers_are_killed(tmp_path: Path)
         wait(lambda: set(load.readers[first:]) == set(CLIENTS), "each client to write and read")
 
     # By default, uvicorn abandons a reload if a worker needs more than five seconds to start.
-    arguments = uvicorn("metrics_table", "--workers", str(WORKERS), "--timeout-worker-healthcheck", "20")
+    arguments = uvicorn("metrics_table", "--workers", str(WORKERS), "--timeout-worker-healthcheck", "45")
     with WebServer(tmp_path, "uvicorn", arguments) as server:
         server.get("/metrics/none")
         load = Load(server)

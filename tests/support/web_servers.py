@@ -109,9 +109,10 @@ class WebServer:
 
     def reload(self, count: int) -> None:
         """Send SIGHUP, and wait until the `count` workers have been replaced."""
-        old = self.workers(count)
+        old = set(self.workers(count))
         self.process.send_signal(signal.SIGHUP)
-        wait_until(lambda: self.pids().isdisjoint(old), "the old workers to end")
+        for left in reversed(range(count)):
+            wait_until(lambda left=left: len(old & self.pids()) <= left, "an old worker to end")
 
     def stop(self, count: int) -> None:
         """Shut the server and its `count` workers down, and check that they have printed no exception."""
