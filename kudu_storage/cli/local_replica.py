@@ -263,6 +263,8 @@ def export(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: st
         result = replay_files(roots.tablet(tablet), at=at, blocks=blocks, history_seconds=history_seconds)
         for problem in result.report.problems:
             click.echo(f"problem: {problem}", err=True)
+        if outside := result.report.time_note():
+            click.echo(f"warning: {outside}", err=True)
         for note in result.report.notes():
             click.echo(note, err=True)
         if result.tablet is not None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from kudu_storage.common.hybrid_time import time_text
 from kudu_storage.errors import CorruptionError, KuduStorageError
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import read_superblock
@@ -30,6 +31,7 @@ class Rebuilding:
     at: int | None
     include_pending: bool
     exclude_pending: bool
+    allow_short_log: bool
     err: bool
     has_refused: bool = False
     _table_ids: dict[str, str] = field(default_factory=dict)        # the new id of each old table
@@ -53,7 +55,7 @@ class Rebuilding:
     def run(self, report: ReplayReport, files: TabletFiles, blocks: BlockManager | None) -> None:
         """Rebuild a replica, or say why its history is incomplete. Errors in writing are raised."""
         if self._is_new(files):
-            self._as_new_tablet(files, blocks)
+            self._as_new_tablet(report, files, blocks)
         else:
             self._as_itself(report, files, blocks)
 
@@ -75,9 +77,15 @@ class Rebuilding:
         self._say(f"rebuilt in {done.path} (server {done.server_uuid}): {done.rowsets} rowsets, {done.bytes} bytes; "
                   f"its log begins with operation {done.first}{after}; rows and checksum are the same")
 
-    def _as_new_tablet(self, files: TabletFiles, blocks: BlockManager | None) -> None:
+    def _as_new_tablet(self, report: ReplayReport, files: TabletFiles, blocks: BlockManager | None) -> None:
         from kudu_storage.replay.new_tablet import rebuild_as_new_tablet
 
+        outside = report.time_note()
+        if outside and not (report.ends_before_at and self.allow_short_log):
+            self._refuse(outside)
+            if report.ends_before_at:
+                self._say("if no segment is missing, --allow-short-log rebuilds the tablet as of its last operation")
+            return
         try:
             new = rebuild_as_new_tablet(
                 files, self.out, blocks=blocks, at=self.at, table_name=self.table_name,
@@ -89,6 +97,10 @@ class Rebuilding:
         done = new.rebuilt
         self._say(f"rebuilt in {done.path} (server {done.server_uuid}) as the new tablet {done.tablet_id} of table "
                   f"{new.table_name}: {new.rows} rows, {done.rowsets} rowsets, {done.bytes} bytes")
+        if outside:
+            self._say(outside)
+        elif self.at is None and report.last_timestamp:
+            self._say(f"the last operation in the log is at {time_text(report.last_timestamp)}")
         for sentence in ("it is its own only voter, and cannot join the old tablet's peers", *new.unknown):
             self._say(sentence)
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kudu_storage.cli.flags import FlagCommand
-from kudu_storage.cli.hybrid_time import HybridTime
+from kudu_storage.cli.hybrid_time import GivenTime, TimeAsGiven
 from kudu_storage.cli.progress import ProgressLine
 from kudu_storage.cli.rebuilding import Rebuilding
 from kudu_storage.cli.roots import with_history_age
@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 @click.command(cls=FlagCommand)
 @click.argument("directory", metavar="DIR", type=click.Path(path_type=Path))
 @click.argument("tablet", required=False)
-@click.option("--at", type=HybridTime(), metavar="TIMESTAMP", help="Apply only operations before this hybrid time.")
+@click.option("--at", "given_time", type=TimeAsGiven(), metavar="TIMESTAMP",
+              help="Apply only operations before this hybrid time.")
 @click.option("--fs_data_dirs", "--fs-data-dirs", default="", metavar="DIRS",
               help="Comma-separated data directories. Default: those in DIR.")
 @click.option("--log-only", "--log_only", is_flag=True, help="Replay only the WAL and ignore the flushed rows.")
@@ -57,12 +58,14 @@ if TYPE_CHECKING:
                    "--table-name, and for segments without any metadata.")
 @click.option("--table-name", "--table_name", metavar="NAME",
               help="With --rebuild, the name of the new table. Default: the name that the files record, if any.")
+@click.option("--allow-short-log", "--allow_short_log", is_flag=True,
+              help="With --rebuild and --at, accept a log that ends before that time, as an idle tablet's does.")
 @click.option("--quiet", is_flag=True, help="Do not show progress.")
-def replay(directory: Path, tablet: str | None, at: int | None, fs_data_dirs: str, log_only: bool,
+def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs_data_dirs: str, log_only: bool,
            history_seconds: int | None, fs_metadata_dir: str, include_pending: bool, exclude_pending: bool,
            row_format: str | None, out: Path | None, csv_raw: bool, csv_bom: bool, report: str | None,
            rebuild_out: Path | None, uuid: str | None, new_identity: bool, table_name: str | None, quiet: bool,
-           strings_as_binary: bool) -> None:
+           strings_as_binary: bool, allow_short_log: bool) -> None:
     """Rebuild the rows of one or all tablets under DIR.
 
     DIR is a server's WAL root, a directory that holds wals/, consensus-meta/ and tablet-meta/, or the directory of one
@@ -83,6 +86,14 @@ def replay(directory: Path, tablet: str | None, at: int | None, fs_data_dirs: st
                            ("--table-name", table_name is not None)):
         if is_given and rebuild_out is None:
             raise click.UsageError(f"{flag} requires --rebuild")
+    if allow_short_log and (rebuild_out is None or given_time is None):
+        raise click.UsageError("--allow-short-log requires --rebuild and --at")
+    at = None
+    if given_time is not None:
+        if rebuild_out is not None and (doubt := given_time.doubt()):
+            raise click.UsageError(f"--rebuild needs an unambiguous time: {doubt}")
+        given_time.warn()
+        at = given_time.timestamp
     rows = None
     if row_format is not None or out is not None:
         rows = row_file(out, row_format, "jsonl", csv_raw=csv_raw, csv_bom=csv_bom, strings_as_binary=strings_as_binary)
@@ -97,7 +108,7 @@ def replay(directory: Path, tablet: str | None, at: int | None, fs_data_dirs: st
     rebuilding = None
     if rebuild_out is not None:
         rebuilding = Rebuilding(rebuild_out, uuid, new_identity, table_name, at, include_pending, exclude_pending,
-                                err=to_stdout or report == "json")
+                                allow_short_log, err=to_stdout or report == "json")
         rebuilding.check(tablets)
     # Rowsets hold later operations, so a rebuild as of an earlier time reads the log alone.
     log_only = log_only or (rebuilding is not None and at is not None)
@@ -116,6 +127,8 @@ def replay(directory: Path, tablet: str | None, at: int | None, fs_data_dirs: st
         if rebuilding is not None:
             rebuilding.excuse(result.report, files)
         _print_report(result, report or "text", err=to_stdout)
+        if rebuilding is None and (outside := result.report.time_note()):
+            click.echo(f"warning: tablet {files.tablet_id}: {outside}", err=True)
         if rows is None:
             result.tablet = None        # let its memory go before the next tablet
         if rebuilding is not None:

@@ -31,6 +31,11 @@ def to_datetime(timestamp: int) -> datetime:
     return _EPOCH + timedelta(microseconds=to_micros(timestamp))
 
 
+def time_text(timestamp: int) -> str:
+    """The wall-clock part of a hybrid time in UTC, as `--at` takes it."""
+    return f"{to_datetime(timestamp):%Y-%m-%dT%H:%M:%S.%f}Z"
+
+
 def hybrid_time_of(at: int | datetime) -> int:
     """Convert a hybrid time or a datetime with a time zone to a hybrid time. Raises InvalidArgument."""
     if not isinstance(at, datetime):

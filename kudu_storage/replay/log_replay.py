@@ -95,6 +95,7 @@ def replay_files(files: TabletFiles, *, at: int | None = None, include_pending: 
     started = time.perf_counter()
     metadata = load_metadata(files)
     report = begin_report(files, metadata)
+    report.at = at
     tablet = _replay(files, metadata, report, blocks, at=at, include_pending=include_pending,
                      exclude_pending=exclude_pending, progress=progress, history_seconds=history_seconds)
     if tablet is not None and with_checksum:

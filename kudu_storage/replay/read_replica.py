@@ -96,6 +96,8 @@ class ReadReplica:
         report.last_opid = str(OpId(*tally.last_opid)) if tally.last_opid else None
         report.applied_opid = str(OpId(*replayer.applied_opid)) if replayer.applied_opid else None
         report.applied_timestamp = replayer.applied_timestamp
+        report.last_timestamp = tally.last_timestamp
+        report.origin_timestamp = tally.first_timestamp if replayer.starts_at == 1 else 0
         report.clean_timestamp = self.clean_timestamp
         report.committed_index = tally.committed
         report.ops_by_type = {enum_name("kudu.consensus.OperationType", t): n for t, n in tally.ops_by_type.items()}

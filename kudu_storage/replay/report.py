@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from kudu_storage.common.hybrid_time import time_text
 from kudu_storage.replay.log.log_reader import SegmentOps
 from kudu_storage.tablet.stores.history import History
 from kudu_storage.wal.report import Problem, SegmentReport
@@ -40,6 +41,9 @@ class ReplayReport:
     clean_timestamp: int = 0                    # no operation after applied_opid is at or below it; not in the JSON
     pending_applied: bool = False               # whether the rows include the operations in `pending`
     unfinished_transactions: dict[int, str] = field(default_factory=dict)       # id: OPEN or COMMIT_IN_PROGRESS
+    at: int | None = None                       # the hybrid time that was asked for
+    last_timestamp: int = 0                     # of the log's newest operation; 0: it has none
+    origin_timestamp: int = 0                   # of operation 1; 0: the log lacks it; not in the JSON
 
     def take_log(self, passed_over: Sequence[SegmentReport], problems: Sequence[Problem]) -> None:
         """Record what was found before any segment was read."""
@@ -65,7 +69,7 @@ class ReplayReport:
             "applied_timestamp": self.applied_timestamp, "row_operations": self.row_operations,
             "memory_bytes": self.memory_bytes, "content_bytes": self.content_bytes, "seconds": round(self.seconds, 6),
             "history": None if self.history is None else self.history.to_json(),
-            "pending_applied": self.pending_applied,
+            "pending_applied": self.pending_applied, "at": self.at, "last_timestamp": self.last_timestamp,
             "unfinished_transactions": [{"txn_id": txn_id, "state": state}
                                         for txn_id, state in self.unfinished_transactions.items()],
         }
@@ -73,6 +77,23 @@ class ReplayReport:
     def notes(self) -> list[str]:
         """Say what became of the operations whose outcome the log does not record."""
         return [note for note in (self.pending_note(), self.transactions_note()) if note]
+
+    @property
+    def ends_before_at(self) -> bool:
+        """Whether an operation that follows the log's last one could be before `at`."""
+        return self.at is not None and 0 < self.last_timestamp < self.at - 1
+
+    def time_note(self) -> str | None:
+        """Say that `at` is outside the log, if it is."""
+        if self.at is None:
+            return None
+        if self.ends_before_at:
+            return (f"the log ends at {time_text(self.last_timestamp)}, before the requested time "
+                    f"{time_text(self.at)}: the tablet was idle or stopped since, or later segments are missing")
+        if self.origin_timestamp and self.at <= self.origin_timestamp:
+            return (f"the tablet did not exist at the requested time {time_text(self.at)}: its first operation is at "
+                    f"{time_text(self.origin_timestamp)}")
+        return None
 
     def pending_note(self) -> str | None:
         """Say whether the rows include the pending operations, if there are any."""
@@ -105,6 +126,9 @@ class ReplayReport:
             "  operations: " + (", ".join(f"{n} {t}" for t, n in self.ops_by_type.items()) or "none")
             + f"; {self.replaced} replaced, {len(self.pending)} pending" + _listed(self.pending),
         ]
+        if self.at is not None:
+            last = f"; the last operation is at {time_text(self.last_timestamp)}" if self.last_timestamp else ""
+            lines.append(f"  as of {time_text(self.at)} (hybrid time {self.at}){last}")
         lines += [f"  {note}" for note in self.notes()]
         if self.flushed_rowsets:
             lines.append(f"  {len(self.flushed_rowsets)} flushed rowsets: "

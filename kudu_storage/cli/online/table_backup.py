@@ -1,15 +1,13 @@
 """`kudu-storage table backup` and `table restore`."""
 from __future__ import annotations
 
-import re
 from contextlib import closing, suppress
-from datetime import datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
-from kudu_storage.cli.hybrid_time import HybridTime
+from kudu_storage.cli.hybrid_time import ZONE_ADVICE, TimeAsGiven, is_clear_form
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.common.hybrid_time import to_micros
@@ -19,8 +17,6 @@ if TYPE_CHECKING:
     from kudu_storage.client.cluster.addresses import Address
 
 _MILLISECOND_DIGITS_MAX: Final = 13     # until the year 2286
-_HYBRID_DIGITS_MIN: Final = 19          # since 1977
-_DATE: Final = re.compile(r"\d{4}-?(\d\d-?\d\d|W\d\d-?\d)([Tt _]\d.*)?")
 _with_directory = click.argument("directory", metavar="DIR", type=click.Path(file_okay=False))
 _with_quiet = click.option("--quiet", is_flag=True, help="Do not show progress.")
 
@@ -41,14 +37,11 @@ class _BackupTime(click.ParamType):  # type: ignore[type-arg]
         text = str(value)
         if text.isdecimal() and len(text) <= _MILLISECOND_DIGITS_MAX:
             return _Time(int(text), int(text))
-        # Python would take any character for the separator, and so the offset in 2026-11-23+02:00 for a time of day.
-        if not (len(text) >= _HYBRID_DIGITS_MIN if text.isdecimal() else _DATE.fullmatch(text)):
+        if not is_clear_form(text):
             self.fail(f"{text!r} is neither a time such as 2026-11-23T14:59:24Z nor the name of a backup's directory",
                       param, ctx)
-        ms = to_micros(HybridTime().convert(text, param, ctx)) // 1000
-        if text.isdecimal() or (moment := datetime.fromisoformat(text)).tzinfo is not None:
-            return _Time(ms, ms)
-        return _Time(ms, ms - (moment.astimezone().utcoffset() or timedelta()) // timedelta(milliseconds=1))
+        given = TimeAsGiven().convert(text, param, ctx)
+        return _Time(to_micros(given.timestamp) // 1000, to_micros(given.local_timestamp) // 1000)
 
 
 @click.command("backup", cls=OnlineCommand)
@@ -123,4 +116,4 @@ def _require_unambiguous(root: Path, table_name: str | None, at: _Time, to_ms: i
         if at.local_ms == at.ms or max(backups_of(root, table_name, at.local_ms)) == to_ms:
             return
     raise InvalidArgument("the time of --at has no time zone, and means another backup in UTC than in local time",
-                          advice="a time that ends with Z for UTC, or with an offset such as +02:00")
+                          advice=ZONE_ADVICE)

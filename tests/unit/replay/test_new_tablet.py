@@ -1,7 +1,10 @@
 """Tablets that are rebuilt with a new identity: from segments alone, or as of an earlier time."""
 from __future__ import annotations
 
+import json
 import shutil
+import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -10,13 +13,17 @@ from support.files.truth import GOLDEN
 from support.wal.crafted_log import KEY_AND_TEXT, CraftedLog, int64
 
 from kudu_storage import Tablet
+from kudu_storage.cli.local_replica import export
 from kudu_storage.cli.replay import replay as command
+from kudu_storage.common.hybrid_time import from_micros, time_text
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files.layout import find_tablets
 from kudu_storage.fs.superblock import Superblock, read_superblock
 from kudu_storage.replay import replay
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
+
+IN_2026 = from_micros(1_795_399_200_000_000)
 
 
 def run(*arguments: object) -> Result:
@@ -49,7 +56,7 @@ def test_segments_alone_become_a_tablet_that_opens_and_has_a_new_identity(replic
 
 
 def test_a_tablet_as_of_an_earlier_time_has_the_columns_and_rows_of_then_and_takes_writes(tmp_path: Path) -> None:
-    log = CraftedLog()
+    log = CraftedLog(timestamp=IN_2026)
     for key in range(3):
         log.applied([(RowOp.INSERT, {0: int64(key), 1: b"kept"})])
     at = log.timestamp
@@ -84,3 +91,57 @@ def test_segments_that_do_not_go_back_to_the_first_operation_are_refused(tmp_pat
     done = run(segments_of("s16_log_gc/t1", tmp_path), "--rebuild", tmp_path / "out")
     assert done.exit_code == 1 and "does not go back to operation 1" in done.output
     assert not (tmp_path / "out").exists()
+
+
+@pytest.fixture
+def east_of_utc() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "CET-1")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+def three_inserts(directory: Path) -> tuple[Path, list[int]]:
+    """Return a log and the timestamps of its operations."""
+    log, timestamps = CraftedLog(timestamp=IN_2026), []
+    for key in range(3):
+        timestamps.append(log.timestamp)
+        log.applied([(RowOp.INSERT, {0: int64(key), 1: b"kept"})])
+    return log.save(directory), timestamps
+
+
+@pytest.mark.usefixtures("east_of_utc")
+@pytest.mark.parametrize("text", ["2026-11-23 14:59:24", "2026-11-23", "1795399200", "1795399200412000", "20261123",
+                                  "2026-11-23+02:00"])
+def test_an_ambiguous_time_is_refused_for_a_rebuild_and_draws_a_warning_otherwise(text: str, tmp_path: Path) -> None:
+    source, _ = three_inserts(tmp_path)
+    done = run(source, "--at", text, "--rebuild", tmp_path / "out")
+    assert done.exit_code == 2 and f"--at {text} is read as" in done.stderr and not (tmp_path / "out").exists()
+    for done in (run(source, "--at", text), CliRunner().invoke(export, ["--at", text, "none"])):
+        assert f"warning: --at {text} is read as" in done.stderr
+    assert run(source, "--at", text).exit_code == 0
+
+
+@pytest.mark.usefixtures("east_of_utc")
+def test_the_report_gives_the_time_used_and_that_of_the_last_operation(tmp_path: Path) -> None:
+    source, (_, at, last) = three_inserts(tmp_path)
+    done = run(source, "--at", at, "--rebuild", tmp_path / "out")
+    assert f"as of {time_text(at)} (hybrid time {at}); the last operation is at {time_text(last)}" in done.stdout
+    done = run(source, "--at", last + 1, "--report", "json")
+    report = json.loads(done.stdout)
+    assert (report["at"], report["last_timestamp"], report["rows"], done.stderr) == (last + 1, last, 3, "")
+    assert f"in the log is at {time_text(last)}" in run(source, "--rebuild", tmp_path / "all").stdout
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_time_outside_the_log_is_refused_for_a_rebuild_and_draws_a_warning_otherwise(is_late: bool,
+                                                                                       tmp_path: Path) -> None:
+    source, (first, _, last) = three_inserts(tmp_path)
+    at, cause = (last + 2, f"the log ends at {time_text(last)}") if is_late else (first, "did not exist")
+    done = run(source, "--at", at)
+    assert done.exit_code == 0 and cause in done.stderr
+    done = run(source, "--at", at, "--rebuild", tmp_path / "out")
+    assert done.exit_code == 1 and cause in done.stdout and not (tmp_path / "out").exists()
+    done = run(source, "--at", at, "--rebuild", tmp_path / "out", "--allow-short-log")
+    assert cause in done.stdout and (done.exit_code == 0) == (tmp_path / "out").exists() == is_late
