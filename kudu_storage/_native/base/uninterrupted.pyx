@@ -12,7 +12,9 @@ SystemExit, a soft time limit) comes out there. A change of files and memory tha
  U1  Handlers of Python that are called while the block runs are noted, and run once it is whole, in their order. The
      first exception of theirs is raised where the block ends.
  U2  What a handler raises before the block begins is raised there, and the block does not begin.
- U3  Handlers stay as others see them before and after: the same object, the same flags of sigaction().
+ U3  Handlers stay as others see them before and after: the same object, and the same handler, flags and mask of
+     sigaction(). A handler that was installed in C also stays during the block, and is not deferred. If it calls
+     Python's, as those of polars and faulthandler do, U1 holds for that one.
  U4  Blocks may be nested; the outermost counts. In other threads they do nothing: no handler runs there.
  U5  A window (`interruptible`) lets handlers run at once, and what was noted before. It counts where it is directly
      within the outermost block, or within the outermost of another window: a step that calls another step
@@ -32,6 +34,7 @@ import threading
 
 from cpython.exc cimport PyErr_CheckSignals
 from cpython.object cimport PyCallable_Check, PyObject
+from libc.string cimport memcmp
 
 
 cdef extern from "Python.h":
@@ -55,8 +58,16 @@ cdef extern from *:
 
 cdef extern from "signal.h" nogil:
     int NSIG
+    int SIG_BLOCK, SIG_SETMASK
+    ctypedef struct sigset_t:
+        pass
     struct sigaction_t "sigaction":
+        void (*sa_handler)(int) noexcept
+        sigset_t sa_mask
         int sa_flags
+    int sigemptyset(sigset_t *signals)
+    int sigaddset(sigset_t *signals, int signum)
+    int pthread_sigmask(int how, const sigset_t *signals, sigset_t *old)
     int sigaction(int signum, const sigaction_t *act, sigaction_t *old)
 
 
@@ -70,8 +81,10 @@ cdef object _put_off = None     # such an exception, until the interpreter calls
 cdef object _wake = None        # is called when something is added to _noted
 cdef dict _handlers = {}        # for whom _note stands in, by signal
 cdef bint _was_seen = False     # a handler ran in a window, and may have asked for one: then _handlers stay
-cdef dict _flags = {}           # of sigaction(), where they are not those that signal.signal() sets
-cdef int _usual_flags = -1      # those; -1: not known yet
+cdef sigaction_t _usual         # the disposition that signal.signal() sets; all zero until it is known
+cdef bint _knows_usual = False
+cdef set _unusual = set()       # the signals in _handlers that had another one
+cdef bint _had_window = False   # in this block, so other code may have changed a disposition
 # Python 3.14 runs handlers between a with statement's __enter__ and its body, and calls no __exit__ if one raises there
 # (CPython's gh-148874). So _note must know the frame and the instruction that entered the innermost window.
 cdef void *_entered_frame = NULL
@@ -138,28 +151,55 @@ cdef object _get(object signum):
     return handler
 
 
+cdef bint _is_usual(const sigaction_t *action) noexcept:
+    # The rest of a sigset_t is undefined.
+    return (_knows_usual and action.sa_handler == _usual.sa_handler and action.sa_flags == _usual.sa_flags
+            and memcmp(&action.sa_mask, &_usual.sa_mask, NSIG // 8) == 0)
+
+
+cdef int _replace(object signum, object handler) except -1:
+    """Set Python's handler and keep the disposition (U3). Returns whether that is an unusual one.
+
+    signal.signal() also overwrites the disposition, and nothing else sets Python's handler. Until a handler of C is
+    back, this thread blocks the signal. Only another thread can take it in that instant, and gives it to Python.
+    """
+    global _knows_usual
+    cdef int number = signum
+    cdef sigaction_t before
+    cdef sigset_t only, mask
+    PyErr_CheckSignals()        # or _set() would run handlers, after `before` was read and with the signal blocked
+    if sigaction(number, NULL, &before) != 0 or _is_usual(&before):
+        _set(signum, handler)
+        return False
+    cdef bint is_foreign = not _knows_usual or before.sa_handler != _usual.sa_handler
+    if is_foreign:
+        sigemptyset(&only)
+        sigaddset(&only, number)
+        pthread_sigmask(SIG_BLOCK, &only, &mask)
+    try:
+        _set(signum, handler)
+        if sigaction(number, &before, NULL if _knows_usual else &_usual) == 0:
+            _knows_usual = True
+    finally:
+        if is_foreign:
+            pthread_sigmask(SIG_SETMASK, &mask, NULL)
+    return True
+
+
 cdef int _stand_in(object signum, object handler) except -1:
-    """The same flags: asyncio lets system calls be restarted, signal.signal() does not."""
-    global _usual_flags
-    cdef sigaction_t before, after
-    cdef bint known = sigaction(signum, NULL, &before) == 0
-    _set(signum, _note)
+    cdef bint is_unusual = _replace(signum, _note)
     _handlers[signum] = handler
-    if known and before.sa_flags != _usual_flags and sigaction(signum, NULL, &after) == 0:
-        _usual_flags = after.sa_flags
-        if before.sa_flags != after.sa_flags:
-            _flags[signum] = before.sa_flags
-            after.sa_flags = before.sa_flags
-            sigaction(signum, &after, NULL)
+    if is_unusual:
+        _unusual.add(signum)
     return 0
 
 
 cdef int _put_back(object signum, object handler) except -1:
-    cdef sigaction_t now
-    _set(signum, handler)
-    if _flags and signum in _flags and sigaction(signum, NULL, &now) == 0:
-        now.sa_flags = _flags.pop(signum)
-        sigaction(signum, &now, NULL)
+    if _had_window or (_unusual and signum in _unusual):
+        _replace(signum, handler)
+        _unusual.discard(signum)
+    else:
+        _set(signum, handler)       # saves a system call
     return 0
 
 
@@ -192,9 +232,9 @@ cdef object _call_noted(object first):
 
 cdef object _end():
     """Of the outermost block. The first exception of a handler that ran on the way, or None."""
-    global _depth, _stands_in
+    global _depth, _stands_in, _had_window
     cdef object first = _put_all_back()
-    _stands_in = False
+    _stands_in = _had_window = False
     _depth = 0
     if _noted:
         first = _call_noted(first)
@@ -281,10 +321,11 @@ cdef void _mark_seen() noexcept:
 
 
 cdef int open_window() except -1:
-    global _depth
+    global _depth, _had_window
     cdef object first
     if not _stands_in or PyThread_get_thread_ident() != _main_thread:
         return 0
+    _had_window = True
     _outer.append(_depth)
     if _depth == 1:
         _depth = 0

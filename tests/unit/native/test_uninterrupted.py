@@ -1,6 +1,8 @@
 """Steps that exceptions of signal handlers do not cut."""
 import _thread
 import asyncio
+import ctypes
+import faulthandler
 import functools
 import operator
 import os
@@ -100,6 +102,64 @@ def test_a_handler_set_within_the_block_stays(handlers):
     with uninterrupted:
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
     assert signal.getsignal(signal.SIGTERM) is signal.SIG_IGN
+
+
+LIBC = ctypes.CDLL(None)
+
+
+class Disposition(ctypes.Structure):
+    """Linux's struct sigaction. Only the first word of the mask is defined."""
+
+    _fields_ = (("handler", ctypes.c_void_p), ("mask", ctypes.c_uint64), ("rest", ctypes.c_uint64 * 15),
+                ("flags", ctypes.c_int), ("restorer", ctypes.c_void_p))
+
+
+def disposition(**changes):
+    """Return SIGUSR1's handler, mask and flags, after changing them behind Python's back."""
+    action = Disposition()
+    assert LIBC.sigaction(signal.SIGUSR1, None, ctypes.byref(action)) == 0
+    for name, value in changes.items():
+        setattr(action, name, value)
+    assert LIBC.sigaction(signal.SIGUSR1, ctypes.byref(action), None) == 0
+    return action.handler, action.mask, action.flags
+
+
+@pytest.mark.parametrize("in_window", [False, True])
+@pytest.mark.parametrize("change", [
+    lambda: disposition(handler=ctypes.cast(LIBC.getpid, ctypes.c_void_p)),
+    lambda: disposition(handler=int(signal.SIG_IGN)),
+    lambda: disposition(mask=1 << signal.SIGTERM - 1),
+    lambda: signal.siginterrupt(signal.SIGUSR1, False),
+], ids=["handler", "ignored", "mask", "restart"])
+def test_a_disposition_that_was_set_in_c_stays_during_and_after_a_block(handlers, change, in_window):
+    handlers(signal.SIGUSR1, print)
+    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    with uninterrupted if in_window else interruptible, interruptible:
+        change()
+        expected = disposition()
+    for _ in range(2):
+        with uninterrupted:
+            assert disposition() == expected
+        assert disposition() == expected
+    assert signal.getsignal(signal.SIGUSR1) is print and signal.pthread_sigmask(signal.SIG_BLOCK, ()) == blocked
+
+
+@pytest.mark.real_kernel
+@pytest.mark.parametrize("chain", [False, True])
+def test_a_handler_of_c_runs_at_once_and_the_handler_of_python_that_it_calls_is_deferred(handlers, chain, tmp_path):
+    seen = []
+    handlers(signal.SIGUSR1, lambda signum, _: seen.append(signum))
+    with open(tmp_path / "stacks", "w") as file:
+        faulthandler.register(signal.SIGUSR1, file, all_threads=False, chain=chain)
+        try:
+            with uninterrupted:
+                signal.raise_signal(signal.SIGUSR1)
+                assert (tmp_path / "stacks").read_text().count("most recent call first") == 1 and not seen
+            signal.raise_signal(signal.SIGUSR1)
+        finally:
+            faulthandler.unregister(signal.SIGUSR1)
+    assert (tmp_path / "stacks").read_text().count("most recent call first") == 2
+    assert seen == [signal.SIGUSR1] * 2 * chain
 
 
 def test_other_threads_neither_wait_nor_keep_signals_back():
