@@ -107,7 +107,7 @@ def test_the_event_loop_runs_while_requests_wait_for_the_owner(tmp_path: Path) -
         owner.get("/metrics/load")
         with WebServer(tmp_path, "guest", uvicorn("metrics_table")) as guest, \
                 guest.connect() as writer, guest.connect() as reader:
-            guest.get("/metrics/load")
+            guest.get("/openapi.json")
             assert owner.request("POST", "/metrics/load", samples(0))[0] == 200
             owner.process.send_signal(signal.SIGSTOP)
             os.waitpid(owner.process.pid, os.WUNTRACED)
