@@ -75,7 +75,7 @@ class OnTablet(DiskStateMachine):
         self._open()
 
     def _open(self):
-        self.tablet = Tablet.open(self.path, create=self.schema, durability="os", block_cache_size="32MiB")
+        self.tablet = Tablet.open(self.path, create=self.schema, block_cache_size="32MiB")
         self.session = self.tablet.new_session()
         self.count = self.tablet.count() - self.tablet.contains(0)
 
