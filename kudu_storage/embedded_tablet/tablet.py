@@ -64,7 +64,7 @@ from kudu_storage.tablet_lifecycle.maintained import MaintainedTablet, Scheduler
 from kudu_storage.tablet_lifecycle.open_checks import check_group
 from kudu_storage.wal.log import Log, check_log_options
 from kudu_storage.wal.log_directory import ensure_directory
-from kudu_storage.wal.options import check_shared, check_types
+from kudu_storage.wal.options import check_shared
 
 _log = logging.getLogger(__name__)
 _LOG_OPTIONS = frozenset({"durability", "segment_size", "compression", "queue_size", "cache_size", "retention"})
@@ -151,7 +151,8 @@ class Tablet(TabletReading):
         notice_fork()
         _check_options(options)
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
-        if _is_shared(shared, read_only=False, disk=disk):
+        check_shared(shared, read_only=False, disk=disk)
+        if shared:
             return _open_shared(roots, fs_metadata_dir, options, is_new=True, must_create=True, schema=schema,
                                 table_name=table_name, tablet_id=tablet_id, history_seconds=history_seconds,
                                 fs_target_data_dirs_per_tablet=fs_target_data_dirs_per_tablet)
@@ -217,7 +218,8 @@ class Tablet(TabletReading):
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
         if not isinstance(read_only, bool):
             raise WrongType(f"read_only must be a bool, not {read_only!r:.80}", advice="True or False")
-        if _is_shared(shared, read_only=read_only, disk=disk):
+        check_shared(shared, read_only=read_only, disk=disk)
+        if shared:
             if schema is None:
                 choose(roots, tablet_id, table_name)        # No file is made in a directory that has no such table.
             return _open_shared(roots, fs_metadata_dir, options, is_new=schema is not None, create=schema,
@@ -599,13 +601,6 @@ def _check_options(options: Mapping[str, Any]) -> None:
         raise InvalidArgument(f"unknown option {unknown[0]!r}", advice=", ".join(sorted(known)))
     _Settings.of(options)
     check_log_options(**_log_options(options))
-
-
-def _is_shared(shared: bool, *, read_only: bool, disk: Disk | None) -> bool:
-    check_types(shared=(shared, bool))
-    if shared:
-        check_shared(read_only=read_only, disk=disk)
-    return shared
 
 
 def _open_shared(roots: ServerRoots, fs_metadata_dir: _Path, options: Mapping[str, Any], *, is_new: bool,

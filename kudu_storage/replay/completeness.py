@@ -7,12 +7,12 @@ from typing import Final
 
 from kudu_storage.common.opid import OpId
 from kudu_storage.protos import pb
+from kudu_storage.replay.log.operation_types import ALTER_SCHEMA_OP, WRITE_OP
 from kudu_storage.replay.read_replica import ReadReplica
 from kudu_storage.replay.rowsets_on_disk import is_flushed
 from kudu_storage.wal.report import Problem
 
 _PROGRAMS_COLUMNS: Final = ["index"]
-_WRITE_OP, _ALTER_SCHEMA_OP = 3, 4
 
 
 def check_completeness(read: ReadReplica) -> None:
@@ -58,7 +58,7 @@ def _pending_versions(read: ReadReplica) -> Iterator[int]:
     from google.protobuf.message import DecodeError
 
     for _, _, op_type, _, request, _ in read.replayer.window.operations():
-        if op_type == _ALTER_SCHEMA_OP and request is not None:
+        if op_type == ALTER_SCHEMA_OP and request is not None:
             with contextlib.suppress(DecodeError):      # The applier reports it.
                 yield pb.AlterSchemaRequestPB.FromString(request).schema_version
 
@@ -90,4 +90,4 @@ def _missing_beginning(read: ReadReplica) -> Problem | None:
 def _is_of_no_table(read: ReadReplica) -> bool:
     """Whether the log is one of kudu_storage.Log: its headers have that column, it neither writes nor ALTERs."""
     return read.schemas.first.schema.names == _PROGRAMS_COLUMNS \
-        and not {_WRITE_OP, _ALTER_SCHEMA_OP} & read.replayer.tally.ops_by_type.keys()
+        and not {WRITE_OP, ALTER_SCHEMA_OP} & read.replayer.tally.ops_by_type.keys()

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from kudu_storage._native.applying.targets import RowStore, RowStores
 from kudu_storage._native.memrowset.memrowset import MemRowSet
@@ -24,6 +24,7 @@ from kudu_storage.replay.log._replayer import Replayer
 from kudu_storage.replay.log.driver import ReplayDriver
 from kudu_storage.replay.log.found import FoundLog
 from kudu_storage.replay.log.log_reader import Observe, Progress, SegmentOps, read_log
+from kudu_storage.replay.log.operation_types import CHANGE_CONFIG_OP
 from kudu_storage.replay.log.schemas import LogSchemas, begin_schemas
 from kudu_storage.replay.log.transactions import Transactions
 from kudu_storage.replay.lost_tail import has_lost_commits
@@ -35,8 +36,6 @@ from kudu_storage.wal.report import Problem, SegmentReport
 
 if TYPE_CHECKING:
     from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
-
-_CHANGE_CONFIG_OP: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +78,7 @@ class ReadReplica:
         The metadata names the voters at the log's end, so the whole log must be intact, and they must not be changing.
         """
         return metadata.is_sole_voter and self.replayer.problem is None and not self.log.goes_on_unread \
-            and all(op_type != _CHANGE_CONFIG_OP for _, _, op_type, *_ in self.replayer.window.places())
+            and all(op_type != CHANGE_CONFIG_OP for _, _, op_type, *_ in self.replayer.window.places())
 
     def finish(self, *, include_pending: bool) -> None:
         """Apply the waiting operations that have a COMMIT, or all of them, and complete the report. The log must still

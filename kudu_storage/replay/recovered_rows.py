@@ -18,6 +18,7 @@ from kudu_storage.fs.superblock import Superblock
 from kudu_storage.replay.completeness import check_completeness
 from kudu_storage.replay.log.found import find_log
 from kudu_storage.replay.log.log_reader import Observe
+from kudu_storage.replay.log.operation_types import PARTICIPANT_OP
 from kudu_storage.replay.metadata import ReplicaMetadata, begin_report, load_metadata
 from kudu_storage.replay.read_replica import ReadReplica, read_replica
 from kudu_storage.replay.replayed_tablet import ReplayedTablet
@@ -34,7 +35,6 @@ _ERRORS: Final = {error.kind: error for error in CorruptionError.__subclasses__(
 _LEFT_BY_CRASHES: Final = ("torn_tail", "lost_tail")
 # Each operation that waits is needed, and its log's queue was bounded.
 _PENDING_BYTES_MAX: Final = 1 << 40
-_PARTICIPANT_OP: Final = 6
 
 
 class PendingOperation(NamedTuple):
@@ -127,7 +127,7 @@ def _require_finished_transactions(read: ReadReplica, files: TabletFiles) -> Non
     """Raise Unsupported unless all transactions have ended. One that has not holds the tablet's lock and may commit."""
     causes = [f"multi-row transaction {txn_id} is unfinished" for txn_id in read.driver.transactions.unfinished()]
     causes += [f"operation {OpId(term, index)} of a multi-row transaction is pending"
-               for term, index, op_type, *_ in read.replayer.window.places() if op_type == _PARTICIPANT_OP]
+               for term, index, op_type, *_ in read.replayer.window.places() if op_type == PARTICIPANT_OP]
     if causes:
         raise Unsupported(f"{causes[0]}, and only Apache Kudu can finish a transaction", path=str(files.wal_dir),
                           advice="run Kudu's servers until it has committed or aborted; kudu-storage replay reads the "

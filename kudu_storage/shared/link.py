@@ -279,8 +279,9 @@ class Link(Generic[_S]):
             greeting = PROTOCOL_VERSION, self._service_type.kind, self._arguments, self._owner is not None
             connection.send(message(REQUEST, 0, encode(("greet", greeting))))
             while messages := connection.receive():
-                for received in messages:
-                    self._receive(*received)
+                for kind, request_id, body in messages:
+                    if kind not in (RESULT, ERROR):     # One of these may also follow the response.
+                        self._receive(kind, request_id, body)
                 for kind, _, body in messages:
                     if kind == RESULT:
                         self._arguments = decode(body)

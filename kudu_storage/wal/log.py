@@ -146,9 +146,8 @@ class Log(LogConsumers, LogAppender):
             DiskError: The log's files cannot be read or written.
         """
         place = directory_path(path)
-        check_types(read_only=(read_only, bool), shared=(shared, bool))
-        if shared:
-            check_shared(read_only=read_only, disk=disk)
+        check_types(read_only=(read_only, bool))
+        check_shared(shared, read_only=read_only, disk=disk)
         if read_only:
             if create or begin is not None:
                 raise InvalidArgument("cannot create a log with read_only=True", path=place,

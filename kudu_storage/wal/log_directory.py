@@ -93,7 +93,8 @@ def _lock(directory: str, create: bool, disk: Disk) -> LockFile:
     name = os.path.join(directory, LOCK_NAME)
     try:
         there = os.path.exists(name)
-        require_log(directory, create)
+        if not there:
+            require_log(directory, create)
         lock = LockFile(name, os.O_RDWR if there else os.O_RDWR | os.O_CREAT)
     except OSError as error:
         if isinstance(error, NotFound):

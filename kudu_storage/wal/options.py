@@ -72,8 +72,11 @@ def check_types(**arguments: tuple[object, type]) -> None:
             raise WrongType(f"{name} must be a {kind.__name__}, not {type(value).__name__}")
 
 
-def check_shared(*, read_only: bool, disk: object) -> None:
-    """Raise InvalidArgument for the arguments that do not go with `shared=True`."""
+def check_shared(shared: bool, *, read_only: bool, disk: object) -> None:
+    """Raise WrongType unless `shared` is a bool, and InvalidArgument for the arguments that do not go with it."""
+    check_types(shared=(shared, bool))
+    if not shared:
+        return
     if read_only:
         raise InvalidArgument("read_only=True and shared=True exclude each other",
                               advice="shared=True alone, which reads the latest writes of all processes")

@@ -4,7 +4,7 @@ Whatever stops it becomes a Problem. An exception means a bug or an unreadable d
 """
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.wal.segment import BatchChunk
@@ -12,6 +12,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, InternalError, KuduStorageError, MissingOperations
 from kudu_storage.replay.log._replayer import ALTER, CLIENT_SCHEMA, DONE, PROBLEM, RELOAD, TRANSACTION, Replayer
 from kudu_storage.replay.log.found import FoundLog
+from kudu_storage.replay.log.operation_types import WRITE_OP
 from kudu_storage.replay.log.problems import replay_problem
 from kudu_storage.replay.log.schemas import LogSchemas, parsed
 from kudu_storage.replay.log.transactions import HeldWrite, Transactions
@@ -19,8 +20,6 @@ from kudu_storage.wal.report import Problem
 
 if TYPE_CHECKING:
     from kudu_storage.replay.log._replayer import ProblemFacts
-
-_WRITE_OP: Final = 3
 
 
 class ReplayDriver:
@@ -101,7 +100,7 @@ class ReplayDriver:
         """Hold a transaction's write, or apply a participant operation (transactions.X1)."""
         index, op_type, timestamp, request, result = self.replayer.event_operation
         try:
-            if op_type == _WRITE_OP:
+            if op_type == WRITE_OP:
                 txn_id = parsed("kudu.tserver.WriteRequestPB", request).txn_id
                 self.transactions.hold(txn_id, HeldWrite(index, request, result, self.schemas.layout))
             else:
