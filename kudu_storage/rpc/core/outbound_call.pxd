@@ -22,6 +22,7 @@ cdef class Calling(Side):
     cdef Py_ssize_t calls_max, queue_bytes_max
     cdef int64_t next_call_id
     cdef int64_t call_id_end        # ids start again before it; never below calls_max
+    cdef bint was_concurrent        # The last call began while another was in flight.
     cdef bint has_wrapped           # call ids were used up once
 
     # start_call() for native callers.

@@ -94,7 +94,10 @@ cdef class Calling(Side):
             if self.on_next_call is not None:
                 notify, self.on_next_call = self.on_next_call, None
                 notify()
-            self.put(call, len(self._calls) == 1)
+            # Tasks whose responses came together start their next calls together. Sent alone, the first of them
+            # would cost the server a batch of its own.
+            self.put(call, len(self._calls) == 1 and not self.was_concurrent)
+            self.was_concurrent = len(self._calls) > 1
         else:
             self._early.append(call)
             self._early_bytes += call.size_bytes
