@@ -2,7 +2,7 @@
 from libc.stdint cimport int64_t
 
 
-cdef bint is_request(bytes payload) noexcept      # client_wire.is_request()
+cpdef bint is_request(bytes payload) noexcept
 
 
 cdef class ApplierBase:
@@ -10,7 +10,7 @@ cdef class ApplierBase:
     cdef readonly int64_t applied, committed, commits_until
     cdef public object inside           # what runs within the state machine: a task, or THIS_CALLBACK
     cdef readonly object _log, _loop
-    cdef public object _on_failed
+    cdef public object _on_failed, _requests
     cdef readonly list _batches         # the committed batches that were read and are not fully applied
     cdef Py_ssize_t _delivered_count    # of the first one's operations
     cdef public bint _is_waiting        # for the log's disk, or for a coroutine of apply()
@@ -23,4 +23,6 @@ cdef class ApplierBase:
 
     cdef int _apply_cached(self) except -1
     cpdef object _apply_until(self, double until_s, list results)
+    cdef object _apply_request(self, apply, operation, payload)
+    cpdef bytes _respond(self, key, index, result)
     cpdef int _deliver(self, list results) except -1

@@ -4,10 +4,14 @@ from typing import Any, Final
 
 from consensus.member._log_port import Applicable
 from consensus.raft.messages import Payload, Run
+from consensus.replica.request_table import RequestKey, RequestTable
 from consensus.replica.state_machine import ApplyLog, StateMachine
 
 THIS_CALLBACK: Final[object]
 TIME_SLICE_S: Final[float]
+
+def is_request(payload: bytes) -> bool:
+    """Return whether the payload has the header of a client's request (client_wire.py)."""
 
 class ApplierBase:
     """Applies committed batches. A subclass provides _fetch() for cache misses, _await() for a coroutine, and
@@ -21,6 +25,7 @@ class ApplierBase:
     _log: ApplyLog
     _loop: AbstractEventLoop
     _on_failed: Callable[[BaseException], None]
+    _requests: RequestTable
     _batches: list[Applicable]
     _is_waiting: bool
     _busy: bool
@@ -40,5 +45,7 @@ class ApplierBase:
     def _become_idle(self) -> None: ...
     def _apply_until(self, until_s: float, results: list[Any]) -> Coroutine[Any, Any, Any] | None:
         """Add results until the batch ends, the time is over, or apply() returns a coroutine, which is returned."""
+    def _respond(self, key: RequestKey, index: int, result: object) -> bytes:
+        """Keep the outcome of a client's request for its retries, and return the response."""
     def _deliver(self, results: list[Any]) -> int:
         """Count the next operations as applied, and pass their results on."""

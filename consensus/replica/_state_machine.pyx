@@ -2,7 +2,8 @@
 """The native base of MachineApplier (state_machine.py), which applies each committed batch to a user's state machine.
 
 Hooks that the subclass provides: _fetch() for operations that the log cache lacks, _await() for a coroutine that apply()
-returns, _failure_of() for its exceptions, and _apply_request() for a client's request.
+returns, _respond_later() for that of a client's request, and _failure_of() for apply()'s exceptions. It also sets
+_requests.
 Runs on one loop's thread and opens nothing.
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -14,7 +15,8 @@ from kudu_storage._native.base.loop_time cimport loop_time, own_time
 import asyncio
 from collections.abc import Coroutine
 
-from consensus.transport.client_wire import REQUEST_HEADER, REQUEST_PREFIX
+from consensus.member.rounds import Failure
+from consensus.transport.client_wire import LOG_INDEX, REQUEST_HEADER, REQUEST_PREFIX, error_outcome, result_outcome
 
 cdef extern from "Python.h":
     """
@@ -29,11 +31,16 @@ TIME_SLICE_S = SLICE_S
 THIS_CALLBACK = object()
 cdef bytes PREFIX = REQUEST_PREFIX
 cdef Py_ssize_t HEADER_BYTES = REQUEST_HEADER.size
+cdef object pack_index = LOG_INDEX.pack
 
 
-cdef bint is_request(bytes payload) noexcept:
-    return PyBytes_GET_SIZE(payload) >= HEADER_BYTES \
+cpdef bint is_request(bytes payload) noexcept:
+    return payload is not None and PyBytes_GET_SIZE(payload) >= HEADER_BYTES \
         and memcmp(PyBytes_AS_STRING(payload), PyBytes_AS_STRING(PREFIX), PyBytes_GET_SIZE(PREFIX)) == 0
+
+
+cdef inline bint is_coroutine(result) except -1:
+    return _may_be_awaited(result) and (PyCoro_CheckExact(result) or isinstance(result, Coroutine))
 
 
 cdef class ApplierBase:
@@ -136,18 +143,35 @@ cdef class ApplierBase:
                 if payload is None:
                     result = None
                 elif is_request(<bytes?> payload):
-                    result = self._apply_request(operation)
+                    result = self._apply_request(apply, operation, payload)
                 else:
                     try:
                         result = apply(operation)
                     except (Exception, asyncio.CancelledError) as error:
                         result = self._failure_of(error)
-                if _may_be_awaited(result) and (PyCoro_CheckExact(result) or isinstance(result, Coroutine)):
+                if is_coroutine(result):
                     return result
                 results.append(result)
         finally:
             self.inside = None
         return None
+
+    cdef object _apply_request(self, apply, operation, payload):
+        """Return the response to a client's request (state_machine.A5), or a coroutine that does."""
+        index = operation.index
+        key = self._requests.admit(payload, index)
+        if type(key) is bytes:
+            return pack_index(index) + key
+        try:
+            result = apply(operation._after(HEADER_BYTES))
+        except (Exception, asyncio.CancelledError) as error:
+            result = self._failure_of(error)
+        return self._respond_later(key, index, result) if is_coroutine(result) else self._respond(key, index, result)
+
+    cpdef bytes _respond(self, key, index, result):
+        outcome = error_outcome(result.error) if type(result) is Failure else result_outcome(result)
+        self._requests.remember(key, outcome)
+        return pack_index(index) + outcome
 
     cpdef int _deliver(self, list results) except -1:
         cdef list runs = self._batches[0].runs

@@ -8,14 +8,8 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
-from consensus.transport.client_wire import (
-    decode_response,
-    encode_response,
-    error_outcome,
-    is_request,
-    methods_of,
-    result_outcome,
-)
+from consensus.replica._state_machine import is_request
+from consensus.transport.client_wire import decode_response, encode_response, error_outcome, methods_of, result_outcome
 from consensus.transport.krpc import KrpcTransport
 from kudu_storage.errors import BadFrame
 from kudu_storage.rpc.core.codes import RpcCode

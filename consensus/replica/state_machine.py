@@ -25,7 +25,6 @@ from consensus.member.rounds import Failure
 from consensus.replica._state_machine import TIME_SLICE_S, ApplierBase
 from consensus.replica.apply_errors import is_deterministic
 from consensus.replica.request_table import RequestKey, RequestTable
-from consensus.transport.client_wire import REQUEST_HEADER, encode_response, error_outcome, result_outcome
 from kudu_storage._native.wal.operations import Operation
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, ReplicaClosed, Unsupported
@@ -171,26 +170,8 @@ class MachineApplier(ApplierBase):
         return Failure(error)
 
     # -- the requests of clients (A5) ----------------------------------------------------------------------------------
-    def _apply_request(self, operation: Operation) -> bytes | Coroutine[Any, Any, bytes]:
-        assert operation.payload is not None
-        key = self._requests.admit(operation.payload, operation.index)
-        if isinstance(key, bytes):
-            return encode_response(operation.index, key)
-        try:
-            result = self.machine.apply(operation._after(REQUEST_HEADER.size))
-        except (Exception, asyncio.CancelledError) as error:
-            result = self._failure_of(error)
-        if type(result) is not bytes and isinstance(result, Coroutine):
-            return self._respond_later(key, operation.index, result)
-        return self._respond(key, operation.index, result)
-
     async def _respond_later(self, key: RequestKey, index: int, applying: Coroutine[Any, Any, Any]) -> bytes:
         return self._respond(key, index, await self._result_of(applying))
-
-    def _respond(self, key: RequestKey, index: int, result: Any) -> bytes:
-        outcome = error_outcome(result.error) if type(result) is Failure else result_outcome(result)
-        self._requests.remember(key, outcome)
-        return encode_response(index, outcome)
 
     async def _result_of(self, applying: Coroutine[Any, Any, Any]) -> Any:
         try:
