@@ -44,6 +44,8 @@ CFILE_BLOCK_BYTES_MAX: Final = 64 * MIB
 CFILE_ROWS_MAX: Final = 2**32 - 1
 # Nodes hold at least two entries, so a deeper index than this would need more blocks than a file has rows.
 CFILE_INDEX_DEPTH_MAX: Final = 33
+# A scan reads a zone map at once. This holds 30 million rows; a file that needs more has only its overall bounds.
+ZONE_MAP_BYTES_MAX: Final = 4 * MIB
 # Verified blocks kept by one process, as Kudu's --block_cache_capacity_mb has it by default.
 BLOCK_CACHE_BYTES: Final = 512 * MIB
 # One krpc frame, its length word included: Kudu's --rpc_max_message_size.

@@ -113,7 +113,7 @@ def test_the_real_tool_reads_every_type_encoding_and_codec_that_we_write(kudu: o
                           nullable: bool = nullable,
                           codec: int = 1 + codecs % 4, column_type: types.ColumnType = column_type) -> int:
                     writer = CFileWriter(sink, column_type, nullable=nullable, encoding=encoding, compression=codec,
-                                         block_bytes=1024 if codec == 1 else 0)
+                                         block_bytes=1024 if codec == 1 else 0, zone_rows=1024)
                     writer.append_block(block)
                     return writer.finish()
 

@@ -31,6 +31,7 @@ from kudu_storage.protos import message_class
 from kudu_storage.replay import replay
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.rowset_writer import flush_mem_rowset
+from kudu_storage.tablet.stores import pruning
 from kudu_storage.tablet.stores.metadata import SuperblockChange, TabletMetadata
 
 SERVER = "c" * 32
@@ -129,7 +130,9 @@ def run_stages(tablet: MiniTablet, rng: random.Random, last: str) -> list[int]:
 
 @pytest.mark.parametrize("stage", STAGES)
 def test_the_real_tools_and_a_real_server_read_each_kind_of_compaction(kudu: oracle.KuduBinaries, stage: str,
-                                                                       tmp_path: Path) -> None:
+                                                                       tmp_path: Path,
+                                                                       monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pruning, "ZONE_ROWS", 16)       # so that the zone maps of these few rows have blocks
     directory = tmp_path / "replica"
     schema = delta_rows.SCHEMA
     write_shell(directory, schema)
@@ -187,6 +190,7 @@ def judge_by_tools(kudu: oracle.KuduBinaries, directory: Path, message: Any, tmp
     for block_id in sorted(named):
         dumped = kudu.run("fs", "dump", "cfile", str(block_id), "-print_meta=true", *place)
         assert dumped.returncode == 0, dumped.stderr
+        assert succeeds("fs", "dump", "cfile", str(block_id), *place) == dumped.stdout
     dumped = kudu.run("pbc", "dump", "-json", root / "tablet-meta" / TABLET_ID, check=True)
     reported = json.loads(dumped.stdout)
     assert [int(rowset["id"]) for rowset in reported["rowsets"]] == [rowset.id for rowset in message.rowsets]

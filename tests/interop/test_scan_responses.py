@@ -29,7 +29,9 @@ from support.tablet.scanned_table import (
 )
 
 from kudu_storage import Tablet
+from kudu_storage._native.scans.candidates import skipped_rows
 from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.tablet.stores import pruning
 
 K1, K2 = {"name": "k1", "type": "STRING"}, {"name": "k2", "type": "INT32"}
 
@@ -54,7 +56,15 @@ class Pair:
 
 
 @pytest.fixture(scope="module")
-def pair(kudu: oracle.KuduBinaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
+def small_zones() -> Iterator[None]:
+    """The files get zone maps of many zones, which our scans use and the real server must ignore."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(pruning, "ZONE_ROWS", 8)
+        yield
+
+
+@pytest.fixture(scope="module")
+def pair(kudu: oracle.KuduBinaries, tmp_path_factory: pytest.TempPathFactory, small_zones: None) -> Iterator[Pair]:
     directory: Path = tmp_path_factory.mktemp("answers")
     with Tablet.create(directory / "fs", every_type(), durability="os", maintenance="manual") as tablet:
         moments = fill(tablet)
@@ -81,7 +91,9 @@ def test_random_scans_give_the_rows_keys_and_checksums_of_a_real_server(pair: Pa
                 found[str(seed)] = len(scanned.rows), await caller.checksum(asked, seed % 12), Counter(scanned.rows)
         return found
 
+    skipped = skipped_rows()
     assert sum(count > 0 for count, *_ in pair.agreed(conversation).values()) > len(requests) // 2
+    assert skipped_rows() - skipped > ROWS
 
 
 def odd_columns() -> list[list[dict[str, Any]]]:

@@ -7,6 +7,7 @@ from kudu_storage._native.base.byte_buffer cimport ByteBuffer
 from kudu_storage._native.cfile.block cimport ValueShape
 from kudu_storage._native.cfile.encode cimport BlockEncoder
 from kudu_storage._native.cfile.index cimport BlockPointer, NodeWriter
+from kudu_storage._native.cfile.zone_map cimport ZoneWriter
 from kudu_storage._native.columns.block cimport ColumnBuffers
 
 cdef enum:
@@ -29,6 +30,7 @@ cdef class CFileWriter:
     cdef uint64_t row_count
     cdef uint64_t block_count
     cdef TreeWriter positions, values
+    cdef ZoneWriter zones
     cdef ByteBuffer body, stored, footer
     cdef ByteBuffer first_key, last_key, key        # encoded; last_key is that of the block before
     cdef object pairs

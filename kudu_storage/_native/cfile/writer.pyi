@@ -12,10 +12,11 @@ class CFileWriter:
     def __init__(self, sink: BlockSink, column_type: ColumnType, *, nullable: bool = False, encoding: int = 0,
                  compression: int = 0, block_bytes: int = 0, positional_index: bool = True, value_index: bool = False,
                  shorten_keys: bool = True, delta_keys: bool = False, key_metadata: bool = False,
-                 dictionary_bytes: int = 0) -> None:
+                 dictionary_bytes: int = 0, zone_rows: int = 0) -> None:
         """Encoding and compression by Kudu's numbers; 0, or an encoding that the type has not, means the default.
 
-        A dictionary is full at `dictionary_bytes`, by default at the size of a block.
+        A dictionary is full at `dictionary_bytes`, by default at the size of a block. With `zone_rows`, the file
+        gets a zone map with an entry for every so many rows.
         """
     @staticmethod
     def for_deltas(sink: BlockSink) -> CFileWriter: ...

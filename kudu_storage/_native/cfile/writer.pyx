@@ -1,8 +1,8 @@
 """The column file writer. The layout is in docs/formats/cfile.md. It writes to a BlockSink and never opens or syncs.
 
 Order in the file: header, data blocks with full index nodes between them, the rest of the positional index, of the
-value index, the dictionary, the footer. After an error the writer refuses further use: its block is garbage for the
-store to drop.
+value index, the dictionary, the zone map, the footer. After an error the writer refuses further use: its block is garbage
+for the store to drop.
  O1  Each block's ordinal is the number of cells before it.
  O2  Value index keys never go down; a shortened key is above the last key of the block before and not above its own
      block's.
@@ -27,6 +27,10 @@ from kudu_storage._native.cfile.encode cimport (
 )
 from kudu_storage._native.cfile.index cimport (
     node_writer_add, node_writer_finish, node_writer_free, node_writer_reset, node_writer_size,
+)
+from kudu_storage._native.cfile.zone_map cimport (
+    zone_writer_add_fixed, zone_writer_add_nulls, zone_writer_add_string, zone_writer_finish, zone_writer_init,
+    zone_writer_pair,
 )
 from kudu_storage._native.encoding.codec cimport CODEC_LZ4, CODEC_NONE, CODEC_SNAPPY, CODEC_ZLIB
 from kudu_storage._native.columns.block cimport KIND_FIXED, ColumnBlock
@@ -87,7 +91,8 @@ cdef inline size_t ordered_varint_size(uint8_t first) noexcept nogil:
 cdef class CFileWriter:
     def __cinit__(self, BlockSink sink not None, column_type, *, bint nullable=False, int encoding=ENCODING_AUTO,
                   int compression=0, block_bytes=0, bint positional_index=True, bint value_index=False,
-                  bint shorten_keys=True, bint delta_keys=False, bint key_metadata=False, size_t dictionary_bytes=0):
+                  bint shorten_keys=True, bint delta_keys=False, bint key_metadata=False, size_t dictionary_bytes=0,
+                  uint32_t zone_rows=0):
         if not isinstance(column_type, ColumnType) or compression not in (0, CODEC_NONE, CODEC_SNAPPY, CODEC_LZ4,
                                                                           CODEC_ZLIB):
             raise InvalidArgument(f"cannot write a column file of type {column_type!r} with codec "
@@ -117,6 +122,7 @@ cdef class CFileWriter:
             raise MemoryError
         if dictionary_bytes:
             self.encoder.dictionary_bytes = min(dictionary_bytes, <size_t> BLOCK_BYTES_TARGET_MAX)
+        zone_writer_init(&self.zones, column_type, zone_rows)
         self._write_header()
 
     def __dealloc__(self):
@@ -126,6 +132,7 @@ cdef class CFileWriter:
             node_writer_free(&self.positions.levels[level])
             node_writer_free(&self.values.levels[level])
         buffer_free(&self.body)
+        buffer_free(&self.zones.entries)
         buffer_free(&self.stored)
         buffer_free(&self.footer)
         buffer_free(&self.first_key)
@@ -377,6 +384,7 @@ cdef class CFileWriter:
             return self._trouble(TROUBLE_STATE)
         if count > _rows_max - self.row_count:
             return self._trouble(TROUBLE_TOO_MANY_ROWS)
+        zone_writer_add_fixed(&self.zones, values, count)
         while count:
             taken = encoder_add_fixed(&self.encoder, values, count)
             if taken < 0:
@@ -400,6 +408,8 @@ cdef class CFileWriter:
             taken = encoder_add_string(&self.encoder, value, size)
         if taken <= 0:
             return self._trouble(-ENOMEM)
+        if self.zones.zone_rows:
+            zone_writer_add_string(&self.zones, value, size)
         self.row_count += 1
         if encoder_full(&self.encoder):
             self._finish_block()
@@ -414,6 +424,7 @@ cdef class CFileWriter:
             return self._trouble(TROUBLE_TOO_MANY_ROWS)
         if encoder_add_nulls(&self.encoder, count):
             return self._trouble(-ENOMEM)
+        zone_writer_add_nulls(&self.zones, count)
         self.row_count += count
         return 0
 
@@ -468,6 +479,8 @@ cdef class CFileWriter:
             if plain_writer_finish(&self.encoder.dictionary, 0, &self.body):
                 return self._trouble(-ENOMEM)
             self._write(self.body.data, self.body.size, &dictionary)
+        if self.zones.zone_rows and self.row_count:
+            _write_zone_map(self)
         self._write_footer(&positions if self.write_positions else NULL, &values if self.write_values else NULL,
                            &dictionary if self.shape.encoding == ENCODING_DICT else NULL)
         self.finished = True
@@ -523,6 +536,18 @@ cdef class CFileWriter:
     @property
     def max_key(self):
         return self.last_key.data[:self.last_key.size] if self.last_key.size else b""
+
+
+cdef int _write_zone_map(CFileWriter self) except -1 nogil:
+    cdef BlockPointer block = BlockPointer(0, 0)
+    cdef bint has_block = zone_writer_finish(&self.zones)
+    if self.zones.entries.failed:
+        return self._trouble(-ENOMEM)
+    if has_block:
+        self._write(self.zones.entries.data, self.zones.entries.size, &block)
+    with gil:
+        self.pairs.append(zone_writer_pair(&self.zones, block))
+    return 0
 
 
 cdef int append_pointer(ByteBuffer* out, uint8_t tag, const BlockPointer* pointer) noexcept nogil:

@@ -10,6 +10,12 @@ cdef enum CellKind:
     CELL_REAL
     CELL_BYTES
 
+cdef enum Order:
+    ORDER_LESS = -1
+    ORDER_EQUAL = 0
+    ORDER_GREATER = 1
+    ORDER_NONE = 2          # a NaN
+
 cdef enum TestKind:
     TEST_EQ
     TEST_LT
@@ -33,6 +39,9 @@ cdef struct Test:
     # A comparison, by how the cell may stand to the value.
     uint8_t less, equal, greater
 
+cdef Order order_of(CellKind kind, uint32_t width, const uint8_t* a, size_t a_size, const uint8_t* b,
+                    size_t b_size) noexcept nogil
+
 cdef class ColumnTests:
     """Tests of some columns of a schema; all must hold. Immutable; shared by threads."""
     cdef readonly object schema
@@ -42,5 +51,8 @@ cdef class ColumnTests:
     cdef int _add(self, int32_t column, str kind, list cells) except -1
     # Whether a cell passes all tests of a column. `cell` NULL: a NULL.
     cdef bint passes(self, int32_t column, const uint8_t* cell, size_t size) noexcept nogil
+    # False only if no cell in [low, high] passes them, nor, with `is_prefix`, one that begins with `high`. Without
+    # bounds: only if no NaN does.
+    cdef bint may_pass(self, int32_t column, const Slice* low, const Slice* high, bint is_prefix) noexcept nogil
     # Clears picked[row] of the rows of a column that do not pass.
     cdef void run(self, int32_t column, const ColumnBuffers* cells, int64_t count, uint8_t* picked) noexcept nogil

@@ -13,12 +13,6 @@ from kudu_storage._native.columns.block_bloom cimport BLOOM_BUCKET_BYTES, BLOOM_
 
 from kudu_storage.errors import InternalError, InvalidArgument
 
-cdef enum Order:
-    ORDER_LESS = -1
-    ORDER_EQUAL = 0
-    ORDER_GREATER = 1
-    ORDER_NONE = 2          # a NaN
-
 cdef extern from "<stdint.h>" nogil:
     const int64_t INT64_MIN
     const int64_t INT64_MAX
@@ -125,6 +119,33 @@ cdef bint _holds(const Test* test, const uint8_t* cell, size_t size) noexcept no
     if order == ORDER_GREATER:
         return test.greater
     return test.equal and order == ORDER_EQUAL
+
+
+# -- ranges of cells ---------------------------------------------------------------------------------------------------
+cdef inline Order _order_to(const Test* test, const Slice* value, const Slice* bound, bint is_prefix) noexcept nogil:
+    return order_of(test.cells, test.width, value.data, min(value.size, bound.size) if is_prefix else value.size,
+                    bound.data, bound.size)
+
+
+cdef bint _may_hold(const Test* test, const Slice* low, const Slice* high, bint is_prefix) noexcept nogil:
+    """For cells that are neither NULL nor NaN; see ColumnTests.may_pass."""
+    cdef int32_t first = 0, end = test.value_count, middle
+    cdef Order order
+    if test.kind > TEST_IN:
+        return test.kind != TEST_NULL
+    if test.less:
+        order = _order_to(test, test.values, low, False)
+        return order == ORDER_GREATER or (order == ORDER_EQUAL and test.equal)
+    if test.greater:
+        order = _order_to(test, test.values, high, is_prefix)
+        return order == ORDER_LESS or (order == ORDER_EQUAL and (test.equal or is_prefix))
+    while first < end:      # the first value that is not below `low`
+        middle = (first + end) >> 1
+        if _order_to(test, &test.values[middle], low, False) == ORDER_LESS:
+            first = middle + 1
+        else:
+            end = middle
+    return first < test.value_count and _order_to(test, &test.values[first], high, is_prefix) <= ORDER_EQUAL
 
 
 # -- whole columns -----------------------------------------------------------------------------------------------------
@@ -311,6 +332,18 @@ cdef class ColumnTests:
             if self.tests[i].column != column:
                 continue
             if not (self.tests[i].kind == TEST_NULL if cell == NULL else _holds(&self.tests[i], cell, size)):
+                return False
+        return True
+
+    cdef bint may_pass(self, int32_t column, const Slice* low, const Slice* high, bint is_prefix) noexcept nogil:
+        cdef const Test* test
+        cdef int32_t i
+        for i in range(self.test_count):
+            test = &self.tests[i]
+            if test.column != column:
+                continue
+            if not (test.kind in (TEST_NOT_NULL, TEST_BLOOM) if low == NULL
+                    else _may_hold(test, low, high, is_prefix and not test.width)):
                 return False
         return True
 

@@ -8,6 +8,7 @@ from kudu_storage._native.deltas.apply import DeltaApplier
 from kudu_storage._native.deltas.change_list import DeltaRun
 from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.scans.bloom_reader import BloomReader
+from kudu_storage._native.scans.candidates import CandidateRows
 from kudu_storage.schema.schema import Schema
 
 class KeyFinder:
@@ -41,6 +42,7 @@ class RowSetReader:
     @property
     def read_bytes(self) -> int: ...
     def read(self, first: int, count: int, undos: list[DeltaRun], redos: list[DeltaRun],
-             memory: DeltaMemStore | None = None, flushing: DeltaMemStore | None = None) -> ColumnBlock | None: ...
+             memory: DeltaMemStore | None = None, flushing: DeltaMemStore | None = None,
+             candidates: CandidateRows | None = None) -> ColumnBlock | None: ...
 
 def read_delta_leaf(cursor: ColumnCursor, index: int) -> ColumnBlock: ...

@@ -31,6 +31,7 @@ from kudu_storage._native.base.byte_buffer cimport ByteBuffer
 from kudu_storage._native.deltas.apply cimport CellUpdate
 from kudu_storage._native.deltas.memstore cimport DeltaMemStore
 from kudu_storage._native.rows.layout cimport ColumnLayout
+from kudu_storage._native.scans.candidates cimport CandidateRows
 from kudu_storage._native.scans.selection cimport ColumnSelector, next_run, runs_are_few
 from kudu_storage._native.scans.unpacked_block cimport (
     flat_at_or_before_again, is_cached, needs_file, unpacked_find, unpacked_guess, unpacked_of, unpacked_open,
@@ -431,11 +432,11 @@ cdef class RowSetReader:
         return 0
 
     def read(self, int64_t first, int64_t count, list undos not None, list redos not None, DeltaMemStore memory=None,
-             DeltaMemStore flushing=None):
+             DeltaMemStore flushing=None, CandidateRows candidates=None):
         """Rows [first, first + count) that are shown at the snapshot; None where none is.
 
-        `undos`, `redos`: DeltaRuns that hold all deltas of these rows; see DeltaApplier.prepare. Raises as CFileReader
-        and DeltaApplier do.
+        `undos`, `redos`: DeltaRuns that hold all deltas of these rows; see DeltaApplier.prepare. Rows that are not among
+        the `candidates` are left out unread. Raises as CFileReader and DeltaApplier do.
         """
         cdef DeltaApplier applier = self.applier
         cdef BlockBuffers* out
@@ -443,8 +444,13 @@ cdef class RowSetReader:
         cdef int64_t row, at = 0
         if first < 0 or count < 0 or first + count > self.row_count:
             raise InvalidArgument(f"rows {first} to {first + count} are out of range for {self.row_count} rows")
+        if candidates is not None and not candidates.first <= <uint64_t> first <= <uint64_t> (first + count) <= candidates.end:
+            raise InvalidArgument(f"rows {first} to {first + count} are out of range for the candidates")
         self.read_bytes = 0
         applier.prepare(first, count, undos, redos, memory, flushing)
+        if candidates is not None:
+            candidates.keep(<uint64_t> first, <uint64_t> count, applier.shown)
+            applier.shown_count = _count_of(applier.shown, count)
         self._select()
         if applier.shown_count == 0:
             return None

@@ -33,6 +33,7 @@ from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.tablet.maintenance import cancellation
 from kudu_storage.tablet.maintenance.scratch import Scratch
 from kudu_storage.tablet.maintenance.work_sizes import USUAL_SIZES, WorkSizes
+from kudu_storage.tablet.stores import pruning
 
 ROWSET: Final = "kudu.tablet.RowSetDataPB"
 STATS_KEY: Final = "deltafilestats"
@@ -161,7 +162,7 @@ def column_writer(transaction: BlockTransaction, column: ColumnSchema, *, only_k
         StoreSink(block), column.type, nullable=column.nullable, encoding=column.encoding,
         compression=column.compression, value_index=only_key, key_metadata=only_key,
         block_bytes=chosen_bytes or (_KEY_BLOCK_BYTES if only_key else sizes.block_bytes),
-        dictionary_bytes=chosen_bytes or sizes.dictionary_bytes)
+        dictionary_bytes=chosen_bytes or sizes.dictionary_bytes, zone_rows=pruning.ZONE_ROWS)
 
 
 class RowSetWriter:

@@ -60,6 +60,7 @@ class StoreScan:
         pulses: Whether a batch with no matching row yields an empty block.
         limit: The most rows wanted from all stores together.
         holdings: Where the stores list what they hold, if the scan's memory is measured.
+        prunes: Whether rows that cannot pass the tests are skipped unread.
     """
 
     layout: RowLayout
@@ -75,6 +76,7 @@ class StoreScan:
     pulses: bool = False
     limit: int | None = None
     holdings: Holdings | None = None
+    prunes: bool = True
 
     def row_ranges(self, rowset: DiskRowSet) -> list[tuple[int, int]]:
         """The rows whose keys could match."""
@@ -98,7 +100,7 @@ class StoreScan:
         if rows:
             yield from rowset.batches(self.layout, self.snapshot, rows, batch_rows=self.batch_rows, since=self.since,
                                       deleted_column=self.deleted_column, tests=self.tests, kept=self.kept,
-                                      pulses=self.pulses, holdings=self.holdings)
+                                      pulses=self.pulses, holdings=self.holdings, prunes=self.prunes)
 
     def pieces(self, rowset: DiskRowSet) -> list[Source]:
         """Split a rowset into several scans."""
@@ -302,6 +304,7 @@ class TabletScan:
         deleted_column: For a diff scan, the name of a BOOL column that marks deleted rows, which are then included.
         pulses: Yield empty blocks, of any columns, while no row matches, so that the caller can keep a time budget.
         holdings: For a scan with one thread whose memory is measured. Its batches are also limited in bytes.
+        prunes: Whether zone maps are used. The rows are the same either way (N2).
 
     Attributes:
         schema: The schema of the returned rows.
@@ -315,7 +318,7 @@ class TabletScan:
                  *, columns: Sequence[str] | None = None, predicates: Sequence[Predicate] = (), ordered: bool = False,
                  threads: int = 1, limit: int | None = None, batch_rows: int | None = None, lower: bytes | None = None,
                  upper: bytes | None = None, since: Snapshot | None = None, deleted_column: str | None = None,
-                 pulses: bool = False, holdings: Holdings | None = None) -> None:
+                 pulses: bool = False, holdings: Holdings | None = None, prunes: bool = True) -> None:
         self._threads = threads
         self._limit = limit
         keys = key_range(schema, predicates)
@@ -344,7 +347,7 @@ class TabletScan:
         if holdings is not None:
             batch_rows = min(batch_rows, _held_rows_max(read))
         self._scan = StoreScan(shape.read, snapshot, kept, tests, lower, upper, points, batch_rows, since,
-                               deleted_column, pulses, None if keys.rest or self._merged else limit, holdings)
+                               deleted_column, pulses, None if keys.rest or self._merged else limit, holdings, prunes)
 
     def open_files(self) -> None:
         """Open all the scan's files now, so that it can continue after their blocks are deleted."""

@@ -71,6 +71,10 @@ class DeltaFile:
             return self.stats.max_timestamp >= (snapshot if since is None else since).all_before
         return self.stats.min_timestamp < snapshot.all_before
 
+    def may_set(self, column_id: int | None) -> bool:
+        """Return whether a delta could set a cell of this column. A REINSERT is taken to set all of them."""
+        return self.stats is None or self.stats.reinsert_count > 0 or column_id in self.stats.update_counts
+
     def runs_between(self, since: Snapshot, snapshot: Snapshot, first: int, end: int) -> Iterator[DeltaRun]:
         """Yield the decoded blocks of rows [first, end), unless no delta is between the two snapshots (D2)."""
         if is_between(self.stats, since, snapshot):

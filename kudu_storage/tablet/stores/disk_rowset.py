@@ -22,6 +22,7 @@ from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.bloom_reader import BloomReader
+from kudu_storage._native.scans.candidates import CandidateRows
 from kudu_storage._native.scans.point_rows import StoredRows
 from kudu_storage._native.scans.row_changes import DeltaFinder
 from kudu_storage._native.scans.rowset import KeyFinder, RowSetReader
@@ -31,6 +32,7 @@ from kudu_storage.errors import BadFormat, CorruptionError, KuduStorageError
 from kudu_storage.fs.block_references import rowset_blocks
 from kudu_storage.fs.blocks.block_ids import NO_BLOCK, block_name
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.stores import pruning
 from kudu_storage.tablet.stores.delta_files import DeltaFile, batch_end, is_between
 
 if TYPE_CHECKING:
@@ -250,11 +252,21 @@ class DiskRowSet:
     def batches(self, layout: RowLayout, snapshot: Snapshot, ranges: Sequence[tuple[int, int]], *,
                 batch_rows: int = BATCH_ROWS, since: Snapshot | None = None, deleted_column: str | None = None,
                 tests: ColumnTests | None = None, kept: int | None = None,
-                pulses: bool = False, holdings: Holdings | None = None) -> Iterator[ColumnBlock]:
+                pulses: bool = False, holdings: Holdings | None = None, prunes: bool = True) -> Iterator[ColumnBlock]:
         """Like scan(), for several row ranges in sequence. With `pulses`, a batch without rows yields PULSE.
 
-        `holdings` has an entry for this rowset from the first batch until the last has been consumed.
+        `holdings` has an entry for this rowset from the first batch until the last has been consumed. With `prunes`,
+        rows that zone maps rule out are not read.
         """
+        pruner = self._pruner(layout, snapshot, tests, ranges) if prunes and tests is not None and ranges else None
+        candidates = None if pruner is None else pruner.candidates
+        if pruner is not None and len(ranges) == 1:     # before any other file is opened
+            [(first, end)] = ranges
+            first, stop = pruner.next_batch(first, end, 1)
+            if first == stop == end:
+                yield from [PULSE] if pulses else []
+                return
+            ranges = [(first, end)]
         applier = DeltaApplier(layout, snapshot, since=since, deleted_column=deleted_column)
         undos = [f.window() for f in self.undo_files if f.matters(snapshot, since)]
         redos = [f.window() for f in self.redo_files if f.matters(snapshot, since)]
@@ -264,13 +276,16 @@ class DiskRowSet:
         for first, end in ranges:
             at = first
             while at < end:
-                count = min(step, end - at)
+                at, stop = (at, min(end, at + step)) if pruner is None else pruner.next_batch(at, end, step)
+                if not (count := stop - at):
+                    yield from [PULSE] if pulses else []
+                    continue
                 try:
                     count = batch_end(windows, at, at + count) - at
                     undo_runs = [run for w in undos for run in w.needed_runs(at, at + count, snapshot, since)]
                     redo_runs = [run for w in redos for run in w.needed_runs(at, at + count, snapshot, since)]
                     block = reader.read(at, count, undo_runs, redo_runs,
-                                        self.memory if self.memory.change_count else None, self.flushing)
+                                        self.memory if self.memory.change_count else None, self.flushing, candidates)
                 except (CorruptionError, MemoryError) as error:
                     if count > _FEW_ROWS and layout.schema:     # cells of another size than before, or corruption
                         step = _FEW_ROWS
@@ -288,6 +303,23 @@ class DiskRowSet:
                     yield PULSE
         if holdings is not None:
             holdings.pop(self, None)
+
+    def _pruner(self, layout: RowLayout, snapshot: Snapshot, tests: ColumnTests,
+                ranges: Sequence[tuple[int, int]]) -> pruning.RowPruner | None:
+        """Return what skips the rows in these ranges that cannot pass the tests, or None if all may."""
+        first, end = min(ranges)[0], max([end for _, end in ranges])
+        if first >= end:
+            return None
+        candidates = CandidateRows(layout, tests, self.row_count, first, end, pruning.ZONE_ROWS)
+        tested = {position: layout.schema.columns[position].id for position in tests.columns()}
+        for position, column_id in tested.items():
+            candidates.add_column(position, self.column(column_id))
+        if not candidates.excludes_some:
+            return None
+        key_ids = {column.id for column in self._schema.key_columns}
+        mutable = {position: column_id for position, column_id in tested.items() if column_id not in key_ids}
+        return pruning.RowPruner(candidates, snapshot, mutable, self.undo_files + self.redo_files,
+                                 self._memory_stores())
 
     @property
     def cache_capacity_bytes(self) -> int:

@@ -36,6 +36,7 @@ from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate, key_range
 from kudu_storage.tablet.scans import read_ahead, tablet_scan
 from kudu_storage.tablet.scans.tablet_scan import TabletScan, scan_stores
+from kudu_storage.tablet.stores import pruning
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 PLAIN, PREFIX, RLE, DICT, SHUFFLED = 1, 2, 4, 5, 6
@@ -192,8 +193,14 @@ def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tablet_scan, "PIECE_ROWS", 29)
 
 
+@pytest.fixture
+def small_zones(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    monkeypatch.setattr(pruning, "ZONE_ROWS", (3, 8, pruning.ZONE_ROWS)[seed % 3])
+
+
 @pytest.mark.parametrize("schema", [SINGLE, COMPOSITE], ids=["single", "composite"])
 @pytest.mark.parametrize("seed", some(range(8), 4))
+@pytest.mark.usefixtures("small_zones")
 def test_a_scan_with_predicates_is_a_filtered_scan(tmp_path: Path, schema: Schema, seed: int) -> None:
     tablet = filled(tmp_path / "t", schema, seed)
     rng, rowsets, memory = random.Random(seed), stores_of(tablet), [tablet.mem.rows]
@@ -224,6 +231,7 @@ def test_a_scan_with_predicates_is_a_filtered_scan(tmp_path: Path, schema: Schem
 
 
 @pytest.mark.parametrize("seed", range(6))
+@pytest.mark.usefixtures("small_zones")
 def test_a_diff_scan_with_predicates_is_a_filtered_diff_scan(tmp_path: Path, seed: int) -> None:
     schema = SINGLE if seed % 2 else COMPOSITE
     tablet = filled(tmp_path / "t", schema, 100 + seed)

@@ -1,0 +1,67 @@
+"""Leads a scan of one rowset past the rows that its predicates cannot match, as zone maps and deltas show.
+
+G1  Rows are passed over only after their deltas were examined (candidates.C2).
+G2  Deltas are examined a window of rows ahead of the scan, so a scan that ends early does not read them all. Only those
+    are read that could bring an excluded zone back.
+
+Not thread-safe. Calls block on the disk. May not touch: blocks, superblocks.
+"""
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from kudu_storage._native.cfile.cursor import ColumnCursor
+from kudu_storage._native.deltas.memstore import DeltaMemStore
+from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.scans.candidates import CandidateRows
+from kudu_storage.tablet.stores.delta_files import DeltaFile
+
+# The rows of a zone in new files. This is a bitshuffle chunk of 8-byte values, the least that is decompressed at once.
+ZONE_ROWS = 1024
+WINDOW_ROWS = 1 << 17
+
+
+class RowPruner:
+    """Finds the batches of a scan that may have a matching row.
+
+    Args:
+        candidates: What the base data allows.
+        mutable: The ids of the tested columns outside the key, by their positions in the scan's layout.
+        files, stores: The rowset's deltas.
+    """
+
+    def __init__(self, candidates: CandidateRows, snapshot: Snapshot, mutable: Mapping[int, int | None],
+                 files: Sequence[DeltaFile], stores: Sequence[DeltaMemStore]) -> None:
+        self.candidates = candidates
+        self._snapshot = snapshot
+        self._stores = [store for store in stores if mutable and store.change_count]
+        self._changed = set(mutable if self._stores else ())
+        self._files = []
+        for file in files:
+            if file.matters(snapshot) and (columns := [c for c in mutable if file.may_set(mutable[c])]):
+                self._files.append(file)
+                self._changed.update(columns)
+        self._examined = range(0)
+
+    def next_batch(self, first: int, end: int, rows_max: int) -> tuple[int, int]:
+        """Return the next range to read in [first, end). If it is empty, the scan continues at its end.
+
+        Raises CorruptionError, DiskError.
+        """
+        if self._changed:
+            if first not in self._examined:
+                self._examine(range(first, min(end, first + WINDOW_ROWS)))
+            end = min(end, self._examined.stop)
+        return self.candidates.next_batch(first, end, rows_max)
+
+    def _examine(self, rows: range) -> None:
+        for file in self._files:
+            first, end = self.candidates.doubtful(rows.start, rows.stop, self._changed)
+            if first < end:
+                cursor = ColumnCursor(file.reader)
+                for leaf in file.leaves_of(first, end):
+                    self.candidates.add_run(file.decode(cursor, leaf), self._snapshot)
+        for store in self._stores:
+            first, end = self.candidates.doubtful(rows.start, rows.stop, self._changed)
+            self.candidates.add_memory(store, self._snapshot, first, end)
+        self._examined = rows

@@ -1,0 +1,207 @@
+"""Scans that skip rows unread: they return what scans without skipping return, and they do skip."""
+from __future__ import annotations
+
+import math
+import random
+import struct
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.effort import some
+from support.files.blocks import column
+from support.tablet.mini_tablet import MiniTablet, key_of
+from support.tablet.scanned_table import bloom_of, write
+
+import kudu_storage.client as kudu
+from kudu_storage import Tablet
+from kudu_storage._native.cfile.reader import bytes_read
+from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.scans.candidates import skipped_rows
+from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.table.predicates import Predicate
+from kudu_storage.tablet.scans import tablet_scan
+from kudu_storage.tablet.scans.tablet_scan import TabletScan
+from kudu_storage.tablet.stores import pruning
+from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
+
+KEYS = 160
+KINDS = ("INT8", "INT16", "INT64", "DECIMAL128", "BOOL", "FLOAT", "DOUBLE", "STRING", "BINARY")
+SCHEMA = Schema((column("host", "BINARY", is_key=True, nullable=False, id=0),
+                 column("time", "INT32", is_key=True, nullable=False, id=1),
+                 *(column(kind.lower(), kind, nullable=i % 3 > 0, id=2 + i) for i, kind in enumerate(KINDS))))
+# As after an alteration: no rowset has the last two columns.
+ALTERED = Schema((*SCHEMA.columns[:3], *SCHEMA.columns[4:], column("added", "INT16", nullable=True, id=20),
+                  replace(column("default", "INT8", nullable=False, id=21), read_default=b"\3")))
+
+
+# -- random tablets and scans ------------------------------------------------------------------------------------------
+def value_near(described: ColumnSchema, key: int, rng: random.Random) -> bytes:
+    """Most values grow with the key, so that zones differ."""
+    number = rng.randrange(-12, 12) if rng.random() < 0.1 else key // 8 - 10
+    name, width = described.type.name, described.type.width_bytes
+    if name == "STRING":    # on both sides of the length of a bound
+        return b"s" * (62 + key // 60) + b"%02d" % (number + 12) + b"z" * rng.randrange(2)
+    if described.type.is_binary:
+        return rng.choice((b"", b"\xff" * 70)) if rng.random() < 0.05 else bytes([number + 12]) * (1 + number % 2)
+    if name == "BOOL":
+        return bytes([number > 0])
+    if name in ("FLOAT", "DOUBLE"):
+        odd = rng.choice((math.nan, -math.nan, math.inf, -math.inf))
+        real = odd if rng.random() < (0.8 if number == 5 else 0.03) else number / 4 or rng.choice((0.0, -0.0))
+        return struct.pack("<f" if width == 4 else "<d", real)
+    return (number << rng.choice((0, 0, 0, 8 * width - 5))).to_bytes(width, "little", signed=True)
+
+
+def key_cells(key: int) -> dict[int, bytes | None]:
+    return {0: (b"", b"\0", b"\0\xff", b"h", b"\xff")[key * 5 // KEYS], 1: struct.pack("<i", key % (KEYS // 5) - 9)}
+
+
+def some_write(tablet: MiniTablet, rng: random.Random) -> None:
+    key = rng.randrange(KEYS)
+    state = tablet.state(key_of(SCHEMA, key_cells(key)))
+    is_live = state is not None and state.live
+    near = rng.randrange(KEYS) if is_live else key
+    cells = {i: None if c.nullable and rng.random() < (0.9 if near // 16 == 3 else 0.05) else value_near(c, near, rng)
+             for i, c in enumerate(SCHEMA) if not c.is_key}
+    if not is_live:
+        tablet.write("INSERT" if state is None else "REINSERT", key_cells(key) | cells)
+    elif rng.random() < 0.3:
+        tablet.write("DELETE", key_cells(key))
+    else:
+        tablet.write("UPDATE", key_cells(key) | {i: cells[i] for i in sorted(rng.sample(list(cells), 2))})
+
+
+def some_maintenance(tablet: MiniTablet, rng: random.Random) -> None:
+    step, changed = rng.randrange(5), [i for i in tablet.rowset_ids if len(tablet.stores[i])]
+    if step == 0 or not changed:
+        tablet.flush(lambda: some_write(tablet, rng))
+    elif step == 1:
+        tablet.merge(tablet.rowset_ids, lambda: some_write(tablet, rng))
+    elif step < 4:
+        tablet.flush_deltas(rowset_id := rng.choice(changed))
+        if step == 3:
+            tablet.major(rowset_id, sorted(rng.sample(range(2, len(SCHEMA)), 5)))
+
+
+def some_predicate(schema: Schema, rng: random.Random) -> Predicate:
+    position = rng.randrange(2) if rng.random() < 0.3 else rng.randrange(len(schema))
+    described = schema.columns[position]
+    kind: Any = rng.choice(("eq", "eq", "lt", "le", "gt", "ge", "in", "in", "null", "not_null", "bloom"))
+    keys = rng.choices(range(KEYS), k=0 if "null" in kind else rng.randrange(5) if kind in ("in", "bloom") else 1)
+    cells = [key_cells(key)[position] or b"" if described.is_key else value_near(described, key, rng) for key in keys]
+    if kind == "bloom":
+        cells = [bytes(4) + bloom_of(cells)["bloom_data"]]
+    return Predicate(described.name, kind, tuple(cells))
+
+
+def rows_of(scan: TabletScan) -> list[Any]:
+    return [block.cells(row) for block in scan for row in range(len(block))]
+
+
+def rowsets_of(tablet: MiniTablet) -> list[DiskRowSet]:
+    return [DiskRowSet(message, tablet.blocks, tablet.schema, None, memory=tablet.stores[message.id])
+            for message in tablet.metadata.message.rowsets]
+
+
+@pytest.mark.parametrize("seed", some(range(60), 12))
+def test_a_scan_returns_the_same_rows_with_and_without_skipping(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+                                                                seed: int) -> None:
+    rng, tablet, skipped, matched = random.Random(seed), MiniTablet(tmp_path, SCHEMA), skipped_rows(), 0
+    monkeypatch.setattr(tablet_scan, "PIECE_ROWS", 29)
+    for write_count in (200, *rng.choices((5, 40), k=7)):
+        # Files keep the size of zones that they were written with.
+        monkeypatch.setattr(pruning, "ZONE_ROWS", rng.choice((1, 4, 4, 7, 16)))
+        monkeypatch.setattr(pruning, "WINDOW_ROWS", rng.choice((10, 1000)))
+        some_maintenance(tablet, rng)
+        for _ in range(write_count):
+            some_write(tablet, rng)
+        rowsets = rowsets_of(tablet)
+        for _ in range(40):
+            since, at = sorted(rng.choices(range(tablet.now + 2), k=2))
+            schema, at = rng.choice((SCHEMA, ALTERED)), rng.choice((at, tablet.now + 1))
+            options: dict[str, Any] = {
+                "predicates": [some_predicate(schema, rng) for _ in range(rng.choice((1, 1, 2, 3)))],
+                "columns": rng.sample(schema.names, 3), "ordered": rng.random() < 0.3, "pulses": rng.random() < 0.3,
+                "batch_rows": rng.choice((None, 5, 50)), "threads": rng.choice((1, 1, 1, 2)),
+                **rng.choice(({}, {}, {"since": Snapshot(since)}, {"since": Snapshot(since), "deleted_column": "x"}))}
+            found, wanted = (rows_of(TabletScan(rowsets, [tablet.mem.rows], schema, Snapshot(at), prunes=prunes,
+                                                **options)) for prunes in (True, False))
+            if options["threads"] > 1 and not options["ordered"]:
+                found, wanted = sorted(found, key=repr), sorted(wanted, key=repr)
+            assert found == wanted, f"{options} at {at}"
+            matched += len(found)
+    assert matched and skipped_rows() > skipped
+    tablet.close()
+
+
+# -- what is skipped ---------------------------------------------------------------------------------------------------
+HOSTS, TICKS, ZONE = 4, 256, 16
+ROWS = HOSTS * TICKS
+
+
+@pytest.fixture
+def metrics(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Tablet]:
+    """One rowset, in which `load` is 1 but for one outlier."""
+    monkeypatch.setattr(pruning, "ZONE_ROWS", ZONE)
+    builder = kudu.schema_builder()
+    for name, kind in (("host", kudu.int32), ("time", kudu.int64), ("load", kudu.double), ("note", kudu.string)):
+        builder.add_column(name, kind, nullable=name in ("load", "note"))
+    with Tablet.open(tmp_path / "t", create=builder.set_primary_keys(["host", "time"]).build(), durability="os",
+                     maintenance="manual") as tablet:
+        write(tablet, "insert", [{"host": host, "time": time, "load": 99.0 if (host, time) == (2, 77) else 1.0,
+                                  "note": f"at {time:03}"} for host in range(HOSTS) for time in range(TICKS)])
+        tablet.flush()
+        yield tablet
+
+
+def read(tablet: Tablet, predicates: Any, at: int | None = None) -> tuple[Sequence[Any], int]:
+    """The keys that a scan returns, and the number of rows that it does not skip."""
+    scanner = tablet.scanner().set_projected_column_names(["host", "time"]).add_predicates(predicates)
+    if at is not None:
+        scanner.set_read_mode("snapshot").set_snapshot(at)
+    skipped = skipped_rows()
+    return scanner.read_all_tuples(), ROWS - (skipped_rows() - skipped)
+
+
+def test_each_kind_of_predicate_reads_only_the_zones_that_may_match(metrics: Tablet) -> None:
+    host, time, load, note = (metrics[name] for name in ("host", "time", "load", "note"))
+    for predicates, matches, zones in [
+            (time >= TICKS - 2, 2 * HOSTS, HOSTS), (time == 40, HOSTS, HOSTS), (load > 1.0, 1, 1), (load < 1.0, 0, 0),
+            (note.between("at 017", "at 018"), 2 * HOSTS, HOSTS), (time.in_list([0, 1, 200]), 3 * HOSTS, 2 * HOSTS),
+            (host.in_list([0, 3]), 2 * TICKS, 2 * TICKS // ZONE), (host.in_list([0, 3]) & (time < ZONE), 2 * ZONE, 2),
+            (load.is_null(), 0, 0), (load == math.nan, 0, 0), (load.is_not_null(), ROWS, ROWS // ZONE)]:
+        rows, rows_read = read(metrics, predicates)
+        assert (len(rows), rows_read) == (matches, zones * ZONE), predicates
+
+
+def test_only_an_update_to_a_matching_value_brings_a_zone_back(metrics: Tablet) -> None:
+    outliers, before = metrics["load"] > 1.0, metrics.now()
+    write(metrics, "update", [{"host": 0, "time": time, "load": 0.5, "note": "low"} for time in range(TICKS)])
+    write(metrics, "update", [{"host": 3, "time": 5, "load": 50.0}, {"host": 2, "time": 77, "load": None}])
+    for _ in ("in memory", "in a REDO file"):
+        assert read(metrics, outliers) == ([(3, 5)], 2 * ZONE)
+        assert read(metrics, outliers, before) == ([(2, 77)], ZONE)
+        assert read(metrics, metrics["load"].is_null()) == ([(2, 77)], ZONE)
+        metrics.flush()
+    metrics.compact()       # the changes are base data now, and the former values are UNDO deltas
+    assert read(metrics, outliers) == ([(3, 5)], ZONE)
+    assert read(metrics, outliers, before) == ([(2, 77)], 2 * ZONE)
+
+
+def test_an_added_column_excludes_a_rowset_by_its_default_until_it_is_updated(metrics: Tablet) -> None:
+    alterer = metrics.new_table_alterer()
+    alterer.add_column("added", kudu.int32, default=7)
+    alterer.alter()
+    assert read(metrics, metrics["added"] == 8) == ([], 0)
+    write(metrics, "update", [{"host": 1, "time": 9, "added": 8}])
+    assert read(metrics, metrics["added"] == 8) == ([(1, 9)], ZONE)
+
+
+def test_a_rowset_that_cannot_match_costs_no_block(metrics: Tablet) -> None:
+    assert read(metrics, metrics["load"] > 100.0) == ([], 0)        # this reads the column's footer
+    before = bytes_read()
+    assert read(metrics, metrics["load"] < 0.0) == ([], 0)
+    assert bytes_read() == before
