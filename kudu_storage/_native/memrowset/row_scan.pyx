@@ -6,18 +6,23 @@ May not touch: files, the tree's nodes.
 from libc.stddef cimport size_t
 from libc.stdint cimport UINT64_MAX, int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy, memset
+from libc.string cimport memcmp, memcpy, memset
 
 from kudu_storage._native.base.arena cimport arena_at
 from kudu_storage._native.base.atomics cimport load_acquire
+from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free
+from kudu_storage._native.base.key_prefix cimport swap_bytes
 from kudu_storage._native.columns.block cimport (
     KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column,
     block_init_unset, block_new, block_release, block_reserve_bytes,
 )
 from kudu_storage._native.memrowset.memrowset cimport (
     LAYOUT_GHOST, LEAF_CAPACITY, VERSION_DELETE, VERSION_REINSERT, VERSION_UPDATE, MemRowSet, RowCursor, RowHeader,
-    UpdatedCell, VersionHeader, compare_rows, cursor_at_row, read_updated_cell, stored_cell, stored_row_of,
+    UpdatedCell, VersionHeader, compare_rows, cursor_at_row, key_of, key_size_of, read_updated_cell, stored_cell,
+    stored_row_of,
 )
+from kudu_storage._native.rows.key_intervals cimport NEXT_AT_TARGET, NEXT_HERE, KeyIntervals, NextKey
+from kudu_storage._native.encoding.cursor cimport Slice
 from kudu_storage._native.rows.mvcc cimport Snapshot, SnapshotInfo, snapshot_applied
 from kudu_storage._native.columns.row_checksum cimport Gather, add, flush
 from kudu_storage._native.base.bits cimport bit_is_set
@@ -59,6 +64,7 @@ cdef class RowScan:
         since: a diff scan: only rows to which something was applied that this snapshot lacks.
         deleted_column: of a diff scan: rows deleted since are there too, and a BOOL column of that name says so.
         skips_max: for a caller that may not take long: after more rows that are not shown, BlockingIOError is raised.
+        intervals: makes it a skip scan, which leaves out most rows whose keys lie outside these, but not all.
     """
     cdef list rows
     cdef list keeps                     # bounds and snapshots that the sources point into
@@ -70,13 +76,16 @@ cdef class RowScan:
     cdef object deleted_column
     cdef object schema                  # of the blocks
     cdef uint64_t skips_left
+    cdef KeyIntervals intervals
+    cdef ByteBuffer target              # the key that was sought last
     cdef bint dead                      # the row in hand is: only in diff scans
     cdef const uint8_t** cells          # of the row in hand
     cdef uint32_t* sizes
     cdef uint8_t* states
 
     def __cinit__(self, list rows not None, RowLayout layout not None, timestamps not None, Py_ssize_t batch_rows, *,
-                  bytes lower=None, bytes upper=None, Snapshot since=None, deleted_column=None, skips_max=None):
+                  bytes lower=None, bytes upper=None, Snapshot since=None, deleted_column=None, skips_max=None,
+                  KeyIntervals intervals=None):
         cdef int32_t columns = layout.info.column_count
         if batch_rows < 1:
             raise InvalidArgument("the batch size must be at least one row")
@@ -85,6 +94,7 @@ cdef class RowScan:
         if deleted_column is not None and since is None:
             raise InvalidArgument("only a diff scan shows deleted rows")
         self.since = since
+        self.intervals = intervals
         self.skips_left = UINT64_MAX if skips_max is None else skips_max
         self.deleted_column = deleted_column
         self.schema = layout.schema if deleted_column is None else with_deleted_column(layout.schema, deleted_column)
@@ -134,6 +144,7 @@ cdef class RowScan:
             for i in range(self.source_count):
                 free(self.sources[i].base_columns)
         free(self.sources)
+        buffer_free(&self.target)
         free(self.cells)
         free(self.sizes)
         free(self.states)
@@ -232,6 +243,39 @@ cdef inline ScanSource* _least(RowScan scan) noexcept nogil:
     return least
 
 
+cdef inline Slice _key_at(const RowCursor* at, uint32_t slot, uint64_t* scratch) noexcept nogil:
+    cdef const RowHeader* row
+    if at.key_in_prefix:
+        scratch[0] = swap_bytes(at.prefixes[slot])
+        return Slice(<const uint8_t*> scratch, at.key_fixed_bytes)
+    row = <const RowHeader*> arena_at(at.arena, at.rows[slot])
+    return Slice(key_of(row), key_size_of(row))
+
+
+cdef bint _skip_leaf(RowScan scan, RowCursor* at) noexcept nogil:
+    """If no row of the leaf in hand can match, seek the next key that may. Returns whether it did.
+
+    A seek costs less than reading a leaf, so many distinct prefixes make a scan no slower: then no leaf is skipped.
+    """
+    cdef uint64_t scratch
+    cdef Slice key = _key_at(at, 0, &scratch)
+    cdef NextKey found = scan.intervals.next_key(key.data, key.size, &scan.target)
+    cdef int order
+    if found == NEXT_HERE:
+        return False
+    if found == NEXT_AT_TARGET:
+        key = _key_at(at, at.count - 1, &scratch)
+        order = memcmp(scan.target.data, key.data, min(scan.target.size, key.size))
+        if order < 0 or (order == 0 and scan.target.size <= key.size):
+            return False
+        at.lower, at.lower_bytes, at.leaf = scan.target.data, scan.target.size, NULL
+    else:
+        at.ended = True
+    at.count = 0
+    cursor_at_row(at)       # at once, while `target` is unchanged
+    return True
+
+
 cdef int _fill(RowScan scan, BlockBuffers* block) noexcept nogil:
     """Up to batch_rows rows, or 4 MiB of binary cells, whichever comes first."""
     cdef size_t binary_bytes = 0
@@ -242,6 +286,8 @@ cdef int _fill(RowScan scan, BlockBuffers* block) noexcept nogil:
         source = _least(scan)
         if source == NULL:
             return 0
+        if source.at.slot == 0 and scan.intervals is not None and _skip_leaf(scan, &source.at):
+            continue
         if in_runs:
             taken = _emit_unchanged(scan, source, block, &binary_bytes)
             if taken < 0:

@@ -5,6 +5,7 @@ from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.columns.predicates import ColumnTests
 from kudu_storage._native.deltas.change_list import DeltaRun
 from kudu_storage._native.deltas.memstore import DeltaMemStore
+from kudu_storage._native.rows.key_intervals import KeyIntervals
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 
@@ -25,6 +26,8 @@ class CandidateRows:
         """Whether base data has excluded a zone."""
     def add_column(self, column: int, file: CFileReader | None) -> None:
         """Exclude zones by a column's zone map, or without a file by its default. Raises CorruptionError, DiskError."""
+    def add_keys(self, index: CFileReader, intervals: KeyIntervals) -> None:
+        """Exclude zones by seeking in the rowset's key index, as a skip scan. Raises CorruptionError, DiskError."""
     def doubtful(self, first: int, end: int, columns: Iterable[int]) -> tuple[int, int]:
         """Return a range that covers the rows in [first, end) which only these columns exclude. It may be empty."""
     def add_run(self, run: DeltaRun, snapshot: Snapshot) -> None:

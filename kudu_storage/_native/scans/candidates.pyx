@@ -1,9 +1,11 @@
-"""Decides from zone maps and deltas which zones of a rowset a scan must read. Declared in candidates.pxd.
+"""Decides from zone maps, deltas and the key index which zones of a rowset a scan must read. See candidates.pxd.
 
  C1  A column excludes a zone if none of its base cells there can pass the column's tests.
  C2  It takes that back if a delta which the snapshot applies sets the column to a passing value in that zone. A cell at
      the snapshot is its base cell or comes from such a delta, so no row of a zone that stays excluded can match.
  C3  The zones here need not be those of a file. One is excluded only if all its rows are.
+ C4  The key index excludes the blocks of keys that lie between one of its entries and the next key that may match. It
+     does so only for several zones at once, because two blocks must be read to learn their rows.
 """
 cimport cython
 from libc.stddef cimport size_t
@@ -13,7 +15,10 @@ from libc.string cimport memset
 
 from kudu_storage._native.base.arena cimport arena_at
 from kudu_storage._native.base.atomics cimport kudu_add, kudu_load, load_acquire, load_pointer
+from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free
 from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_release
+from kudu_storage._native.cfile.cursor cimport ColumnCursor
+from kudu_storage._native.cfile.index cimport flat_at_or_before, flat_key
 from kudu_storage._native.cfile.reader cimport FAIL_FORMAT, CFileReader
 from kudu_storage._native.cfile.zone_map cimport (
     ZONE_HAS_NAN, ZONE_HAS_NULL, ZONE_HAS_VALUE, ZONE_HIGH_IS_PREFIX, Zone, ZoneMap, read_zone, zone_map_open,
@@ -21,13 +26,15 @@ from kudu_storage._native.cfile.zone_map cimport (
 from kudu_storage._native.deltas.change_list cimport DELTA_FINE, ChangeCell, Delta, DeltaRun, change_next, change_open
 from kudu_storage._native.deltas.memstore cimport PAGE_ROWS, ChangeNode, DeltaMemStore
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_left, cursor_of
+from kudu_storage._native.rows.key_intervals cimport NEXT_HERE, NEXT_NOWHERE, KeyIntervals, NextKey
 from kudu_storage._native.rows.layout cimport ColumnLayout, column_of_id
 from kudu_storage._native.rows.mvcc cimport Snapshot, snapshot_applied
 
 from kudu_storage.errors import InvalidArgument
 
 cdef enum:
-    COLUMNS_MAX = 63        # that can exclude zones; the predicates of further ones are only evaluated
+    COLUMNS_MAX = 63        # that can exclude zones; the predicates of further ones are only evaluated. The last bit is the key's.
+    SKIPPED_ZONES_MIN = 4
 
 cdef int64_t _skipped_rows = 0
 
@@ -113,6 +120,47 @@ cdef int _add_file(CandidateRows self, int32_t column, CFileReader file) except 
     return 0
 
 
+# -- keys --------------------------------------------------------------------------------------------------------------
+cdef int64_t _first_row_of(ColumnCursor keys, int64_t leaf) except -1 nogil:
+    if leaf == keys.reader.values.count:
+        return <int64_t> keys.reader.row_count
+    keys.open_leaf(<uint32_t> leaf)
+    return <int64_t> keys.block_first
+
+
+cdef int64_t _leaves_below(ColumnCursor keys, uint64_t row) except -1 nogil:
+    """The number of blocks of keys that begin below a row."""
+    cdef int64_t low = 0, high = keys.reader.values.count, middle
+    if row <= 1 or row >= keys.reader.row_count:
+        return <int64_t> row if row <= 1 else high
+    while low < high:
+        middle = (low + high) >> 1
+        if <uint64_t> _first_row_of(keys, middle) < row:
+            low = middle + 1
+        else:
+            high = middle
+    return low
+
+
+cdef int _exclude_keys(CandidateRows self, ColumnCursor keys, KeyIntervals intervals, ByteBuffer* target) except -1 nogil:
+    """C4."""
+    cdef int64_t leaf = max(0, _leaves_below(keys, self.first + 1) - 1), end = _leaves_below(keys, self.end), wanted
+    cdef uint64_t leaf_rows = self.row_count // keys.reader.values.count + 1, first_row
+    cdef const uint8_t* key
+    cdef size_t size
+    cdef NextKey found
+    while leaf < end:
+        key = flat_key(&keys.reader.values, <uint32_t> leaf, &size)
+        found = intervals.next_key(key, size, target)
+        wanted = leaf if found == NEXT_HERE else end if found == NEXT_NOWHERE \
+            else min(end, flat_at_or_before(&keys.reader.values, target.data, target.size))
+        if wanted > leaf and <uint64_t> (wanted - leaf) * leaf_rows >= SKIPPED_ZONES_MIN * self.zone_rows:
+            first_row = <uint64_t> _first_row_of(keys, leaf)
+            _exclude(self, <uint64_t> 1 << COLUMNS_MAX, first_row, <uint64_t> _first_row_of(keys, wanted))
+        leaf = max(wanted, leaf + 1)
+    return 0
+
+
 # -- deltas ------------------------------------------------------------------------------------------------------------
 cdef void _add_change(CandidateRows self, uint64_t* vetoes, const uint8_t* data, size_t size) noexcept nogil:
     """C2. A cell that does not fit its column counts as passing, so that the scan meets it and raises."""
@@ -175,6 +223,20 @@ cdef class CandidateRows:
         elif not self.tests.passes(column, info.read_default.data if info.has_read_default else NULL,
                                    info.read_default.size):
             _exclude(self, self.bits[column], 0, self.row_count)
+
+    def add_keys(self, CFileReader index not None, KeyIntervals intervals not None):
+        cdef ColumnCursor keys
+        cdef ByteBuffer target
+        index.prepare_keys()
+        if index.values.count == 0 or self.end - self.first < SKIPPED_ZONES_MIN * self.zone_rows:
+            return
+        keys = ColumnCursor(index)
+        memset(&target, 0, sizeof(target))
+        try:
+            with nogil:
+                _exclude_keys(self, keys, intervals, &target)
+        finally:
+            buffer_free(&target)
 
     def doubtful(self, uint64_t first, uint64_t end, columns):
         cdef uint64_t lasting = ~(<uint64_t> 0), low = end, high = end, zone, vetoes

@@ -31,6 +31,7 @@ from kudu_storage.table.predicates import Predicate, key_points, key_range, only
 from kudu_storage.tablet.scans.read_ahead import ReadAhead, Source, in_any_order, in_order
 from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet, Holdings
+from kudu_storage.tablet.stores.skip_scan import KeyConditions
 
 # A thread's share of a rowset in an unordered scan.
 PIECE_ROWS = 1 << 17
@@ -61,6 +62,7 @@ class StoreScan:
         limit: The most rows wanted from all stores together.
         holdings: Where the stores list what they hold, if the scan's memory is measured.
         prunes: Whether rows that cannot pass the tests are skipped unread.
+        keys: Those of the tests that a skip scan can use.
     """
 
     layout: RowLayout
@@ -77,6 +79,7 @@ class StoreScan:
     limit: int | None = None
     holdings: Holdings | None = None
     prunes: bool = True
+    keys: KeyConditions | None = None
 
     def row_ranges(self, rowset: DiskRowSet) -> list[tuple[int, int]]:
         """The rows whose keys could match."""
@@ -100,7 +103,8 @@ class StoreScan:
         if rows:
             yield from rowset.batches(self.layout, self.snapshot, rows, batch_rows=self.batch_rows, since=self.since,
                                       deleted_column=self.deleted_column, tests=self.tests, kept=self.kept,
-                                      pulses=self.pulses, holdings=self.holdings, prunes=self.prunes)
+                                      pulses=self.pulses, holdings=self.holdings, prunes=self.prunes,
+                                      keys=self.keys if self.points is None else None)
 
     def pieces(self, rowset: DiskRowSet) -> list[Source]:
         """Split a rowset into several scans."""
@@ -112,14 +116,16 @@ class StoreScan:
         return [partial(self.rowset, rowset, [piece]) for piece in pairwise(cuts)]
 
     def _unfiltered(self, rows: MemRowSet) -> Iterator[ColumnBlock]:
-        ranges, batch_rows = [(self.lower, self.upper)], self.batch_rows
+        ranges, batch_rows, intervals = [(self.lower, self.upper)], self.batch_rows, None
         if self.limit:      # unlike a rowset, it fills a batch however many rows are deleted
             batch_rows = min(batch_rows, self.limit)
         if self.points is not None and len(self.points) * _LOOKUP_ROWS < rows.row_count:
             ranges, batch_rows = [(key, key + b"\0") for key in self._points_in_range()], 1
+        elif self.keys is not None:
+            intervals = self.keys.intervals(rows.row_count)
         for lower, upper in ranges:
             for block in RowScan([rows], self.layout, [self.snapshot], batch_rows, lower=lower, upper=upper,
-                                 since=self.since, deleted_column=self.deleted_column):
+                                 since=self.since, deleted_column=self.deleted_column, intervals=intervals):
                 if self.holdings is not None:
                     self.holdings[rows] = (block,)
                 yield block
@@ -304,7 +310,7 @@ class TabletScan:
         deleted_column: For a diff scan, the name of a BOOL column that marks deleted rows, which are then included.
         pulses: Yield empty blocks, of any columns, while no row matches, so that the caller can keep a time budget.
         holdings: For a scan with one thread whose memory is measured. Its batches are also limited in bytes.
-        prunes: Whether zone maps are used. The rows are the same either way (N2).
+        prunes: Whether zone maps and skip scans are used. The rows are the same either way (N2).
 
     Attributes:
         schema: The schema of the returned rows.
@@ -347,7 +353,8 @@ class TabletScan:
         if holdings is not None:
             batch_rows = min(batch_rows, _held_rows_max(read))
         self._scan = StoreScan(shape.read, snapshot, kept, tests, lower, upper, points, batch_rows, since,
-                               deleted_column, pulses, None if keys.rest or self._merged else limit, holdings, prunes)
+                               deleted_column, pulses, None if keys.rest or self._merged else limit, holdings, prunes,
+                               KeyConditions.of(schema, keys.rest) if prunes and tests is not None else None)
 
     def open_files(self) -> None:
         """Open all the scan's files now, so that it can continue after their blocks are deleted."""

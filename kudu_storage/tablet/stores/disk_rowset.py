@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from kudu_storage._native.cfile.reader import CFileReader
+from kudu_storage._native.cfile.zone_map import ZONE_MAP_KEY
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.predicates import ColumnTests
 from kudu_storage._native.deltas.apply import DeltaApplier
@@ -34,6 +35,7 @@ from kudu_storage.fs.blocks.block_ids import NO_BLOCK, block_name
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores import pruning
 from kudu_storage.tablet.stores.delta_files import DeltaFile, batch_end, is_between
+from kudu_storage.tablet.stores.skip_scan import KeyConditions
 
 if TYPE_CHECKING:
     from kudu_storage._native.cfile.block_cache import BlockCache
@@ -252,13 +254,15 @@ class DiskRowSet:
     def batches(self, layout: RowLayout, snapshot: Snapshot, ranges: Sequence[tuple[int, int]], *,
                 batch_rows: int = BATCH_ROWS, since: Snapshot | None = None, deleted_column: str | None = None,
                 tests: ColumnTests | None = None, kept: int | None = None,
-                pulses: bool = False, holdings: Holdings | None = None, prunes: bool = True) -> Iterator[ColumnBlock]:
+                pulses: bool = False, holdings: Holdings | None = None, prunes: bool = True,
+                keys: KeyConditions | None = None) -> Iterator[ColumnBlock]:
         """Like scan(), for several row ranges in sequence. With `pulses`, a batch without rows yields PULSE.
 
         `holdings` has an entry for this rowset from the first batch until the last has been consumed. With `prunes`,
-        rows that zone maps rule out are not read.
+        rows that zone maps rule out are not read. Where key columns have none, a skip scan uses `keys`, which must
+        follow from the tests.
         """
-        pruner = self._pruner(layout, snapshot, tests, ranges) if prunes and tests is not None and ranges else None
+        pruner = self._pruner(layout, snapshot, tests, keys, ranges) if prunes and tests is not None else None
         candidates = None if pruner is None else pruner.candidates
         if pruner is not None and len(ranges) == 1:     # before any other file is opened
             [(first, end)] = ranges
@@ -304,19 +308,23 @@ class DiskRowSet:
         if holdings is not None:
             holdings.pop(self, None)
 
-    def _pruner(self, layout: RowLayout, snapshot: Snapshot, tests: ColumnTests,
+    def _pruner(self, layout: RowLayout, snapshot: Snapshot, tests: ColumnTests, keys: KeyConditions | None,
                 ranges: Sequence[tuple[int, int]]) -> pruning.RowPruner | None:
         """Return what skips the rows in these ranges that cannot pass the tests, or None if all may."""
-        first, end = min(ranges)[0], max([end for _, end in ranges])
+        first, end = min(ranges, default=(0, 0))[0], max([end for _, end in ranges], default=0)
         if first >= end:
             return None
         candidates = CandidateRows(layout, tests, self.row_count, first, end, pruning.ZONE_ROWS)
         tested = {position: layout.schema.columns[position].id for position in tests.columns()}
+        key_ids, lacks_map = {column.id for column in self._schema.key_columns}, False
         for position, column_id in tested.items():
-            candidates.add_column(position, self.column(column_id))
+            file = self.column(column_id)
+            candidates.add_column(position, file)
+            lacks_map |= column_id in key_ids and file is not None and ZONE_MAP_KEY not in file.metadata
+        if lacks_map and keys is not None and self._index.has_value_index and (wanted := keys.intervals(end - first)):
+            candidates.add_keys(self._index, wanted)
         if not candidates.excludes_some:
             return None
-        key_ids = {column.id for column in self._schema.key_columns}
         mutable = {position: column_id for position, column_id in tested.items() if column_id not in key_ids}
         return pruning.RowPruner(candidates, snapshot, mutable, self.undo_files + self.redo_files,
                                  self._memory_stores())

@@ -36,10 +36,10 @@ class RowPruner:
         self._snapshot = snapshot
         self._stores = [store for store in stores if mutable and store.change_count]
         self._changed = set(mutable if self._stores else ())
-        self._files = []
+        self._files: dict[DeltaFile, set[int]] = {}     # with the numbers of their blocks that were examined
         for file in files:
             if file.matters(snapshot) and (columns := [c for c in mutable if file.may_set(mutable[c])]):
-                self._files.append(file)
+                self._files[file] = set()
                 self._changed.update(columns)
         self._examined = range(0)
 
@@ -55,12 +55,14 @@ class RowPruner:
         return self.candidates.next_batch(first, end, rows_max)
 
     def _examine(self, rows: range) -> None:
-        for file in self._files:
+        for file, examined in self._files.items():
             first, end = self.candidates.doubtful(rows.start, rows.stop, self._changed)
             if first < end:
                 cursor = ColumnCursor(file.reader)
                 for leaf in file.leaves_of(first, end):
-                    self.candidates.add_run(file.decode(cursor, leaf), self._snapshot)
+                    if leaf not in examined:
+                        self.candidates.add_run(file.decode(cursor, leaf), self._snapshot)
+                        examined.add(leaf)
         for store in self._stores:
             first, end = self.candidates.doubtful(rows.start, rows.stop, self._changed)
             self.candidates.add_memory(store, self._snapshot, first, end)

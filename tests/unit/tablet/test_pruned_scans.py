@@ -1,6 +1,7 @@
 """Scans that skip rows unread: they return what scans without skipping return, and they do skip."""
 from __future__ import annotations
 
+import itertools
 import math
 import random
 import struct
@@ -12,20 +13,24 @@ from typing import Any
 import pytest
 from support.effort import some
 from support.files.blocks import column
+from support.tablet.memrows import OPS, MemRows
 from support.tablet.mini_tablet import MiniTablet, key_of
 from support.tablet.scanned_table import bloom_of, write
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage._native.cfile.reader import bytes_read
+from kudu_storage._native.memrowset.row_scan import RowScan
+from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.candidates import skipped_rows
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.tablet.scans import tablet_scan
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
-from kudu_storage.tablet.stores import pruning
+from kudu_storage.tablet.stores import pruning, skip_scan
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
+from kudu_storage.tablet.stores.skip_scan import KeyConditions
 
 KEYS = 160
 KINDS = ("INT8", "INT16", "INT64", "DECIMAL128", "BOOL", "FLOAT", "DOUBLE", "STRING", "BINARY")
@@ -111,6 +116,7 @@ def test_a_scan_returns_the_same_rows_with_and_without_skipping(tmp_path: Path, 
                                                                 seed: int) -> None:
     rng, tablet, skipped, matched = random.Random(seed), MiniTablet(tmp_path, SCHEMA), skipped_rows(), 0
     monkeypatch.setattr(tablet_scan, "PIECE_ROWS", 29)
+    monkeypatch.setattr(skip_scan, "ROWS_PER_VALUE", 0)
     for write_count in (200, *rng.choices((5, 40), k=7)):
         # Files keep the size of zones that they were written with.
         monkeypatch.setattr(pruning, "ZONE_ROWS", rng.choice((1, 4, 4, 7, 16)))
@@ -205,3 +211,101 @@ def test_a_rowset_that_cannot_match_costs_no_block(metrics: Tablet) -> None:
     before = bytes_read()
     assert read(metrics, metrics["load"] < 0.0) == ([], 0)
     assert bytes_read() == before
+
+
+# -- skip scans --------------------------------------------------------------------------------------------------------
+def numbers(width: int, values: Sequence[int]) -> list[bytes]:
+    return [value.to_bytes(width, "little", signed=True) for value in values]
+
+
+ODD_STRINGS = [b"", b"\0", b"\0\0", b"\0\1", b"\1", b"a", b"a\0", b"a\xff", b"\xff", b"\xff\xff"]
+LONG_STRINGS = [bytes([first]) * 90 for first in range(250, 256)]       # so that the key index has many blocks
+# The type and the values of each key column. A MemRowSet's tree holds all of a short key, and the beginning of others.
+KEY_SHAPES = {
+    "single": [("INT32", numbers(4, range(-1200, 1200, 2)))],
+    "short": [("INT8", numbers(1, (-128, -1, 0, 126, 127))), ("INT32", numbers(4, [*range(-300, 300), 2**31 - 1]))],
+    "strings": [("BINARY", ODD_STRINGS), ("BINARY", ODD_STRINGS), ("BINARY", ODD_STRINGS + LONG_STRINGS)],
+    "mixed": [("INT16", numbers(2, (-1, 255, 2**15 - 1))), ("BINARY", ODD_STRINGS[:4]),
+              ("INT8", numbers(1, range(103, 128))), ("BINARY", LONG_STRINGS)]}
+
+
+def key_schema(kinds: Sequence[str]) -> Schema:
+    return Schema(tuple(column(f"k{i}", kind, is_key=True, nullable=False, id=i, cfile_block_size=512)
+                        for i, kind in enumerate(kinds)))
+
+
+def flush_without_maps(tablet: MiniTablet) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(pruning, "ZONE_ROWS", 0)
+        tablet.flush()
+
+
+@pytest.mark.parametrize("shape", KEY_SHAPES)
+@pytest.mark.parametrize("seed", some(range(10), 2))
+def test_a_skip_scan_returns_the_rows_of_a_scan_without_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shape: str,
+                                                           seed: int) -> None:
+    monkeypatch.setattr(skip_scan, "ROWS_PER_VALUE", 0)
+    monkeypatch.setattr(pruning, "ZONE_ROWS", 3)
+    monkeypatch.setattr(tablet_scan, "PIECE_ROWS", 700)
+    monkeypatch.setattr(tablet_scan, "POINTS_MAX", 1)
+    kinds, values = zip(*KEY_SHAPES[shape], strict=True)
+    rng, tablet, skipped = random.Random(seed), MiniTablet(tmp_path, key_schema(kinds)), skipped_rows()
+    keys = [dict(enumerate(key)) for key in itertools.product(*values) if rng.random() < 0.9]
+    rng.shuffle(keys)
+    for key in keys:
+        tablet.write("INSERT", key)
+    for key in keys[::9]:
+        tablet.write("DELETE", key)
+    for _ in ("in memory", "flushed"):
+        rowsets = rowsets_of(tablet)
+        for _ in range(60):
+            predicates = []
+            for position in rng.choices(range(len(kinds)), k=rng.randint(1, 3)):
+                kind: Any = rng.choice(("eq", "in", "in", "lt", "le", "gt", "ge"))
+                cells = rng.choices(values[position], k=rng.randrange(5) if kind == "in" else 1)
+                predicates.append(Predicate(f"k{position}", kind, tuple(cells)))
+            since, at = sorted(rng.choices(range(tablet.now + 2), k=2))
+            at = rng.choice((at, tablet.now + 1))
+            options: dict[str, Any] = {
+                "predicates": predicates, "batch_rows": rng.choice((None, 50)), "threads": rng.choice((1, 1, 1, 2)),
+                **rng.choice(({}, {}, {"since": Snapshot(since), "deleted_column": "x"}))}
+            found, wanted = (rows_of(TabletScan(rowsets, [tablet.mem.rows], tablet.schema, Snapshot(at), prunes=prunes,
+                                                **options)) for prunes in (True, False))
+            assert sorted(found) == sorted(wanted), f"{options} at {at}"
+        flush_without_maps(tablet)
+    assert skipped_rows() > skipped
+    tablet.close()
+
+
+def hosts_and_times(host_count: int, time_count: int) -> list[dict[int, bytes | None]]:
+    return [{0: host, 1: time} for time in numbers(8, range(time_count)) for host in numbers(4, range(host_count))]
+
+
+@pytest.mark.parametrize(("host_count", "predicate", "matches", "rows_read_max"), [
+    (4, Predicate("k1", "ge", tuple(numbers(8, [998]))), 8, 4 * 2 * 64),
+    (40, Predicate("k0", "in", tuple(numbers(4, [3, 30]))), 200, 200 + 3 * 64),
+    (2000, Predicate("k1", "eq", tuple(numbers(8, [1]))), 2000, 4000)])
+def test_a_skip_scan_of_a_memrowset_reads_only_the_leaves_around_its_rows(host_count: int, predicate: Predicate,
+                                                                          matches: int, rows_read_max: int) -> None:
+    schema = key_schema(["INT32", "INT64"])
+    memory, conditions = MemRows(schema), KeyConditions.of(schema, [predicate])
+    memory.write(1, *((OPS["INSERT"], key) for key in hosts_and_times(host_count, 4000 // host_count)))
+    assert conditions is not None
+    scan = RowScan([memory.rows], RowLayout(schema), [None], 4096, intervals=conditions.intervals(4000))
+    assert matches <= sum(map(len, scan)) <= rows_read_max
+    assert len(rows_of(TabletScan([], [memory.rows], schema, Snapshot(2), predicates=[predicate]))) == matches
+
+
+@pytest.mark.parametrize(("host_count", "skipped_min", "skipped_max"), [(2, 900, 1200), (20, 0, 0)])
+def test_a_rowset_without_maps_is_skip_scanned_unless_it_has_many_prefixes(
+        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, host_count: int, skipped_min: int, skipped_max: int) -> None:
+    monkeypatch.setattr(pruning, "ZONE_ROWS", ZONE)
+    tablet = MiniTablet(tmp_path, key_schema(["INT32", "INT64", "BINARY"]))
+    keys = [key | {2: LONG_STRINGS[0]} for key in hosts_and_times(host_count, 1200 // host_count)]
+    tablet.mem.write(1, *((OPS["INSERT"], key) for key in keys))
+    flush_without_maps(tablet)
+    skipped, at_50 = skipped_rows(), Predicate("k1", "eq", tuple(numbers(8, [50])))
+    scan = TabletScan(rowsets_of(tablet), [], tablet.schema, Snapshot(2), predicates=[at_50])
+    assert len(rows_of(scan)) == host_count
+    assert skipped_min <= skipped_rows() - skipped <= skipped_max
+    tablet.close()
