@@ -1,0 +1,168 @@
+"""Selective queries on a table of metrics: a tablet server beside DuckDB's own file, in alternating rounds.
+
+    pip install duckdb pyarrow
+    python bench cluster.selective [--rows 20000000] [--rounds 5] [--engines ours real] [--only queries calls]
+
+    queries    six queries through client.sql(), each of which needs few of the rows
+    calls      get() and upserts of single flushed rows. They come last, because they change the table.
+
+The key is (host, time), and rows arrive in order of time. Each engine has one tablet server and four tablets, and is
+measured once its flushes and compactions have ended. DuckDB's table is sorted by the key. Exits with 1 if a result
+differs from DuckDB's.
+"""
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import random
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import duckdb
+import pyarrow
+
+import kudu_storage.client as kudu
+from bench.cluster.tpch import Run, wait_until_at_rest
+from bench.shared.real_kudu import process_cpu_seconds, programs
+from bench.shared.rounds import Figures, print_rounds
+from kudu_servers.local import LocalCluster
+
+HOSTS, TABLETS = 100, 4
+FRAME_ROWS = 100_000
+OUTLIER_INTERVAL = 2_000_003
+REPEATS = 5         # of a query in a round, of which the median counts
+CALL_COUNT = 2000
+FLUSH_SOON = {"flush_threshold_secs": 1, "flush_threshold_mb": 32}
+DUCKDB = "DuckDB"
+
+
+def queries(row_count: int) -> dict[str, str]:
+    ticks, middle = row_count // HOSTS, row_count // 2
+    return {
+        "the newest 0.1 % by time": f"SELECT count(*), sum(load) FROM m WHERE time >= {ticks - ticks // 1000}",
+        "0.1 % by a column that grows with time":
+            f"SELECT count(*), sum(load) FROM m WHERE sequence BETWEEN {middle} AND {middle + row_count // 1000}",
+        "outliers": "SELECT count(*), sum(time) FROM m WHERE load > 5000",
+        "min and max": "SELECT min(time), max(time), max(load) FROM m",
+        "the latest ten rows of one host": "SELECT time, load FROM m WHERE host = 7 ORDER BY time DESC LIMIT 10",
+        "a join with two hosts": "SELECT count(*), sum(load) FROM m JOIN (SELECT unnest([3, 4]) AS host) USING (host)",
+    }
+
+
+def frames(row_count: int) -> Iterator[pyarrow.Table]:
+    """Yield the table's rows, the same ones each time."""
+    for first in range(0, row_count, FRAME_ROWS):
+        numbers, rng = range(first, min(row_count, first + FRAME_ROWS)), random.Random(first)
+        yield pyarrow.table({
+            "host": pyarrow.array([number % HOSTS for number in numbers], pyarrow.int32()),
+            "time": [number // HOSTS for number in numbers], "sequence": numbers,
+            "load": [9999 if number % OUTLIER_INTERVAL == 17 else int(1000 * rng.random()) for number in numbers]})
+
+
+def on_duckdb(connection: duckdb.DuckDBPyConnection, row_count: int) -> Run:
+    connection.from_arrow(pyarrow.concat_tables(frames(row_count))).order("host, time").create("m")
+    connection.execute("CHECKPOINT")
+    return lambda text: connection.sql(text).fetchall()
+
+
+class Side:
+    """One cluster with the table."""
+
+    def __init__(self, cluster: LocalCluster, client: kudu.Client, row_count: int) -> None:
+        self.client, self.pid, self.row_count = client, cluster.tservers[0].pid, row_count
+        client.create_table("m", kudu.schema_builder_from(next(frames(1)), ["host", "time"]).build(),
+                            kudu.Partitioning().add_hash_partitions("host", TABLETS), n_replicas=1)
+        self.table = client.table("m")
+        for frame in frames(row_count):
+            self.table.insert_arrow(frame, timeout=300)
+        wait_until_at_rest(self.pid)
+
+    def run(self, text: str) -> list[Any]:
+        return self.client.sql(text).fetchall()
+
+    def calls(self) -> Figures:
+        table, session, rng = self.table, self.client.new_session("sync"), random.Random(2)
+        keys = [(rng.randrange(HOSTS), rng.randrange(min(100, self.row_count // HOSTS))) for _ in range(CALL_COUNT)]
+
+        def upsert(key: tuple[int, int]) -> None:
+            session.apply(table.new_upsert({"host": key[0], "time": key[1], "load": 1}))
+
+        return self._cost("get()", table.get, keys) | self._cost("an upsert", upsert, keys)
+
+    def _cost(self, name: str, call: Callable[[tuple[int, int]], object], keys: list[tuple[int, int]]) -> Figures:
+        def clocks() -> dict[str, float]:
+            return {f"{name}, us": time.perf_counter(), f"{name}, the client's CPU": time.process_time(),
+                    f"{name}, the server's CPU": process_cpu_seconds(self.pid)}
+
+        before = clocks()
+        for key in keys:
+            call(key)
+        return {figure: (now - before[figure]) * 1e6 / len(keys) for figure, now in clocks().items()}
+
+
+def measure_queries(sides: Mapping[str, Run], texts: Mapping[str, str],
+                    round_count: int) -> tuple[dict[str, list[Figures]], list[str]]:
+    """Return the milliseconds of each side and round, after one that warms up, and the results that differ."""
+    rounds: dict[str, list[Figures]] = {side: [] for side in sides}
+    expected, different = {name: sides[DUCKDB](text) for name, text in texts.items()}, set()
+    for number in range(round_count + 1):
+        for side in reversed(list(sides)) if number % 2 else sides:
+            figures = {}
+            for name, text in texts.items():
+                times = []
+                for _ in range(REPEATS):
+                    began = time.perf_counter()
+                    rows = sides[side](text)
+                    times.append(1000 * (time.perf_counter() - began))
+                    if rows != expected[name]:
+                        different.add(f"{name} ({side})")
+                figures[f"{name}, ms"] = statistics.median(times)
+            rounds[side].append(figures | {"geometric mean, ms": statistics.geometric_mean(figures.values())})
+    return {side: figures[1:] for side, figures in rounds.items()}, sorted(different)
+
+
+def measure_calls(sides: Mapping[str, Side], round_count: int) -> dict[str, list[Figures]]:
+    rounds: dict[str, list[Figures]] = {engine: [] for engine in sides}
+    for number in range(round_count + 1):
+        for engine in reversed(list(sides)) if number % 2 else sides:
+            rounds[engine].append(sides[engine].calls())
+    return {engine: figures[1:] for engine, figures in rounds.items()}      # the first warms up
+
+
+def main() -> int:
+    parts = ("queries", "calls")
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rows", type=int, default=20_000_000)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--engines", nargs="+", choices=("ours", "real"), default=("ours", "real"))
+    parser.add_argument("--only", nargs="+", choices=parts, default=parts)
+    options = parser.parse_args()
+    if "real" in options.engines:
+        os.environ["KUDU_BIN_DIR"] = str(programs().home)
+    different: list[str] = []
+    with contextlib.ExitStack() as running:
+        sides = {}
+        for engine in options.engines:
+            cluster = running.enter_context(LocalCluster(1, engine=engine, tserver_flags=FLUSH_SOON, timeout=600))
+            sides[engine] = Side(cluster, running.enter_context(cluster.connect()), options.rows)
+        if "queries" in options.only:
+            directory = Path(running.enter_context(tempfile.TemporaryDirectory()))
+            runs: dict[str, Run] = {engine: side.run for engine, side in sides.items()}
+            runs[DUCKDB] = on_duckdb(running.enter_context(duckdb.connect(directory / "m.duckdb")), options.rows)
+            rounds, different = measure_queries(runs, queries(options.rows), options.rounds)
+            for engine in sides:
+                print_rounds(f"{options.rows:,} rows", {engine: rounds[engine], DUCKDB: rounds[DUCKDB]})
+            print(f"results that differ from DuckDB's: {', '.join(different) or 'none'}")
+        if "calls" in options.only:
+            print_rounds("single rows", measure_calls(sides, options.rounds))
+    return bool(different)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
