@@ -133,6 +133,8 @@ cdef bint _may_hold(const Test* test, const Slice* low, const Slice* high, bint 
     cdef Order order
     if test.kind > TEST_IN:
         return test.kind != TEST_NULL
+    if test.kind < TEST_IN and test.cells == CELL_INTEGER and test.width < WIDE_INTEGER_BYTES:
+        return integer_of(low.data, test.width) <= test.high and integer_of(high.data, test.width) >= test.low
     if test.less:
         order = _order_to(test, test.values, low, False)
         return order == ORDER_GREATER or (order == ORDER_EQUAL and test.equal)

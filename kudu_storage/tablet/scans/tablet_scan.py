@@ -133,6 +133,8 @@ class StoreScan:
             self.holdings.pop(rows, None)
 
     def memory(self, rows: MemRowSet) -> Iterator[ColumnBlock]:
+        if not rows.row_count:
+            return
         scan = self._unfiltered(rows)
         read = self.layout.schema
         if self.tests is None and self.kept == len(read):

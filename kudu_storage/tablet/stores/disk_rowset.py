@@ -276,7 +276,10 @@ class DiskRowSet:
         redos = [f.window() for f in self.redo_files if f.matters(snapshot, since)]
         windows = undos + redos
         reader = RowSetReader(applier, [self.column(c.id) for c in layout.schema], self.row_count, tests, kept)
-        step = min(batch_rows, _FEW_ROWS) if any(c.type.is_binary for c in layout.schema) else batch_rows
+        has_strings = any(c.type.is_binary for c in layout.schema)
+        step = min(batch_rows, _FEW_ROWS) if has_strings else batch_rows
+        undo_runs: list[DeltaRun] = []
+        redo_runs: list[DeltaRun] = []
         for first, end in ranges:
             at = first
             while at < end:
@@ -285,9 +288,10 @@ class DiskRowSet:
                     yield from [PULSE] if pulses else []
                     continue
                 try:
-                    count = batch_end(windows, at, at + count) - at
-                    undo_runs = [run for w in undos for run in w.needed_runs(at, at + count, snapshot, since)]
-                    redo_runs = [run for w in redos for run in w.needed_runs(at, at + count, snapshot, since)]
+                    if windows:
+                        count = batch_end(windows, at, at + count) - at
+                        undo_runs = [run for w in undos for run in w.needed_runs(at, at + count, snapshot, since)]
+                        redo_runs = [run for w in redos for run in w.needed_runs(at, at + count, snapshot, since)]
                     block = reader.read(at, count, undo_runs, redo_runs,
                                         self.memory if self.memory.change_count else None, self.flushing, candidates)
                 except (CorruptionError, MemoryError) as error:
@@ -298,7 +302,8 @@ class DiskRowSet:
                         error.path = error.path or f"rowset {self.id}"
                     raise
                 at += count
-                step = _next_step(count, reader.read_bytes, batch_rows)
+                if has_strings or windows or step < batch_rows:
+                    step = _next_step(count, reader.read_bytes, batch_rows)
                 if holdings is not None:
                     holdings[self] = (reader, block, *undo_runs, *redo_runs)
                 if block is not None:
