@@ -16,7 +16,7 @@ class CFileWriter:
         """Encoding and compression by Kudu's numbers; 0, or an encoding that the type has not, means the default.
 
         A dictionary is full at `dictionary_bytes`, by default at the size of a block. With `zone_rows`, the file
-        gets a zone map with an entry for every so many rows.
+        gets a zone map with an entry for every so many rows, and takes its cells only through append_block().
         """
     @staticmethod
     def for_deltas(sink: BlockSink) -> CFileWriter: ...

@@ -28,10 +28,7 @@ from kudu_storage._native.cfile.encode cimport (
 from kudu_storage._native.cfile.index cimport (
     node_writer_add, node_writer_finish, node_writer_free, node_writer_reset, node_writer_size,
 )
-from kudu_storage._native.cfile.zone_map cimport (
-    zone_writer_add_fixed, zone_writer_add_nulls, zone_writer_add_string, zone_writer_finish, zone_writer_init,
-    zone_writer_pair,
-)
+from kudu_storage._native.cfile.zone_map cimport zone_writer_add, zone_writer_finish, zone_writer_init, zone_writer_pair
 from kudu_storage._native.encoding.codec cimport CODEC_LZ4, CODEC_NONE, CODEC_SNAPPY, CODEC_ZLIB
 from kudu_storage._native.columns.block cimport KIND_FIXED, ColumnBlock
 from kudu_storage._native.base.crc32c cimport crc32c_extend
@@ -59,13 +56,15 @@ cdef enum:
     TROUBLE_KIND = 4
     TROUBLE_STATE = 5
     TROUBLE_ORDER = 6
+    TROUBLE_NOT_MAPPED = 7
 
 cdef uint64_t _block_bytes_max = CFILE_BLOCK_BYTES_MAX
 cdef uint64_t _rows_max = CFILE_ROWS_MAX
 _TROUBLES = {TROUBLE_TOO_LARGE: "a block would be larger than readers accept", TROUBLE_TOO_MANY_ROWS: "too many rows",
              TROUBLE_NULL: "a column that is not nullable contains a NULL",
              TROUBLE_KIND: "the column has a different type or width",
-             TROUBLE_STATE: "the file is finished, or an earlier append failed", TROUBLE_ORDER: "the keys are out of order"}
+             TROUBLE_STATE: "the file is finished, or an earlier append failed", TROUBLE_ORDER: "the keys are out of order",
+             TROUBLE_NOT_MAPPED: "a file with a zone map must get all its cells in column blocks"}
 
 
 cdef int resolve_encoding(object column_type, int wanted) except -1:
@@ -384,7 +383,6 @@ cdef class CFileWriter:
             return self._trouble(TROUBLE_STATE)
         if count > _rows_max - self.row_count:
             return self._trouble(TROUBLE_TOO_MANY_ROWS)
-        zone_writer_add_fixed(&self.zones, values, count)
         while count:
             taken = encoder_add_fixed(&self.encoder, values, count)
             if taken < 0:
@@ -408,8 +406,6 @@ cdef class CFileWriter:
             taken = encoder_add_string(&self.encoder, value, size)
         if taken <= 0:
             return self._trouble(-ENOMEM)
-        if self.zones.zone_rows:
-            zone_writer_add_string(&self.zones, value, size)
         self.row_count += 1
         if encoder_full(&self.encoder):
             self._finish_block()
@@ -424,7 +420,6 @@ cdef class CFileWriter:
             return self._trouble(TROUBLE_TOO_MANY_ROWS)
         if encoder_add_nulls(&self.encoder, count):
             return self._trouble(-ENOMEM)
-        zone_writer_add_nulls(&self.zones, count)
         self.row_count += count
         return 0
 
@@ -450,6 +445,7 @@ cdef class CFileWriter:
                 for i in range(start, row):
                     self.append_string(column.data + column.offsets[i],
                                        <size_t> (column.offsets[i + 1] - column.offsets[i]))
+        zone_writer_add(&self.zones, column, first, count)
         return 0
 
     cdef int append_raw(self, const uint8_t* body, size_t size, const uint8_t* key, size_t key_size,
@@ -540,7 +536,10 @@ cdef class CFileWriter:
 
 cdef int _write_zone_map(CFileWriter self) except -1 nogil:
     cdef BlockPointer block = BlockPointer(0, 0)
-    cdef bint has_block = zone_writer_finish(&self.zones)
+    cdef bint has_block
+    if self.zones.zone_count * self.zones.zone_rows + self.zones.rows != self.row_count:
+        return self._trouble(TROUBLE_NOT_MAPPED)
+    has_block = zone_writer_finish(&self.zones)
     if self.zones.entries.failed:
         return self._trouble(-ENOMEM)
     if has_block:

@@ -1,9 +1,10 @@
 """Zone maps: the least and greatest value of each run of rows in a column file. See zone_map.pyx."""
 from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer
 from kudu_storage._native.cfile.index cimport BlockPointer
+from kudu_storage._native.columns.block cimport ColumnBuffers
 from kudu_storage._native.encoding.cursor cimport Cursor, Slice, cursor_left, read_slice
 
 cdef enum:
@@ -25,7 +26,6 @@ cdef enum ZoneOrder:
 # -- writing -----------------------------------------------------------------------------------------------------------
 cdef struct ZoneBounds:
     uint8_t flags, low_size, high_size
-    uint64_t low_prefix, high_prefix        # of byte strings, as key_prefix() gives them
     uint8_t[ZONE_BOUND_BYTES_MAX] low
     uint8_t[ZONE_BOUND_BYTES_MAX] high
 
@@ -40,9 +40,8 @@ cdef struct ZoneWriter:
     ByteBuffer entries
 
 cdef int zone_writer_init(ZoneWriter* writer, object column_type, uint32_t zone_rows) except -1
-cdef void zone_writer_add_fixed(ZoneWriter* writer, const uint8_t* values, uint64_t count) noexcept nogil
-cdef void zone_writer_add_string(ZoneWriter* writer, const uint8_t* value, size_t size) noexcept nogil
-cdef void zone_writer_add_nulls(ZoneWriter* writer, uint64_t count) noexcept nogil
+# The file's next cells: rows first .. first + count of a column of its type.
+cdef void zone_writer_add(ZoneWriter* writer, const ColumnBuffers* column, int64_t first, int64_t count) noexcept nogil
 # Closes the last zone, and returns whether `entries` are to be written as a block.
 cdef bint zone_writer_finish(ZoneWriter* writer) noexcept nogil
 # The footer's metadata pair. `block` has the size 0 if none was written.

@@ -6,11 +6,13 @@
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.math cimport INFINITY
-from libc.stdint cimport INT64_MAX, INT64_MIN, int8_t, int16_t, int32_t, int64_t
-from libc.string cimport memcpy, memset
+from libc.stdint cimport INT64_MAX, INT64_MIN, int8_t, int16_t, int32_t
+from libc.string cimport memcmp, memcpy, memset
 
+from kudu_storage._native.base.bits cimport bit_is_set
 from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_append_byte, buffer_append_fixed32, buffer_free
-from kudu_storage._native.base.key_prefix cimport key_prefix
+from kudu_storage._native.base.key_prefix cimport key_prefix, swap_bytes
+from kudu_storage._native.cfile.binary_block cimport common_prefix
 from kudu_storage._native.columns.predicates cimport (
     CELL_BYTES, CELL_INTEGER, CELL_REAL, ORDER_GREATER, ORDER_LESS, CellKind, order_of,
 )
@@ -21,8 +23,16 @@ from kudu_storage.common.limits import ZONE_MAP_BYTES_MAX
 cdef enum:
     VERSION = 1
 
+# Rows [first, end) of a column. `validity` is NULL if it has no NULLs.
+cdef struct Cells:
+    const ColumnBuffers* column
+    const uint8_t* validity
+    int64_t first, end
+
 ZONE_MAP_KEY = "kudu_storage.zone_map"
 cdef size_t _map_bytes_max = ZONE_MAP_BYTES_MAX
+cdef uint64_t[9] _FIRST_BYTES       # masks of so many high bytes of a word
+_FIRST_BYTES = [int.from_bytes((b"\xff" * size).ljust(8, b"\0")) for size in range(9)]
 
 
 # -- bounds ------------------------------------------------------------------------------------------------------------
@@ -32,17 +42,19 @@ cdef void _widen(const ZoneWriter* writer, ZoneBounds* bounds, const uint8_t* va
     cdef bint is_first = not bounds.flags & ZONE_HAS_VALUE
     bounds.flags |= ZONE_HAS_VALUE
     if is_first or order_of(kind, writer.width, value, size, bounds.low, bounds.low_size) == ORDER_LESS:
-        _set_bound(bounds.low, &bounds.low_size, &bounds.low_prefix, value, size)
+        _set_bound(bounds.low, &bounds.low_size, value, size)
     if is_first or order_of(kind, writer.width, value, size, bounds.high, bounds.high_size) == ORDER_GREATER:
-        _set_bound(bounds.high, &bounds.high_size, &bounds.high_prefix, value, size)
+        _set_bound(bounds.high, &bounds.high_size, value, size)
 
 
-cdef inline void _set_bound(uint8_t* bound, uint8_t* bound_size, uint64_t* prefix, const uint8_t* value,
-                            size_t size) noexcept nogil:
+cdef inline void _set_bound(uint8_t* bound, uint8_t* bound_size, const uint8_t* value, size_t size) noexcept nogil:
     if size:
         memcpy(bound, value, size)
     bound_size[0] = <uint8_t> size
-    prefix[0] = key_prefix(value, size)
+
+
+cdef inline bint _is_present(const Cells* cells, int64_t row) noexcept nogil:
+    return cells.validity == NULL or bit_is_set(cells.validity, <size_t> row)
 
 
 cdef inline int64_t _integer_at(const uint8_t* cell, uint32_t width) noexcept nogil:
@@ -61,74 +73,120 @@ cdef inline int64_t _integer_at(const uint8_t* cell, uint32_t width) noexcept no
     return <int8_t> cell[0]
 
 
-cdef inline void _add_integers(ZoneWriter* writer, const uint8_t* values, uint64_t count, uint32_t width) noexcept nogil:
+cdef inline void _add_integers(ZoneWriter* writer, Cells cells, uint32_t width) noexcept nogil:
     """To be inlined with a constant width."""
-    cdef int64_t low = INT64_MAX, high = INT64_MIN, value
-    cdef uint64_t i
-    for i in range(count):
-        value = _integer_at(values + i * width, width)
-        low, high = min(low, value), max(high, value)
+    cdef int64_t low = INT64_MAX, high = INT64_MIN, value, row
+    cdef bint is_present
+    for row in range(cells.first, cells.end):
+        value, is_present = _integer_at(cells.column.values + row * width, width), _is_present(&cells, row)
+        low, high = min(low, value if is_present else INT64_MAX), max(high, value if is_present else INT64_MIN)
+    if low > high:
+        return
+    if writer.order == ZONE_BOOLS and (low < 0 or high > 1):    # how such a byte is read back depends on the encoding
+        low, high = -128, 127
     _widen(writer, &writer.zone, <const uint8_t*> &low, width)      # little-endian: the first bytes are the value
     _widen(writer, &writer.zone, <const uint8_t*> &high, width)
 
 
-cdef inline void _add_reals(ZoneWriter* writer, const uint8_t* values, uint64_t count, uint32_t width) noexcept nogil:
+cdef inline void _add_reals(ZoneWriter* writer, Cells cells, uint32_t width) noexcept nogil:
     """To be inlined with a constant width. A NaN fails both comparisons."""
-    cdef double[2] ends = [INFINITY, -INFINITY]
-    cdef double value
+    cdef double low = INFINITY, high = -INFINITY, value
     cdef float single
     cdef bint has_nan = False
-    cdef uint64_t i
-    for i in range(count):
+    cdef int64_t row
+    for row in range(cells.first, cells.end):
+        if not _is_present(&cells, row):
+            continue
         if width == 4:
-            memcpy(&single, values + i * 4, 4)
+            memcpy(&single, cells.column.values + row * 4, 4)
             value = single
         else:
-            memcpy(&value, values + i * 8, 8)
-        ends[0] = value if value < ends[0] else ends[0]
-        ends[1] = value if value > ends[1] else ends[1]
+            memcpy(&value, cells.column.values + row * 8, 8)
+        low = value if value < low else low
+        high = value if value > high else high
         has_nan |= value != value
     if has_nan:
         writer.zone.flags |= ZONE_HAS_NAN
-    if ends[0] > ends[1]:
-        return
-    for i in range(2):
-        value = ends[i]
-        single = <float> value
-        _widen(writer, &writer.zone, <const uint8_t*> &single if width == 4 else <const uint8_t*> &value, width)
+    if low <= high:
+        _add_real(writer, low)
+        _add_real(writer, high)
 
 
-cdef void _add_bools(ZoneWriter* writer, const uint8_t* values, uint64_t count) noexcept nogil:
-    """How a byte other than 0 and 1 is read back depends on the encoding, so then the bounds include every byte."""
-    cdef uint8_t low = 1, high = 0
-    cdef uint64_t i
-    for i in range(count):
-        low &= values[i]
-        high |= values[i]
-    if high > 1:
-        low, high = 0x80, 0x7F
-    _widen(writer, &writer.zone, &low, 1)
-    _widen(writer, &writer.zone, &high, 1)
-
-
-cdef void _add_values(ZoneWriter* writer, const uint8_t* values, uint64_t count) noexcept nogil:
-    """At least one value, all of the open zone."""
-    cdef uint64_t i
-    if writer.order == ZONE_BOOLS:
-        _add_bools(writer, values, count)
-    elif writer.order == ZONE_REALS and writer.width == 4:
-        _add_reals(writer, values, count, 4)
-    elif writer.order == ZONE_REALS:
-        _add_reals(writer, values, count, 8)
-    elif writer.width == 8:
-        _add_integers(writer, values, count, 8)
-    elif writer.width == 4:
-        _add_integers(writer, values, count, 4)
-    elif writer.width < 4:
-        _add_integers(writer, values, count, writer.width)
+cdef void _add_real(ZoneWriter* writer, double value) noexcept nogil:
+    cdef float single
+    if writer.width == 8:
+        _widen(writer, &writer.zone, <const uint8_t*> &value, 8)
     else:
-        for i in range(count):
-            _widen(writer, &writer.zone, values + i * writer.width, writer.width)
+        single = <float> value
+        _widen(writer, &writer.zone, <const uint8_t*> &single, 4)
+
+
+cdef inline uint64_t _word_at(const Cells* cells, Slice value, size_t at) noexcept nogil:
+    """As key_prefix() of a value's bytes from `at` on. It loads eight bytes at once wherever the column has them."""
+    cdef uint64_t word
+    if <size_t> (value.data - cells.column.data) + at + 8 > cells.column.data_bytes:
+        return key_prefix(value.data + at, value.size - at)
+    memcpy(&word, value.data + at, 8)
+    return swap_bytes(word) & _FIRST_BYTES[min(value.size - at, <size_t> 8)]
+
+
+cdef inline bint _is_below(Slice a, Slice b) noexcept nogil:
+    return order_of(CELL_BYTES, 0, a.data, a.size, b.data, b.size) == ORDER_LESS
+
+
+cdef void _add_strings(ZoneWriter* writer, Cells cells) noexcept nogil:
+    """Most values are placed by one word: the eight bytes after the prefix that all values so far share."""
+    cdef const int32_t* offsets = cells.column.offsets
+    cdef Slice low = Slice(NULL, 0), high = Slice(NULL, 0), value
+    cdef uint64_t low_word = 0, high_word = 0, word
+    cdef size_t shared = 0
+    cdef bint is_first = True
+    cdef int64_t row
+    for row in range(cells.first, cells.end):
+        if not _is_present(&cells, row):
+            continue
+        value.size = min(<size_t> (offsets[row + 1] - offsets[row]), <size_t> ZONE_BOUND_BYTES_MAX)
+        value.data = cells.column.data + offsets[row]
+        if is_first:
+            low, high, shared, is_first = value, value, value.size, False
+        elif shared and (value.size < shared or memcmp(value.data, low.data, shared)):
+            shared = common_prefix(value.data, value.size, low.data, shared)
+            low_word, high_word = _word_at(&cells, low, shared), _word_at(&cells, high, shared)
+        word = _word_at(&cells, value, shared)
+        if (word > high_word) | ((word == high_word) & (value.size > min(high.size, shared + 8))):
+            if word > high_word or _is_below(high, value):
+                high, high_word = value, word
+        if (word < low_word) | ((word == low_word) & (low.size > min(value.size, shared + 8))):
+            if word < low_word or _is_below(value, low):
+                low, low_word = value, word
+    if not is_first:
+        _widen(writer, &writer.zone, low.data, low.size)
+        _widen(writer, &writer.zone, high.data, high.size)
+
+
+cdef void _add_cells(ZoneWriter* writer, Cells cells) noexcept nogil:
+    """Cells of the open zone."""
+    cdef int64_t row
+    for row in range(cells.first, cells.first if cells.validity == NULL else cells.end):
+        if not _is_present(&cells, row):
+            writer.zone.flags |= ZONE_HAS_NULL
+            break
+    if writer.order == ZONE_BYTES:
+        _add_strings(writer, cells)
+    elif writer.order == ZONE_REALS and writer.width == 4:
+        _add_reals(writer, cells, 4)
+    elif writer.order == ZONE_REALS:
+        _add_reals(writer, cells, 8)
+    elif writer.width == 8:
+        _add_integers(writer, cells, 8)
+    elif writer.width == 4:
+        _add_integers(writer, cells, 4)
+    elif writer.width < 4:
+        _add_integers(writer, cells, writer.width)
+    else:
+        for row in range(cells.first, cells.end):
+            if _is_present(&cells, row):
+                _widen(writer, &writer.zone, cells.column.values + row * writer.width, writer.width)
 
 
 # -- writing -----------------------------------------------------------------------------------------------------------
@@ -155,12 +213,6 @@ cdef void _close_zone(ZoneWriter* writer) noexcept nogil:
     writer.rows = 0
 
 
-cdef inline void _count_rows(ZoneWriter* writer, uint64_t count) noexcept nogil:
-    writer.rows += <uint32_t> count
-    if writer.rows == writer.zone_rows:
-        _close_zone(writer)
-
-
 cdef int zone_writer_init(ZoneWriter* writer, object column_type, uint32_t zone_rows) except -1:
     writer.width = column_type.width_bytes
     writer.order = ZONE_BYTES if column_type.is_binary else ZONE_BOOLS if column_type.name == "BOOL" \
@@ -169,49 +221,18 @@ cdef int zone_writer_init(ZoneWriter* writer, object column_type, uint32_t zone_
     return 0
 
 
-cdef void zone_writer_add_fixed(ZoneWriter* writer, const uint8_t* values, uint64_t count) noexcept nogil:
-    cdef uint64_t taken
-    while count and writer.zone_rows:
-        taken = min(count, <uint64_t> (writer.zone_rows - writer.rows))
-        _add_values(writer, values, taken)
-        _count_rows(writer, taken)
-        values += taken * writer.width
-        count -= taken
-
-
-cdef void zone_writer_add_string(ZoneWriter* writer, const uint8_t* value, size_t size) noexcept nogil:
-    cdef ZoneBounds* zone = &writer.zone
-    cdef uint64_t prefix
-    if not writer.zone_rows:
-        return
-    size = min(size, <size_t> ZONE_BOUND_BYTES_MAX)
-    prefix = key_prefix(value, size)
-    if not zone.flags & ZONE_HAS_VALUE:
-        _widen(writer, zone, value, size)
-    elif prefix >= zone.high_prefix and _is_below(zone.high, zone.high_size, zone.high_prefix, value, size, prefix):
-        _set_bound(zone.high, &zone.high_size, &zone.high_prefix, value, size)
-    elif prefix <= zone.low_prefix and _is_below(value, size, prefix, zone.low, zone.low_size, zone.low_prefix):
-        _set_bound(zone.low, &zone.low_size, &zone.low_prefix, value, size)
-    _count_rows(writer, 1)
-
-
-cdef inline bint _is_below(const uint8_t* a, size_t a_size, uint64_t a_prefix, const uint8_t* b, size_t b_size,
-                           uint64_t b_prefix) noexcept nogil:
-    """Compares eight bytes at a time, since most strings differ early and a call of memcmp() would cost more."""
-    cdef size_t at = 8
-    while a_prefix == b_prefix and at < a_size and at < b_size:
-        a_prefix, b_prefix = key_prefix(a + at, a_size - at), key_prefix(b + at, b_size - at)
-        at += 8
-    return a_size < b_size if a_prefix == b_prefix else a_prefix < b_prefix
-
-
-cdef void zone_writer_add_nulls(ZoneWriter* writer, uint64_t count) noexcept nogil:
-    cdef uint64_t taken
-    while count and writer.zone_rows:
-        taken = min(count, <uint64_t> (writer.zone_rows - writer.rows))
-        writer.zone.flags |= ZONE_HAS_NULL
-        _count_rows(writer, taken)
-        count -= taken
+cdef void zone_writer_add(ZoneWriter* writer, const ColumnBuffers* column, int64_t first, int64_t count) noexcept nogil:
+    cdef Cells cells
+    cells.column, cells.validity, cells.end = column, NULL, first
+    if column.null_count:
+        cells.validity = column.validity
+    while cells.end < first + count and writer.zone_rows:
+        cells.first = cells.end
+        cells.end = min(first + count, cells.first + <int64_t> (writer.zone_rows - writer.rows))
+        _add_cells(writer, cells)
+        writer.rows += <uint32_t> (cells.end - cells.first)
+        if writer.rows == writer.zone_rows:
+            _close_zone(writer)
 
 
 cdef bint zone_writer_finish(ZoneWriter* writer) noexcept nogil:
