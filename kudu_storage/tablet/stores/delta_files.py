@@ -148,15 +148,17 @@ class DeltaFile:
                             path=self.reader.name)
         return run
 
-    def window(self) -> DeltaWindow:
-        return DeltaWindow(self)
+    def window(self, ahead: dict[int, DeltaRun] | None = None) -> DeltaWindow:
+        """Start a scan. It takes blocks out of `ahead`, where another reader may leave those that it has decoded."""
+        return DeltaWindow(self, ahead)
 
 
 class DeltaWindow:
     """A scan's position in one delta file. It keeps the decoded blocks of the current batch. Not thread-safe."""
 
-    def __init__(self, file: DeltaFile) -> None:
+    def __init__(self, file: DeltaFile, ahead: dict[int, DeltaRun] | None = None) -> None:
         self.file = file
+        self._ahead = {} if ahead is None else ahead
         self._cursor = ColumnCursor(file.reader)
         self._runs: dict[int, DeltaRun] = {}
 
@@ -170,7 +172,8 @@ class DeltaWindow:
                                                      None if since is None else since.all_before))
 
     def _decoded(self, wanted: Sequence[int]) -> list[DeltaRun]:
-        self._runs = {leaf: self._runs.get(leaf) or self.file.decode(self._cursor, leaf) for leaf in wanted}
+        self._runs = {leaf: self._runs.get(leaf) or self._ahead.pop(leaf, None) or self.file.decode(self._cursor, leaf)
+                      for leaf in wanted}
         return list(self._runs.values())
 
 

@@ -263,7 +263,7 @@ class DiskRowSet:
         follow from the tests.
         """
         pruner = self._pruner(layout, snapshot, tests, keys, ranges) if prunes and tests is not None else None
-        candidates = None if pruner is None else pruner.candidates
+        candidates, ahead = (None, {}) if pruner is None else (pruner.candidates, pruner.decoded)
         if pruner is not None and len(ranges) == 1:     # before any other file is opened
             [(first, end)] = ranges
             first, stop = pruner.next_batch(first, end, 1)
@@ -272,8 +272,8 @@ class DiskRowSet:
                 return
             ranges = [(first, end)]
         applier = DeltaApplier(layout, snapshot, since=since, deleted_column=deleted_column)
-        undos = [f.window() for f in self.undo_files if f.matters(snapshot, since)]
-        redos = [f.window() for f in self.redo_files if f.matters(snapshot, since)]
+        undos = [f.window(ahead.get(f)) for f in self.undo_files if f.matters(snapshot, since)]
+        redos = [f.window(ahead.get(f)) for f in self.redo_files if f.matters(snapshot, since)]
         windows = undos + redos
         reader = RowSetReader(applier, [self.column(c.id) for c in layout.schema], self.row_count, tests, kept)
         has_strings = any(c.type.is_binary for c in layout.schema)
@@ -305,7 +305,8 @@ class DiskRowSet:
                 if has_strings or windows or step < batch_rows:
                     step = _next_step(count, reader.read_bytes, batch_rows)
                 if holdings is not None:
-                    holdings[self] = (reader, block, *undo_runs, *redo_runs)
+                    holdings[self] = (reader, block, *undo_runs, *redo_runs,
+                                      *[run for runs in ahead.values() for run in runs.values()])
                 if block is not None:
                     yield block
                 elif pulses:

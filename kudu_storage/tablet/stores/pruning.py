@@ -3,6 +3,7 @@
 G1  Rows are passed over only after their deltas were examined (candidates.C2).
 G2  Deltas are examined a window of rows ahead of the scan, so a scan that ends early does not read them all. Only those
     are read that could bring an excluded zone back.
+G3  The scan gets the blocks of deltas that were decoded for the window, as many as delta_files.D3 lets a read hold.
 
 Not thread-safe. Calls block on the disk. May not touch: blocks, superblocks.
 """
@@ -11,9 +12,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from kudu_storage._native.cfile.cursor import ColumnCursor
+from kudu_storage._native.deltas.change_list import DeltaRun
 from kudu_storage._native.deltas.memstore import DeltaMemStore
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.candidates import CandidateRows
+from kudu_storage.common.limits import DELTA_BLOCKS_HELD_MAX
 from kudu_storage.tablet.stores.delta_files import DeltaFile
 
 # The rows of a zone in new files. This is a bitshuffle chunk of 8-byte values, the least that is decompressed at once.
@@ -28,6 +31,9 @@ class RowPruner:
         candidates: What the base data allows.
         mutable: The ids of the tested columns outside the key, by their positions in the scan's layout.
         files, stores: The rowset's deltas.
+
+    Attributes:
+        decoded: The blocks of G3, by their file and their number.
     """
 
     def __init__(self, candidates: CandidateRows, snapshot: Snapshot, mutable: Mapping[int, int | None],
@@ -42,6 +48,7 @@ class RowPruner:
                 self._files[file] = set()
                 self._changed.update(columns)
         self._examined = range(0)
+        self.decoded: dict[DeltaFile, dict[int, DeltaRun]] = {file: {} for file in self._files}
 
     def next_batch(self, first: int, end: int, rows_max: int) -> tuple[int, int]:
         """Return the next range to read in [first, end). If it is empty, the scan continues at its end.
@@ -50,20 +57,26 @@ class RowPruner:
         """
         if self._changed:
             if first not in self._examined:
-                self._examine(range(first, min(end, first + WINDOW_ROWS)))
+                self._examine(first, min(end, first + WINDOW_ROWS))
             end = min(end, self._examined.stop)
         return self.candidates.next_batch(first, end, rows_max)
 
-    def _examine(self, rows: range) -> None:
-        for file, examined in self._files.items():
-            first, end = self.candidates.doubtful(rows.start, rows.stop, self._changed)
-            if first < end:
-                cursor = ColumnCursor(file.reader)
-                for leaf in file.leaves_of(first, end):
-                    if leaf not in examined:
-                        self.candidates.add_run(file.decode(cursor, leaf), self._snapshot)
-                        examined.add(leaf)
+    def _examine(self, first: int, end: int) -> None:
+        for file in self._files:
+            end = file.batch_end(first, end)
+        for file in self._files:
+            self._examine_file(file, *self.candidates.doubtful(first, end, self._changed))
         for store in self._stores:
-            first, end = self.candidates.doubtful(rows.start, rows.stop, self._changed)
-            self.candidates.add_memory(store, self._snapshot, first, end)
-        self._examined = rows
+            self.candidates.add_memory(store, self._snapshot, *self.candidates.doubtful(first, end, self._changed))
+        self._examined = range(first, end)
+
+    def _examine_file(self, file: DeltaFile, first: int, end: int) -> None:
+        examined, decoded = self._files[file], self.decoded[file]
+        decoded.clear()
+        for leaf in file.leaves_of(first, end) if first < end else ():
+            if leaf not in examined:
+                run = file.decode(ColumnCursor(file.reader), leaf)
+                self.candidates.add_run(run, self._snapshot)
+                examined.add(leaf)
+                if len(decoded) < DELTA_BLOCKS_HELD_MAX:
+                    decoded[leaf] = run

@@ -24,11 +24,13 @@ from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.candidates import skipped_rows
+from kudu_storage.common.limits import DELTA_BLOCKS_HELD_MAX
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.tablet.scans import tablet_scan
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.stores import pruning, skip_scan
+from kudu_storage.tablet.stores.delta_files import DeltaFile
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.tablet.stores.skip_scan import KeyConditions
 
@@ -195,6 +197,23 @@ def test_only_an_update_to_a_matching_value_brings_a_zone_back(metrics: Tablet) 
     metrics.compact()       # the changes are base data now, and the former values are UNDO deltas
     assert read(metrics, outliers) == ([(3, 5)], ZONE)
     assert read(metrics, outliers, before) == ([(2, 77)], 2 * ZONE)
+
+
+def test_deltas_are_decoded_once_however_many_zones_they_bring_back(metrics: Tablet,
+                                                                    monkeypatch: pytest.MonkeyPatch) -> None:
+    write(metrics, "update", [{"host": host, "time": time, "load": 2.0, "note": "long" * 5000}
+                              for host in range(HOSTS) for time in range(0, TICKS, ZONE // 2)])
+    metrics.flush()
+    decode, leaves = DeltaFile.decode, []
+
+    def counted(file: DeltaFile, cursor: Any, leaf: int) -> Any:
+        leaves.append(leaf)
+        return decode(file, cursor, leaf)
+
+    monkeypatch.setattr(DeltaFile, "decode", counted)
+    rows, rows_read = read(metrics, metrics["load"] == 2.0)
+    assert (len(rows), rows_read) == (2 * ROWS // ZONE, ROWS)
+    assert len(leaves) == len(set(leaves)) > DELTA_BLOCKS_HELD_MAX
 
 
 def test_an_added_column_excludes_a_rowset_by_its_default_until_it_is_updated(metrics: Tablet) -> None:
