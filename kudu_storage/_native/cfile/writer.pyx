@@ -1,8 +1,8 @@
 """The column file writer. The layout is in docs/formats/cfile.md. It writes to a BlockSink and never opens or syncs.
 
 Order in the file: header, data blocks with full index nodes between them, the rest of the positional index, of the
-value index, the dictionary, the footer. After an error the writer refuses further use: its block is garbage for the
-store to drop.
+value index, the dictionary, the zone map, the footer. After an error the writer refuses further use: its block is garbage
+for the store to drop.
  O1  Each block's ordinal is the number of cells before it.
  O2  Value index keys never go down; a shortened key is above the last key of the block before and not above its own
      block's.
@@ -28,6 +28,7 @@ from kudu_storage._native.cfile.encode cimport (
 from kudu_storage._native.cfile.index cimport (
     node_writer_add, node_writer_finish, node_writer_free, node_writer_reset, node_writer_size,
 )
+from kudu_storage._native.cfile.zone_map cimport zone_writer_add, zone_writer_finish, zone_writer_init, zone_writer_pair
 from kudu_storage._native.encoding.codec cimport CODEC_LZ4, CODEC_NONE, CODEC_SNAPPY, CODEC_ZLIB
 from kudu_storage._native.columns.block cimport KIND_FIXED, ColumnBlock
 from kudu_storage._native.base.crc32c cimport crc32c_extend
@@ -55,13 +56,15 @@ cdef enum:
     TROUBLE_KIND = 4
     TROUBLE_STATE = 5
     TROUBLE_ORDER = 6
+    TROUBLE_NOT_MAPPED = 7
 
 cdef uint64_t _block_bytes_max = CFILE_BLOCK_BYTES_MAX
 cdef uint64_t _rows_max = CFILE_ROWS_MAX
 _TROUBLES = {TROUBLE_TOO_LARGE: "a block would be larger than readers accept", TROUBLE_TOO_MANY_ROWS: "too many rows",
              TROUBLE_NULL: "a column that is not nullable contains a NULL",
              TROUBLE_KIND: "the column has a different type or width",
-             TROUBLE_STATE: "the file is finished, or an earlier append failed", TROUBLE_ORDER: "the keys are out of order"}
+             TROUBLE_STATE: "the file is finished, or an earlier append failed", TROUBLE_ORDER: "the keys are out of order",
+             TROUBLE_NOT_MAPPED: "a file with a zone map must get all its cells in column blocks"}
 
 
 cdef int resolve_encoding(object column_type, int wanted) except -1:
@@ -87,7 +90,8 @@ cdef inline size_t ordered_varint_size(uint8_t first) noexcept nogil:
 cdef class CFileWriter:
     def __cinit__(self, BlockSink sink not None, column_type, *, bint nullable=False, int encoding=ENCODING_AUTO,
                   int compression=0, block_bytes=0, bint positional_index=True, bint value_index=False,
-                  bint shorten_keys=True, bint delta_keys=False, bint key_metadata=False, size_t dictionary_bytes=0):
+                  bint shorten_keys=True, bint delta_keys=False, bint key_metadata=False, size_t dictionary_bytes=0,
+                  uint32_t zone_rows=0):
         if not isinstance(column_type, ColumnType) or compression not in (0, CODEC_NONE, CODEC_SNAPPY, CODEC_LZ4,
                                                                           CODEC_ZLIB):
             raise InvalidArgument(f"cannot write a column file of type {column_type!r} with codec "
@@ -117,6 +121,7 @@ cdef class CFileWriter:
             raise MemoryError
         if dictionary_bytes:
             self.encoder.dictionary_bytes = min(dictionary_bytes, <size_t> BLOCK_BYTES_TARGET_MAX)
+        zone_writer_init(&self.zones, column_type, zone_rows)
         self._write_header()
 
     def __dealloc__(self):
@@ -126,6 +131,7 @@ cdef class CFileWriter:
             node_writer_free(&self.positions.levels[level])
             node_writer_free(&self.values.levels[level])
         buffer_free(&self.body)
+        buffer_free(&self.zones.entries)
         buffer_free(&self.stored)
         buffer_free(&self.footer)
         buffer_free(&self.first_key)
@@ -439,6 +445,7 @@ cdef class CFileWriter:
                 for i in range(start, row):
                     self.append_string(column.data + column.offsets[i],
                                        <size_t> (column.offsets[i + 1] - column.offsets[i]))
+        zone_writer_add(&self.zones, column, first, count)
         return 0
 
     cdef int append_raw(self, const uint8_t* body, size_t size, const uint8_t* key, size_t key_size,
@@ -468,6 +475,8 @@ cdef class CFileWriter:
             if plain_writer_finish(&self.encoder.dictionary, 0, &self.body):
                 return self._trouble(-ENOMEM)
             self._write(self.body.data, self.body.size, &dictionary)
+        if self.zones.zone_rows and self.row_count:
+            _write_zone_map(self)
         self._write_footer(&positions if self.write_positions else NULL, &values if self.write_values else NULL,
                            &dictionary if self.shape.encoding == ENCODING_DICT else NULL)
         self.finished = True
@@ -523,6 +532,21 @@ cdef class CFileWriter:
     @property
     def max_key(self):
         return self.last_key.data[:self.last_key.size] if self.last_key.size else b""
+
+
+cdef int _write_zone_map(CFileWriter self) except -1 nogil:
+    cdef BlockPointer block = BlockPointer(0, 0)
+    cdef bint has_block
+    if self.zones.zone_count * self.zones.zone_rows + self.zones.rows != self.row_count:
+        return self._trouble(TROUBLE_NOT_MAPPED)
+    has_block = zone_writer_finish(&self.zones)
+    if self.zones.entries.failed:
+        return self._trouble(-ENOMEM)
+    if has_block:
+        self._write(self.zones.entries.data, self.zones.entries.size, &block)
+    with gil:
+        self.pairs.append(zone_writer_pair(&self.zones, block))
+    return 0
 
 
 cdef int append_pointer(ByteBuffer* out, uint8_t tag, const BlockPointer* pointer) noexcept nogil:
