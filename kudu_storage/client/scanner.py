@@ -184,6 +184,13 @@ class BaseScanner(ScanSettings[_Table]):
             raise ValueError("Limit must be positive.")
         return self._set(limit=int(limit))
 
+    def ordered(self, *, descending: bool = False) -> Self:
+        """Like set_fault_tolerant(). With `descending`, the same rows come in the opposite order.
+
+        A descending scan raises KuduNotSupported at a server of Apache Kudu, or of kudu-storage before 0.4.
+        """
+        return self.set_fault_tolerant()._set(descending=bool(descending))
+
     def set_timeout_ms(self, ms: int) -> Self:
         """Set the timeout for fetching each batch, in milliseconds."""
         return self._set(timeout_s=max(int(ms), 1) / 1000)

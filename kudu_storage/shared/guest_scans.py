@@ -12,7 +12,7 @@ from typing import cast
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.changes.iterator import ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Rounds
-from kudu_storage.errors import InvalidArgument, ViewOutdated
+from kudu_storage.errors import InvalidArgument, Unsupported, ViewOutdated
 from kudu_storage.shared.guest_rows import GuestRows
 from kudu_storage.shared.link import Handle
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
@@ -29,7 +29,13 @@ class GuestScanner(Scanner):
 
     def _open(self) -> OpenScan:
         request = self._request()
-        return _GuestScan(self._guest_rows, request._replace(wanted=replace(request.wanted, ordered=True)))
+        try:
+            return _GuestScan(self._guest_rows, request._replace(wanted=replace(request.wanted, ordered=True)))
+        except Unsupported as error:
+            if not request.wanted.is_descending:
+                raise
+            raise Unsupported("the tablet's owner runs a release without descending scans",
+                              path=self._guest_rows.link.directory, advice="upgrade that process") from error
 
     def _later_moment(self, latest: int) -> int:
         return latest       # The owner has done that for an ordered scan.

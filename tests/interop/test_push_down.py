@@ -15,6 +15,7 @@ import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table, schema_of
 from kudu_storage import Tablet
+from kudu_storage.errors import KuduNotSupported
 from kudu_storage.query.connection import connect
 
 pytestmark = pytest.mark.simulated_servers
@@ -64,6 +65,17 @@ def compare(seed: int, in_memory: Reader, *pushed: Reader) -> None:
             assert sorted(map(repr, read(one, columns))) == expected, as_sql(one)
         selective_count += 0 < len(expected) < len(rows())
     assert selective_count > FILTER_COUNT // 3
+
+
+def test_a_descending_scan_reverses_the_ordered_one_or_is_refused(table: Any, request: pytest.FixtureRequest) -> None:
+    def keys(*, descending: bool) -> list[Any]:
+        return list(table.scanner().set_projected_column_names(["id", "tag"]).ordered(descending=descending))
+
+    if request.node.callspec.params["table"] == "real":
+        with pytest.raises(KuduNotSupported, match="cannot scan in descending order"):
+            keys(descending=True)
+    else:
+        assert keys(descending=True) == keys(descending=False)[::-1]
 
 
 def test_a_dataset_returns_what_a_table_in_memory_does(table: Any) -> None:

@@ -9,7 +9,7 @@ from itertools import product
 from math import prod
 from typing import Final
 
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tserver.scans.projections import check_defaults, matching_column
@@ -52,17 +52,30 @@ def selection_of(scan: pb.NewScanRequestPB, view: View, *, ordered: bool) -> Sel
             predicates += _inclusive_range(bounds, schema)
     lower = key_bound(scan, "start_primary_key", schema)
     upper = key_bound(scan, "stop_primary_key", schema)
+    order = _order_of(scan)
+    if order.descending and (not ordered or scan.HasField("snap_start_timestamp")):
+        raise bad_spec("a descending scan must be ORDERED, and cannot be a diff scan")
     if ordered and (last := key_bound(scan, "last_primary_key", schema)) is not None:
-        if lower is not None:
+        if order.descending:
+            upper = last if upper is None else min(upper, last)
+        elif lower is not None:
             raise bad_spec("a scan may have a start_primary_key or a last_primary_key, not both")
-        lower = _behind(last, schema)
+        else:
+            lower = _behind(last, schema)
     limit = None
     if scan.HasField("limit"):
         limit = scan.limit if scan.limit < 2**63 else 0         # Kudu reads it as a signed number
-    keys = _listed_keys(scan, view, predicates) if limit is None else None
+    keys = _listed_keys(scan, view, predicates) if limit is None and not order.descending else None
     if keys is not None:
         keys = keys[bisect_left(keys, lower or b""):None if upper is None else bisect_left(keys, upper)]
-    return Selection(predicates, lower, upper, limit, keys)
+    return Selection(predicates, lower, upper, limit, keys, order.descending)
+
+
+def _order_of(scan: pb.NewScanRequestPB) -> pb.ScanOrderPB:
+    try:
+        return pb.ScanOrderPB.FromString(scan.SerializePartialToString())
+    except DecodeError:
+        raise bad_spec("the scan's sort order is not a valid ScanOrderPB") from None
 
 
 def _listed_keys(scan: pb.NewScanRequestPB, view: View, predicates: list[Predicate]) -> list[bytes] | None:

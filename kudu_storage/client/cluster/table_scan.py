@@ -49,7 +49,8 @@ async def _recent_map(cluster: Cluster, table: TableInfo, spec: ScanSpec) -> Tab
 
 def _matching(found: TabletMap, spec: ScanSpec) -> list[Tablet]:
     pruner = Pruner(found.partition_schema, spec.predicates)
-    return [tablet for tablet in found.tablets if pruner.may_match(tablet.partition)]
+    tablets = [tablet for tablet in found.tablets if pruner.may_match(tablet.partition)]
+    return tablets[::-1] if spec.descending else tablets
 
 
 def _was_too_busy_to_open(scan: TabletScan) -> bool:

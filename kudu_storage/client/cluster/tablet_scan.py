@@ -83,6 +83,7 @@ class ScanSpec:
     selection: int = LEADER_ONLY
     timeout_s: float = 30.0                     # of one batch
     prefers_leader: bool = False                # read the leader while there is one, however far away it is
+    descending: bool = False                    # with `by_key`: the last tablet and its greatest key come first
 
 
 class _ScanCall(NamedTuple):
@@ -106,7 +107,7 @@ class TabletScan:
         self._cluster, self._table, self._metrics = cluster, table, metrics
         self._scanner = b""                         # its id there; empty: none is open
         self._calls = 0                             # made for it
-        self._last_key = b""
+        self._last_key: bytes | None = None
         self._rows = 0                              # handed out
         self._columnar = True
         self._propagated = 0                        # the timestamp that the scan was opened with
@@ -231,6 +232,10 @@ class TabletScan:
     async def _after_rpc_error(self, error: RpcError, server: TabletServer, deadline: Deadline, what: str) -> None:
         """Prepare another attempt, or raise ClusterError."""
         if isinstance(error, RequestRefused):
+            if pb.ScanOrderPB.DESCENDING_SCANS in error.unsupported_flags:
+                raise statuses.cluster_error(
+                    statuses.NOT_SUPPORTED, f"{what}: {server.address} cannot scan in descending order",
+                    advice="tablet servers of kudu-storage 0.4 or newer, or ORDER BY in client.sql()") from error
             if not self._columnar or _COLUMNAR_LAYOUT not in error.unsupported_flags:
                 raise self._cluster.refusal(error) from error
             self._columnar = False      # a server from before 1.12
@@ -394,8 +399,13 @@ class TabletScan:
         if self._propagated:
             new.propagated_timestamp = self._propagated
         new.order_mode = _ORDERED if spec.by_key else _UNORDERED
-        if self._last_key:
+        if self._last_key is not None:
             new.last_primary_key = self._last_key
+            if not spec.descending:
+                new.ClearField("start_primary_key")     # servers refuse a request with both
+        if spec.descending:
+            new.MergeFromString(pb.ScanOrderPB(descending=True).SerializeToString())
+            flags.append(pb.ScanOrderPB.DESCENDING_SCANS)
         if token := self._cluster.authz_token(self._table.id):
             new.authz_token.ParseFromString(token)
         return flags
@@ -454,7 +464,10 @@ class TabletScan:
         self._over = not reply.has_more_results
         if self._scanner and self.server is not None:
             self._send(self.server, None)
-        return block_of(self.spec.columns, reply, response.sidecars)
+        block = block_of(self.spec.columns, reply, response.sidecars)
+        if self.spec.descending and len(block):
+            self._last_key = reply.last_primary_key     # also the empty key, which servers do not send
+        return block
 
 
 @lru_cache(64)

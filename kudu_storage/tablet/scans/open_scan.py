@@ -5,14 +5,16 @@ H1  The view and snapshot are held until close(), and by each Reading until it e
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.table.predicates import Predicate
+from kudu_storage.tablet.scans.descending_scan import DescendingScan
 from kudu_storage.tablet.scans.scan_cursor import Reading
+from kudu_storage.tablet.scans.scan_plan import ScanPlan
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
@@ -36,6 +38,23 @@ class Wanted:
     lower: bytes = b""
     upper: bytes | None = None
     after: bytes | None = None
+
+    @property
+    def is_descending(self) -> bool:
+        return isinstance(self, WantedDescending)
+
+    def in_direction(self, *, descending: bool) -> Wanted:
+        """Return the same request with this direction."""
+        return (WantedDescending if descending else Wanted)(*(getattr(self, one.name) for one in fields(self)))
+
+
+class WantedDescending(Wanted):
+    """The greatest key comes first, and `after` is above the rows.
+
+    It is a class and not a field, so that a shared tablet's owner of release 0.3.0 refuses it, and accepts the others.
+    """
+
+    __slots__ = ()
 
 
 class OpenScan:
@@ -69,15 +88,26 @@ class OpenScan:
     def _scan(self, wanted: Wanted) -> Iterable[ColumnBlock]:
         return self._tablet_scan(wanted)
 
-    def _tablet_scan(self, wanted: Wanted) -> TabletScan:
+    def _plan(self, wanted: Wanted) -> ScanPlan:
         view = self._view
         if view is None:
             raise InvalidArgument("the scanner is closed", advice="a new scanner()")
-        lower = wanted.lower if wanted.after is None else max(wanted.lower, wanted.after + b"\0")
-        return TabletScan(view.rowsets, view.memrowsets, self.columns, self._snapshot, columns=wanted.names,
+        lower, upper = wanted.lower, wanted.upper
+        if wanted.after is not None and wanted.is_descending:
+            upper = wanted.after if upper is None else min(upper, wanted.after)
+        elif wanted.after is not None:
+            lower = max(lower, wanted.after + b"\0")
+        return ScanPlan(view.rowsets, view.memrowsets, self.columns, self._snapshot, wanted.names, wanted.predicates,
+                        lower or None, upper)
+
+    def _tablet_scan(self, wanted: Wanted) -> TabletScan | DescendingScan:
+        plan = self._plan(wanted)
+        if wanted.is_descending:
+            return DescendingScan(plan, limit=wanted.limit, batch_rows=wanted.batch_rows)
+        return TabletScan(plan.rowsets, plan.memory, self.columns, self._snapshot, columns=wanted.names,
                           predicates=wanted.predicates, ordered=wanted.ordered, threads=wanted.threads,
                           limit=wanted.limit, batch_rows=wanted.batch_rows, since=self._since,
-                          lower=lower or None, upper=wanted.upper,
+                          lower=plan.lower, upper=plan.upper,
                           deleted_column=None if self._since is None else DELETED_COLUMN)
 
     def reading(self, *, outlives_close: bool = False) -> Reading:

@@ -6,8 +6,8 @@ import zlib
 
 from kudu_storage.errors import InvalidArgument
 
-# s1 . tablet . operation . snapshot . since . key . checksum
-_FORM = re.compile(r"s1\.([0-9a-f]+)\.([0-9]{1,20})\.([0-9]{1,20})\.([0-9]{1,20}|-)\.((?:[0-9a-f]{2})*|-)"
+# s1, or d1 for a descending scan . tablet . operation . snapshot . since . key . checksum
+_FORM = re.compile(r"[sd]1\.([0-9a-f]+)\.([0-9]{1,20})\.([0-9]{1,20})\.([0-9]{1,20}|-)\.((?:[0-9a-f]{2})*|-)"
                    r"\.([0-9a-f]{8})", re.ASCII)
 
 
@@ -30,6 +30,11 @@ class ScanPosition(str):
     since: int | None
     last_key: bytes | None
 
+    @property
+    def is_descending(self) -> bool:
+        """Whether the scan returns the greatest key first."""
+        return self.startswith("d")
+
     def __new__(cls, text: object) -> ScanPosition:
         """Parse a position. Raises InvalidArgument if the text is not one."""
         found = _FORM.fullmatch(text) if isinstance(text, str) else None
@@ -45,8 +50,8 @@ class ScanPosition(str):
 
     @classmethod
     def of(cls, tablet_id: str, op_index: int, snapshot: int, since: int | None,
-           last_key: bytes | None) -> ScanPosition:
-        text = (f"s1.{tablet_id}.{op_index}.{snapshot}.{'-' if since is None else since}."
+           last_key: bytes | None, *, descending: bool = False) -> ScanPosition:
+        text = (f"{'d' if descending else 's'}1.{tablet_id}.{op_index}.{snapshot}.{'-' if since is None else since}."
                 f"{'-' if last_key is None else last_key.hex()}")
         return cls(f"{text}.{_checksum(text)}")
 

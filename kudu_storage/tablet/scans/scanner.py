@@ -2,8 +2,8 @@
 
     t.scanner().add_predicate(t["id"] >= 10).set_projected_column_names(["id", "v"]).open().read_all_tuples()
 
-S1  After set_fault_tolerant() or ordered(), rows come in primary key order. Otherwise they come store by store, each in
-    key order, or in any order with several threads.
+S1  After set_fault_tolerant() or ordered(), rows come in primary key order, ascending unless ordered() says otherwise.
+    Without them they come store by store, each in key order, or in any order with several threads.
 S2  A method that reads all rows can be called again, and returns the same rows. has_more_rows(), next_batch(), blocks()
     and xbatches() share one position, and a method that reads all rows returns what they left. If they left nothing, it
     raises until open() is called again, so that consumed rows are never mistaken for an empty result.
@@ -197,12 +197,14 @@ class Scanner:
         self._wanted.ordered = bool(ordered)
         return self
 
-    def ordered(self) -> Scanner:
-        """Return the rows in primary key order (S1)."""
-        return self.set_fault_tolerant()
+    def ordered(self, *, descending: bool = False) -> Scanner:
+        """Return the rows in primary key order (S1). A descending scan uses one thread, and cannot be a diff scan."""
+        self.set_fault_tolerant()
+        self._wanted = self._wanted.in_direction(descending=bool(descending))
+        return self
 
     def resume(self, position: ScanPosition | str) -> Scanner:
-        """Continue after the last row that another scan returned, in primary key order and at the same snapshot.
+        """Continue after the last row that another scan returned, in the same order and at the same snapshot.
 
         Predicates, bounds, the projection and the limit are not carried over; set them again. The other scan may have
         read another replica of the tablet, or this tablet before it was closed.
@@ -225,6 +227,8 @@ class Scanner:
             _check_key(self._rows.schema, found.last_key)
         if self._since is None:
             self._since = found.since
+        if found.is_descending:
+            self._wanted = self._wanted.in_direction(descending=True)
         self._wanted.ordered, self._wanted.after = True, found.last_key
         self._mode, self._resumed = "snapshot", found
         return self
@@ -343,7 +347,7 @@ class Scanner:
                                   advice="ordered() before opening the scanner")
         scan = self._opened() if self._scan is None else self._scan     # also when it is closed
         return ScanPosition.of(self._rows.tablet_id, scan.op_index, scan.moment, self._since,
-                               scan.last_key(self._reading_in_use))
+                               scan.last_key(self._reading_in_use), descending=self._wanted.is_descending)
 
     @property
     def schema(self) -> Schema:
@@ -449,6 +453,8 @@ class Scanner:
 
     def _open(self) -> OpenScan:
         self._check_resumed()
+        if self._wanted.is_descending and self._since is not None:
+            raise InvalidArgument("a diff scan cannot be descending", advice="ordered() without `descending`")
         rows, resumed = self._rows, self._resumed
         op_index = rows.applied_index      # before the snapshot is taken: then the snapshot has it
         snapshot, view = rows.read_point(rows.latest if self._mode == "latest" else self._at_time)
@@ -492,6 +498,9 @@ class Scanner:
             raise InvalidArgument("a resumed scan must use the snapshot of its position, but a different snapshot "
                                   "was requested",
                                   advice="resume() without set_snapshot(), set_diff() and set_read_mode()")
+        if self._wanted.is_descending != resumed.is_descending:
+            raise InvalidArgument("a resumed scan must keep the direction of its position",
+                                  advice="resume() without ordered()")
 
     def _at_time(self) -> Snapshot:
         clock = self._clock

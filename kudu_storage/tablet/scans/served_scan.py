@@ -35,6 +35,8 @@ from kudu_storage.schema.keys import encode_key_cell
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate, key_range
 from kudu_storage.tablet.scans.cache_budget import CacheBudget
+from kudu_storage.tablet.scans.descending_scan import DescendingScan
+from kudu_storage.tablet.scans.scan_plan import ScanPlan
 from kudu_storage.tablet.scans.short_range import ROWS_MAX, ShortRange
 from kudu_storage.tablet.scans.tablet_scan import TabletScan, open_rowset_files
 from kudu_storage.tablet.scans.wire_blocks import (
@@ -80,7 +82,8 @@ class Projection:
 class Selection(NamedTuple):
     """The rows of a scan: the first `limit` that pass the predicates and have encoded keys in [lower, upper).
 
-    `keys` is set if the rows with these encoded keys, which ascend, are all that the client needs.
+    `keys` is set if the rows with these encoded keys, which ascend, are all that the client needs. A `descending`
+    scan is ordered, and has no `keys`.
     """
 
     predicates: Sequence[Predicate]
@@ -88,6 +91,7 @@ class Selection(NamedTuple):
     upper: bytes | None
     limit: int | None
     keys: list[bytes] | None = None
+    descending: bool = False
 
 
 def sorted_keys(view: View, keys: Iterable[tuple[bytes, ...]]) -> list[bytes]:
@@ -237,10 +241,14 @@ class _KeyScan:
 
 
 def _scan_of(point: ReadPoint, projection: Projection, selection: Selection, may_cache: bool,
-             holdings: Holdings) -> TabletScan | _KeyScan:
+             holdings: Holdings) -> TabletScan | DescendingScan | _KeyScan:
     view = point.view
     if selection.keys is not None and may_cache and (reader := _reader(view.layout, projection, True)) is not None:
         return _KeyScan(reader, point, selection.keys)
+    if selection.descending:
+        return DescendingScan(ScanPlan(view.rowsets, view.memrowsets, projection.schema, point.snapshot,
+                                       projection.names, selection.predicates, selection.lower, selection.upper,
+                                       pulses=True, holdings=holdings), limit=selection.limit)
     return TabletScan(view.rowsets, view.memrowsets, projection.schema, point.snapshot, columns=projection.names,
                       predicates=selection.predicates, ordered=bool(projection.key_places), limit=selection.limit,
                       lower=selection.lower, upper=selection.upper, since=point.since,

@@ -123,6 +123,32 @@ def test_an_ordered_scan_resumes_after_any_response_at_its_snapshot(own: Tablet)
     asyncio.run(main())
 
 
+def with_order(request: Any, **order: Any) -> Any:
+    request.new_scan_request.MergeFromString(pb.ScanOrderPB(**order).SerializeToString())
+    return request
+
+
+def test_a_descending_scan_resumes_after_any_response_and_must_be_ordered(tablet: Tablet) -> None:
+    async def main() -> None:
+        async with serving(tablet) as (_, caller):
+            whole = await caller.scan(with_order(scan_of(tablet, **BY_KEY), descending=True))
+            assert whole.rows == ALL[::-1] and len(whole.responses) > 3
+            count, start = 0, encode_key(tablet.schema, [cell(5)])
+            for response in whole.responses:
+                count += response.data.num_rows
+                rest = scan_of(tablet, **BY_KEY, start_primary_key=start, last_primary_key=response.last_primary_key)
+                assert (await caller.scan(with_order(rest, descending=True))).rows == ALL[:4:-1][count:]
+            listed = scan_of(tablet, where={"column": "id", "in_list": {"values": [cell(1), cell(7000)]}}, **BY_KEY)
+            assert (await caller.scan(with_order(listed, descending=True))).rows == [ALL[7000], ALL[1]]
+            malformed = scan_of(tablet)
+            malformed.new_scan_request.MergeFromString(b"\xa2\x7d\x01\xff")
+            for request in (with_order(scan_of(tablet), descending=True), malformed,
+                            with_order(scan_of(tablet, **BY_KEY, snap_start_timestamp=1), descending=True)):
+                assert await caller.verdict("Scan", request) == "INVALID_SCAN_SPEC INVALID_ARGUMENT"
+
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("row", [-1, 0, 255, 5999, 6000, 6143, ROWS])
 def test_a_row_is_found_by_its_key_however_a_client_asks(tablet: Tablet, row: int) -> None:
     start, stop = (encode_key(tablet.schema, [cell(key)]) for key in (row, row + 1))

@@ -1,0 +1,4 @@
+from kudu_storage._native.columns.block import ColumnBlock
+
+def reversed_rows(block: ColumnBlock) -> ColumnBlock:
+    """Return a block with the same rows, the last one first."""

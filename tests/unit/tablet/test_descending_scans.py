@@ -1,0 +1,101 @@
+"""A descending scan returns the rows of the ascending one in reverse, and reads little more than it returns."""
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pyarrow
+import pytest
+from support.effort import tries
+from support.tablet.scanned_table import ROWS, every_type, fill, key_of, record, write
+
+from kudu_servers.local.tables import schema_of
+from kudu_storage import Tablet
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.tablet.scans import descending_scan
+from kudu_storage.tablet.scans.scanner import Scanner
+
+OPTIONS: dict[str, Any] = {"durability": "os", "maintenance": "manual"}
+
+
+@pytest.fixture(scope="module")
+def filled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Tablet, list[int]]]:
+    with Tablet.create(tmp_path_factory.mktemp("filled") / "t", every_type(), **OPTIONS) as tablet:
+        yield tablet, fill(tablet)
+
+
+@pytest.fixture
+def rows_read(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The row count of each block of each window."""
+    counts, scan = [], descending_scan.ScanPlan.scan
+
+    def counted(plan: Any, **options: Any) -> Iterator[Any]:
+        for block in scan(plan, **options):
+            counts.append(len(block))
+            yield block
+
+    monkeypatch.setattr(descending_scan.ScanPlan, "scan", counted)
+    return counts
+
+
+def random_scanner(tablet: Tablet, moments: list[int], seed: int) -> Scanner:
+    luck = random.Random(seed)
+    scanner = tablet.scanner().set_projected_column_names(luck.sample(tablet.schema.names, luck.choice([0, 1, 4])))
+    low, high = sorted(luck.sample(range(ROWS), 2))
+    for step in (lambda: scanner.add_lower_bound(key_of(low)), lambda: scanner.add_exclusive_upper_bound(key_of(high)),
+                 lambda: scanner.add_predicate(tablet["k1"] <= key_of(high)["k1"]),
+                 lambda: scanner.add_predicate(tablet["k2"] <= -low),
+                 lambda: scanner.add_predicate(tablet["n_int8"] > record(low)["c_int8"]),
+                 lambda: scanner.set_snapshot(luck.choice(moments)), lambda: scanner.set_batch_rows(7)):
+        if luck.random() < 0.3:
+            step()
+    return scanner
+
+
+@pytest.mark.parametrize("window_bytes", [300, 1 << 23])
+def test_it_reverses_the_ascending_scan_and_resumes_anywhere(filled: tuple[Tablet, list[int]], window_bytes: int,
+                                                             monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(descending_scan, "_WINDOW_BYTES_MAX", window_bytes)
+    for seed in range(tries(40)):
+        expected = random_scanner(*filled, seed).ordered().read_all_tuples()[::-1]
+        whole = random_scanner(*filled, seed).ordered(descending=True)
+        assert (whole.read_all_tuples(), whole.count()) == (expected, len(expected)), seed
+        limit = 1 + seed * seed % 300
+        first = random_scanner(*filled, seed).ordered(descending=True).set_limit(limit)
+        assert first.read_all_tuples() == expected[:limit], seed
+        assert random_scanner(*filled, seed).resume(str(first.position)).read_all_tuples() == expected[limit:], seed
+
+
+@pytest.mark.parametrize(("kind", "keys"), [
+    ("int8", range(-128, 128)), ("int64", [-2**63, *range(-3000, 3000), 2**63 - 1]),
+    ("binary", [b"", b"\0", b"\0\0", *(b"a long prefix %05d" % number for number in range(5000)), b"\xff" * 9])])
+def test_the_last_rows_are_found_without_reading_the_others(tmp_path: Path, kind: str, keys: Any,
+                                                            rows_read: list[int]) -> None:
+    with Tablet.create(tmp_path / "t", schema_of({"k": f"{kind} key"}), **OPTIONS) as tablet:
+        assert tablet.scanner().ordered(descending=True).read_all_tuples() == []
+        for part in (keys[0::3], keys[1::3], keys[2::3]):
+            tablet.flush()
+            tablet.insert_arrow(pyarrow.table({"k": list(part)}))
+        expected = [(key,) for key in reversed(keys)]
+        for end in (0, 100, len(keys) - 2):
+            scanner = tablet.scanner().ordered(descending=True).set_limit(5)
+            rows_read.clear()
+            if end:
+                scanner.add_predicate(tablet["k"] <= expected[end][0])
+            assert scanner.read_all_tuples() == expected[end:end + 5]
+            assert sum(rows_read) <= 15
+        assert tablet.scanner().ordered(descending=True).read_all_tuples() == expected
+        write(tablet, "delete", [{"k": key} for key in keys[3:]])
+        assert tablet.scanner().ordered(descending=True).set_limit(2).read_all_tuples() == expected[-3:-1]
+
+
+def test_a_diff_scan_and_a_change_of_direction_are_refused(filled: tuple[Tablet, list[int]]) -> None:
+    tablet, moments = filled
+    with pytest.raises(InvalidArgument, match="diff scan cannot be descending"):
+        tablet.scanner().set_diff(moments[0]).ordered(descending=True).open()
+    for descending in (False, True):
+        position = tablet.scanner().ordered(descending=descending).position
+        with pytest.raises(InvalidArgument, match="keep the direction"):
+            tablet.scanner().resume(position).ordered(descending=not descending).open()
