@@ -19,6 +19,7 @@ from kudu_storage.query.conditions import is_real
 from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
+from kudu_storage.table.rankings import Ranking, key_direction
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
@@ -47,15 +48,26 @@ class TableSource:
 
     def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
              at: ReadPoint) -> Iterator[ColumnBlock]:
+        return self._scan(columns, predicates, limit, (), at)
+
+    def scan_ranked(self, columns: Sequence[str], predicates: Sequence[Predicate], rankings: Sequence[Ranking],
+                    at: ReadPoint) -> Iterator[ColumnBlock]:
+        return self._scan(columns, predicates, None, rankings, at)
+
+    def _scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
+              rankings: Sequence[Ranking], at: ReadPoint) -> Iterator[ColumnBlock]:
         # On Kudu's servers NaN satisfies some comparisons, so those of floating-point columns are evaluated again.
         doubtful = [one for one in predicates if one.cells and is_real(self.schema, one.column)]
         names = list(dict.fromkeys([*columns, *(one.column for one in doubtful)]))
         read = self.schema.project(names)
         matching = BlockFilter(read, self.schema.project(columns),
                                [(names.index(one.column), one.kind, one.cells) for one in doubtful])
-        scan_pass = self._open(ScanSpec(read, tuple(predicates), read_mode=AT_SNAPSHOT, batch_bytes=_BATCH_BYTES,
-                                        limit=None if doubtful else limit, by_key=self.table_id in at.ordered), at)
-        for block in scan_pass.blocks():
+        spec = ScanSpec(read, tuple(predicates), read_mode=AT_SNAPSHOT, batch_bytes=_BATCH_BYTES, rankings=rankings,
+                        limit=None if doubtful else limit, by_key=self.table_id in at.ordered)
+        if len(rankings) == 1 and not doubtful and key_direction(self.schema, predicates, rankings[0]) == "ascending":
+            # Kudu's servers ignore rankings, but can do this.
+            spec = replace(spec, rankings=(), by_key=True, limit=rankings[0].limit, limits_each_tablet=True)
+        for block in self._open(spec, at).blocks():
             found = matching.apply(block, limit)
             yield found
             if limit is not None and not (limit := limit - len(found)):
@@ -88,7 +100,8 @@ class TableSource:
 
     def _pass(self, spec: ScanSpec, tablets: list[Tablet]) -> ScanPass:
         client = self._table.client
-        return ScanPass(client, TableScan(client.cluster, self._table.info, spec, tablets=tablets))
+        return ScanPass(client, TableScan(client.cluster, self._table.info, spec, tablets=tablets,
+                                          interleaved=spec.limits_each_tablet))
 
     def _tablets(self, spec: ScanSpec, *, is_current: bool = True) -> list[Tablet]:
         client = self._table.client

@@ -28,8 +28,11 @@ from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.partition_pruner import Pruner
 from kudu_storage.table.predicates import Predicate
+from kudu_storage.table.rankings import Ranking
+from kudu_storage.tablet.scans.ranked_scan import RankedScan
 from kudu_storage.tablet.scans.read_ahead import in_any_order, in_order
-from kudu_storage.tablet.scans.tablet_scan import TabletScan, limited
+from kudu_storage.tablet.scans.scan_plan import ScanPlan
+from kudu_storage.tablet.scans.tablet_scan import limited
 
 _log = logging.getLogger(__name__)
 _PARTS_SHOWN: Final = 5
@@ -96,10 +99,16 @@ class TableSource:
              at: ReadPoint) -> Iterator[ColumnBlock]:
         tablets = [tablet for _, tablet in self._needed(predicates)]
         threads = min(len(os.sched_getaffinity(0)), _THREADS_MAX) if limit is None else 1
-        scan = partial(self._scan_tablet, columns, predicates, limit, at, max(1, threads // max(1, len(tablets))))
+        scan = partial(self._scan_tablet, columns, predicates, limit, (), at, max(1, threads // max(1, len(tablets))))
         blocks = (in_order if self.name in at.ordered else in_any_order)(
             [partial(scan, tablet) for tablet in tablets], threads)
         yield from blocks if limit is None else limited(blocks, limit)
+
+    def scan_ranked(self, columns: Sequence[str], predicates: Sequence[Predicate], rankings: Sequence[Ranking],
+                    at: ReadPoint) -> Iterator[ColumnBlock]:
+        yield from in_any_order([partial(self._scan_tablet, columns, predicates, None, rankings, at, 1, tablet)
+                                 for _, tablet in self._needed(predicates)],
+                                min(len(os.sched_getaffinity(0)), _THREADS_MAX))
 
     def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
         return [replace(self, layout=replace(self.layout, present=[part], missing=()), tablets=[tablet])
@@ -137,8 +146,9 @@ class TableSource:
                 _log.warning("%s", self.warnings.pop())
         return [pair for pair in zip(self.layout.present, self.tablets, strict=True) if may_match(pair[0])]
 
-    def _scan_tablet(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None, at: ReadPoint,
-                     threads: int, tablet: LazyTablet) -> Iterator[ColumnBlock]:
+    def _scan_tablet(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
+                     rankings: Sequence[Ranking], at: ReadPoint, threads: int,
+                     tablet: LazyTablet) -> Iterator[ColumnBlock]:
         rows = tablet.rows(at)
         moment = rows.now() if at.timestamp is None else min(at.timestamp, rows.now())
         snapshot, view = rows.read_point(lambda: Snapshot(moment))
@@ -148,9 +158,9 @@ class TableSource:
             if dropped := [column.name for column in self.schema if column.name in used and column.id not in kept]:
                 raise ViewOutdated(f"column {dropped[0]!r} was dropped from table {self.name!r}")
         try:
-            for block in TabletScan(view.rowsets, view.memrowsets, self.schema, snapshot, columns=columns,    # S3
-                                    predicates=predicates, limit=limit, threads=threads,
-                                    ordered=self.name in at.ordered):
+            plan = ScanPlan(view.rowsets, view.memrowsets, self.schema, snapshot, columns, predicates)      # S3
+            for block in (RankedScan(plan, rankings) if rankings
+                          else plan.scan(ordered=self.name in at.ordered, limit=limit, threads=threads)):
                 if len(block):
                     yield block
         except KuduStorageError as error:
@@ -173,6 +183,10 @@ class CurrentSource:
     def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
              at: ReadPoint) -> Iterator[ColumnBlock]:
         yield from self._current().scan(columns, predicates, limit, at)
+
+    def scan_ranked(self, columns: Sequence[str], predicates: Sequence[Predicate], rankings: Sequence[Ranking],
+                    at: ReadPoint) -> Iterator[ColumnBlock]:
+        yield from self._current().scan_ranked(columns, predicates, rankings, at)
 
     def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
         return self._current().split(predicates)

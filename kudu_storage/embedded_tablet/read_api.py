@@ -5,6 +5,7 @@ It uses `TabletRows` and a clock, and knows neither files nor the log.
 from __future__ import annotations
 
 import datetime
+import os
 from collections.abc import Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self
@@ -30,6 +31,7 @@ from kudu_storage.tablet.stores.view import View
 
 if TYPE_CHECKING:
     from kudu_storage.changes import ChangeStream
+    from kudu_storage.query.connection import Database
     from kudu_storage.query.source import Source
 
 _BATCH_ROWS = 4096
@@ -184,6 +186,21 @@ class TabletReading(Scannable):
     # -- for query engines ---------------------------------------------------------------------------------------------
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         return self.scanner().__arrow_c_stream__(requested_schema)
+
+    def sql(self, query: str, *, params: object = None, at: int | datetime.datetime | None = None,
+            strings_as_binary: bool = False) -> Any:
+        """Return a lazy DuckDB relation for a query in which `table_name` names this tablet.
+
+        The arguments and errors are those of `Client.sql()`. It pushes down more than DuckDB's own connections can.
+        """
+        from kudu_storage.embedded_tablet.scan_source import TabletCatalog
+        from kudu_storage.query.connection import Database, SqlConnection
+        from kudu_storage.query.lost_effects import run_alone
+
+        databases: dict[int, Database] = vars(self).setdefault("_databases", {})     # by process, as a client's
+        database = databases.get(os.getpid()) or databases.setdefault(os.getpid(), Database())
+        timestamp = None if at is None else hybrid_time_of(at)
+        return run_alone(SqlConnection(database, TabletCatalog(self), timestamp, strings_as_binary), query, params)
 
     def _scan_source(self) -> Source:
         from kudu_storage.embedded_tablet.scan_source import TabletSource

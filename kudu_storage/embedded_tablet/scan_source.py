@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.table.predicates import Predicate
+from kudu_storage.table.rankings import Ranking
 
 if TYPE_CHECKING:
     from kudu_storage.embedded_tablet.read_api import TabletReading
@@ -25,6 +26,16 @@ class TabletSource:
 
     def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
              at: ReadPoint) -> Iterator[ColumnBlock]:
+        with self._opened(columns, predicates, limit, at) as scanner:
+            yield from scanner.blocks()
+
+    def scan_ranked(self, columns: Sequence[str], predicates: Sequence[Predicate], rankings: Sequence[Ranking],
+                    at: ReadPoint) -> Iterator[ColumnBlock]:
+        with self._opened(columns, predicates, None, at) as scanner:
+            yield from scanner._opened().ranked(rankings)
+
+    def _opened(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
+                at: ReadPoint) -> Scanner:
         scanner = self._scanner(columns, predicates, limit, at)
         with at.lock:
             # The latest rows can always be read, even without history or on a full disk. A snapshot may be refused.
@@ -34,10 +45,7 @@ class TabletSource:
         if latest > at.timestamp:
             scanner.close()
             scanner = self._scanner(columns, predicates, limit, at).set_snapshot(at.timestamp)
-        try:
-            yield from scanner.blocks()
-        finally:
-            scanner.close()
+        return scanner
 
     def _scanner(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
                  at: ReadPoint) -> Scanner:
@@ -53,3 +61,16 @@ class TabletSource:
 
     def estimate_rows(self) -> int:
         return self._tablet._estimate_rows()
+
+
+class TabletCatalog:
+    """Implements query.source.Catalog, with the tablet as its only table."""
+
+    def __init__(self, tablet: TabletReading) -> None:
+        self._tablet = tablet
+
+    def names(self) -> Sequence[str]:
+        return [self._tablet.table_name]
+
+    def open(self, name: str) -> Source:
+        return self._tablet._scan_source()

@@ -10,6 +10,7 @@ from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.schema.schema import Schema
 from kudu_storage.schema.types import BY_NAME
 from kudu_storage.table.predicates import Predicate
+from kudu_storage.table.rankings import Ranking
 
 
 class BinaryStrings:
@@ -30,8 +31,15 @@ class BinaryStrings:
 
     def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
              at: ReadPoint) -> Iterator[ColumnBlock]:
+        return self._as_binary(columns, self._source.scan(columns, _untyped(predicates), limit, at))
+
+    def scan_ranked(self, columns: Sequence[str], predicates: Sequence[Predicate], rankings: Sequence[Ranking],
+                    at: ReadPoint) -> Iterator[ColumnBlock]:
+        return self._as_binary(columns, self._source.scan_ranked(columns, _untyped(predicates), rankings, at))
+
+    def _as_binary(self, columns: Sequence[str], blocks: Iterator[ColumnBlock]) -> Iterator[ColumnBlock]:
         schema = self.schema.project(columns)
-        for block in self._source.scan(columns, _untyped(predicates), limit, at):
+        for block in blocks:
             yield restored(schema, *cast("tuple[Any, ...]", block.__reduce__())[1][1:])
 
     def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:

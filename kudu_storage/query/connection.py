@@ -18,7 +18,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Self
-from weakref import WeakSet
+from weakref import WeakKeyDictionary, WeakSet
 
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
@@ -26,6 +26,7 @@ from kudu_storage.query.binary_strings import BinaryStrings
 from kudu_storage.query.duckdb_protocol import joined_class, scan_base
 from kudu_storage.query.duckdb_scan import BindWatch, DuckDbScan
 from kudu_storage.query.interrupts import interruptible
+from kudu_storage.query.planner import Definitions, Planner, copied_values
 from kudu_storage.query.relations import intercepted
 from kudu_storage.query.snapshots import Snapshots
 from kudu_storage.query.source import Catalog, Source
@@ -38,6 +39,13 @@ _UNKNOWN_TABLE: Final = re.compile(r'Catalog Error: Table with name "?(.+?)"? do
 # The methods of a relation that write to the name in their first argument, and the statements that they stand for.
 _RELATION_WRITES: Final = {"create": "CREATE TABLE", "to_table": "CREATE TABLE", "insert_into": "INSERT INTO",
                            "create_view": "CREATE VIEW", "to_view": "CREATE VIEW"}
+# The methods of a relation that run its query, and no other that reads tables.
+_RELATION_RUNS: Final = frozenset({
+    "__arrow_c_stream__", "__len__", "__repr__", "__str__", "arrow", "df", "fetch_arrow_reader", "fetch_arrow_table",
+    "fetch_record_batch", "fetchall", "fetchdf", "fetchnumpy", "iter_rows", "materialize", "pl", "show",
+    "to_arrow_reader", "to_arrow_table", "to_csv", "to_df", "to_dicts", "to_parquet", "write_csv", "write_parquet"})
+# The classes of registered objects that hold their rows, by package and name. Others may run a query.
+_FRAMES: Final = {("pandas", "DataFrame"), ("polars", "DataFrame"), ("pyarrow", "Table"), ("pyarrow", "RecordBatch")}
 _NAME_PART: Final = re.compile(r'"(?:[^"]|"")*"|[^.]+')
 # Matches the shape of a statement that pairs or numbers rows in the order in which they are scanned.
 _BY_POSITION: Final = re.compile(r"\bpositional join |\brow_number (?:\( \) )?over \( \) ")
@@ -51,6 +59,7 @@ class Database:
         self.root = import_duckdb().connect(config={"python_enable_replacements": False})
         self.stored_names: dict[str, str] = {}      # see TableNames
         self.schemas = set(OWN_SCHEMAS)             # see writes.Scope
+        self.definitions = Definitions(self.root)
         _databases.add(self)
 
 
@@ -86,10 +95,15 @@ class SqlConnection:
         self._names = TableNames(database.stored_names)
         self._shadowed: set[str] = set()        # the user's own tables and views, which hide later ones of the catalog
         self._views: dict[str, Any] = {}        # by table name: the object that DuckDB scans, or None if outdated
+        self._planner = Planner(self._connection, database.definitions, self._snapshots, self._shadowed)
+        self._values: WeakKeyDictionary[Any, object] = WeakKeyDictionary()      # of the relations' placeholders
 
     def sql(self, query: Any, **options: Any) -> Any:
         """Return a lazy DuckDB relation for a query. Any other statement runs at once. `params=` fills placeholders."""
-        return intercepted(self._run(query, lambda: self._connection.sql(query, **options)), self._call_relation)
+        relation = self._run(query, lambda: self._connection.sql(query, **options))
+        if relation is not None and options.get("params") is not None:
+            self._values[relation] = copied_values(options["params"])
+        return intercepted(relation, self._call_relation)
 
     query = from_query = sql
     """Other names of sql(), as in DuckDB."""
@@ -97,7 +111,8 @@ class SqlConnection:
     def execute(self, query: Any, parameters: object = None) -> Self:
         """Run a statement, whose rows `fetchall()`, `df()` and the other methods of this connection then return."""
         self._discard_result()
-        self._run(query, lambda: self._connection.execute(query, parameters))
+        run = functools.partial(self._connection.execute, query, parameters)
+        self._run(query, self._planned(query, parameters, run) if isinstance(query, str) else run)
         return self
 
     def executemany(self, query: Any, parameters: object = None) -> Self:
@@ -118,6 +133,8 @@ class SqlConnection:
         refuse_write(Write("create view", [view_name]), self._scope())
         self._connection.register(view_name, python_object)
         self._shadowed.add(fold(view_name))
+        if (type(python_object).__module__.partition(".")[0], type(python_object).__name__) not in _FRAMES:
+            self._database.definitions.opaque_names.add(fold(view_name))
         return self
 
     def unregister(self, view_name: str) -> Self:
@@ -190,7 +207,18 @@ class SqlConnection:
             return self._run(f"{_RELATION_WRITES[method]} {name}{body}", run)
         for text in texts:
             self._order_if_needed(tokens_of(f"{method} {text}"))
+        if method in _RELATION_RUNS:
+            run = self._planned(import_duckdb().DuckDBPyRelation.sql_query(relation), self._values.get(relation), run)
         return self._call(run)
+
+    def _planned(self, text: str, values: object, run: Callable[[], Any]) -> Callable[[], Any]:
+        """Return a function for _call() that tells the scans which rows a query needs, and then runs it."""
+        def plan_and_run() -> Any:
+            self._planner.prepare(text, values, {fold(name): view.source for name, view in self._views.items()
+                                                 if isinstance(view, DuckDbScan)})
+            return run()
+
+        return run if self._snapshots.is_in_call else plan_and_run
 
     def _call(self, run: Callable[[], Any]) -> Any:
         """Make a call into DuckDB that may run a query (V2)."""
@@ -221,6 +249,7 @@ class SqlConnection:
         tokens = tokens_of(text)
         writes, scope = self._checked_writes(tokens, self._scope())
         tables = scope.tables
+        self._database.definitions.note(tokens)
         if alias is not None:
             tokens = [token for token in tokens if fold(token.text) != fold(alias)]
         failures = self._update_views(self._names.resolve(tokens, tables), tables)

@@ -15,6 +15,7 @@ from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock, restored
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.query.conditions import And, Condition, Micros, Not, Or, PushedDown, Test, TestKind, push_down
+from kudu_storage.query.needed_scan import scan_needed
 from kudu_storage.query.snapshots import Snapshots
 from kudu_storage.query.source import Source
 from kudu_storage.schema.schema import ColumnSchema, Schema
@@ -37,7 +38,7 @@ class DuckDbScan:
         self._declared = Schema((_PLACEHOLDER, *map(_plain, source.schema))) if has_placeholder else source.schema  # K3
 
     def __arrow_c_schema__(self) -> object:
-        self._snapshots.bind()      # K2
+        self._snapshots.bind(self.source.table_id)      # K2
         return ArrowStream(self._declared, (), narrow_decimals=True).__arrow_c_schema__()
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
@@ -59,7 +60,8 @@ class DuckDbScan:
             raise InvalidArgument("the table was altered while the query was planned", advice="run the query again")
         predicates = [predicate for one in pushed for predicate in one.predicates]
         schema = source.schema.project(names)
-        blocks = source.scan(names, predicates, None, self._snapshots.current())
+        at = self._snapshots.current()
+        blocks = scan_needed(source, names, predicates, at.needs.get(source.table_id), at)
         if len(names) < len(wanted):
             schema = Schema(tuple(wanted))
             blocks = _with_placeholders(blocks, schema, wanted.index(_PLACEHOLDER))

@@ -6,15 +6,17 @@ B2  A call can bind more often: PIVOT first runs a query for the names of its co
     read the same snapshot.
 B3  A call can bind without running, to make a relation, while an earlier query is still being fetched. That query keeps
     its snapshot.
+B4  DuckDB binds a table once for each of its uses, and a stream does not say which it serves. So the streams of a table
+    learn what the query needs of it from its first bind until its second.
 """
 from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
-from kudu_storage.query.source import ReadPoint
+from kudu_storage.query.source import NeededRows, ReadPoint
 
 
 @dataclass(slots=True)
@@ -22,6 +24,7 @@ class _Call:
     thread_id: int
     at: ReadPoint
     has_bound: bool = False
+    unbound_needs: dict[str, NeededRows] = field(default_factory=dict)
 
 
 class Snapshots:
@@ -36,10 +39,22 @@ class Snapshots:
     def _new(self) -> ReadPoint:
         return ReadPoint(self._timestamp, self.ordered)
 
-    def bind(self) -> None:
+    @property
+    def is_in_call(self) -> bool:
+        return self._call is not None
+
+    def expect(self, needs: dict[str, NeededRows]) -> None:
+        """Within a call, record what its next query needs of its tables, by their IDs (B4)."""
+        assert self._call is not None
+        self._call.unbound_needs, self._call.at.needs = needs, {}
+
+    def bind(self, table_id: str = "") -> None:
         """Record that DuckDB binds a table (B1). It does so on the caller's thread."""
         if (call := self._call) is not None and call.thread_id == threading.get_ident():
             call.has_bound = True
+            call.at.needs.pop(table_id, None)
+            if table_id in call.unbound_needs:
+                call.at.needs[table_id] = call.unbound_needs.pop(table_id)
         else:
             self._current = self._new()
 

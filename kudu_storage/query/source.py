@@ -10,11 +10,32 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
+from kudu_storage.table.rankings import Ranking
+
+
+@dataclass(slots=True)
+class NeededRows:
+    """The rows of a table without which a query's result would change.
+
+    Attributes:
+        predicates: They all satisfy these.
+        limit: Any so many of the matching rows suffice.
+        rankings: The rows of these suffice.
+        is_counted: Beside the rankings, the query needs the number of matching rows.
+        unproven: `limit` and `rankings` hold only if the engine gives the scan its filters on these columns.
+    """
+
+    predicates: tuple[Predicate, ...] = ()
+    limit: int | None = None
+    rankings: tuple[Ranking, ...] = ()
+    is_counted: bool = False
+    unproven: set[str] = field(default_factory=set)
 
 
 class ReadPoint:
@@ -23,6 +44,7 @@ class ReadPoint:
     def __init__(self, timestamp: int | None = None, ordered: Collection[str] = ()) -> None:
         self.timestamp = timestamp      # a hybrid time
         self.ordered = ordered          # the IDs of the tables whose rows the query matches by position (Q4)
+        self.needs: dict[str, NeededRows] = {}      # by table ID; a table without an entry is needed whole
         self.lock = threading.Lock()
 
     def __reduce__(self) -> tuple[type[ReadPoint], tuple[int | None]]:
@@ -47,6 +69,10 @@ class Source(Protocol):
     def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
              at: ReadPoint) -> Iterator[ColumnBlock]:
         """Yield the matching rows (Q4). Without columns, the blocks only count rows. A limit is positive."""
+
+    def scan_ranked(self, columns: Sequence[str], predicates: Sequence[Predicate], rankings: Sequence[Ranking],
+                    at: ReadPoint) -> Iterator[ColumnBlock]:
+        """Yield the rows of the rankings, and perhaps other matching rows (table/rankings.py), in any order."""
 
     def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
         """Return a source for each tablet that may have matching rows, for engines that read them in parallel."""

@@ -5,7 +5,8 @@ the rows that were returned.
 """
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import cast
 
@@ -15,6 +16,7 @@ from kudu_storage.changes.rounds import Rounds
 from kudu_storage.errors import InvalidArgument, Unsupported, ViewOutdated
 from kudu_storage.shared.guest_rows import GuestRows
 from kudu_storage.shared.link import Handle
+from kudu_storage.table.rankings import Ranking, key_direction
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
 from kudu_storage.tablet.scans.scanner import Scanner, ScanRequest
 from kudu_storage.tablet.stores.ports import ReadClock
@@ -62,6 +64,16 @@ class _GuestScan(OpenScan):
         while (count := self._link.call("count_scan", handle.id)) is None:
             self._open_again(handle)
         return int(count)
+
+    def ranked(self, rankings: Sequence[Ranking]) -> Iterator[ColumnBlock]:
+        """Only rankings in key order leave rows out: another owner would leave out others than this one."""
+        directions = [key_direction(self.columns, self._wanted.predicates, one) for one in rankings]
+        if None not in directions:
+            passes = [replace(self._wanted.in_direction(descending=direction == "descending"), limit=one.limit)
+                      for one, direction in zip(rankings, directions, strict=True)]
+            with suppress(Unsupported):     # by an owner of release 0.3.0
+                return iter([block for wanted in passes for block in self._blocks(self._scan(wanted), False)])
+        return self._blocks(self._scan(self._wanted), False)
 
     def _scan(self, wanted: Wanted) -> Iterable[ColumnBlock]:
         return self._fetch(self._open_handle(), wanted)

@@ -10,6 +10,7 @@ from support import duckdb_releases
 from support.effort import tries
 from support.real_kudu.oracle import MiniCluster, require_kudu
 from support.tablet.generated_filters import COLUMNS, TYPES, Filter, as_expression, as_sql, random_filter, rows
+from support.tablet.generated_queries import compare_queries, prepare
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -98,21 +99,34 @@ def test_a_lazy_frame_returns_what_a_frame_in_memory_does(table: Any) -> None:
     compare(2, reader(polars.from_arrow(frame_for(table)).lazy()), reader(table.scan_polars()))
 
 
+class OneTable:
+    def __init__(self, table: Any) -> None:
+        self._table = table
+
+    def names(self) -> list[str]:
+        return ["t"]
+
+    def open(self, _: str) -> Any:
+        return self._table._scan_source()
+
+
+@pytest.mark.frames
+def test_limits_extremes_prefixes_and_joins_return_what_they_do_on_a_table_of_duckdb(table: Any, duckdb: Any) -> None:
+    with duckdb.connect() as native, connect(OneTable(table)) as pushed:
+        native.from_arrow(frame_for(table)).create("t")
+        for connection in (native, pushed):
+            prepare(connection)
+        compare_queries(native, pushed, 4, tries(300))
+
+
 @pytest.mark.frames
 def test_sql_returns_what_it_does_on_a_table_of_duckdb(table: Any, duckdb: Any) -> None:
-    class OneTable:
-        def names(self) -> list[str]:
-            return ["t"]
-
-        def open(self, _: str) -> Any:
-            return table._scan_source()
-
     def reader(connection: Any) -> Reader:
         connection.execute("SET TimeZone = 'America/St_Johns'")
         return lambda one, columns: connection.execute(
             f"SELECT {', '.join(f'{name}::VARCHAR' for name in columns)} FROM t WHERE {as_sql(one)}").fetchall()
 
-    with duckdb.connect() as native, duckdb.connect() as plain, connect(OneTable()) as named:
+    with duckdb.connect() as native, duckdb.connect() as plain, connect(OneTable(table)) as named:
         native.from_arrow(frame_for(table)).create("t")
         plain.register("t", table)
         compare(3, reader(native), reader(named), reader(plain))

@@ -96,7 +96,7 @@ def test_sql_asks_only_for_the_tablets_columns_and_rows_that_it_needs(client: ku
         assert traffic.take() == (1, {"name", *keys}, 1)
         assert run("select sum(id) from items where name = 'n1' or name = 'n20'").fetchall() == [(21,)]
         assert traffic.take() == (3, {"id", *names}, 2)
-        assert run("select max(id) from items where load between 1 and 2").fetchall() == [(8,)]
+        assert run("select sum(id) from items where load between 1 and 2").fetchall() == [(30,)]
         assert traffic.take() == (3, {"id", "load"}, 5 if given is items else ROW_COUNT)      # because of NaN
     assert duckdb.sql("select name from given where id = 7").fetchall() == [("n7",)]
     assert traffic.take() == (1, {"name", *keys}, 1)
@@ -104,6 +104,29 @@ def test_sql_asks_only_for_the_tablets_columns_and_rows_that_it_needs(client: ku
     assert traffic.take() == (3, keys, ROW_COUNT - 10)
     assert type(items) is kudu.Table
     assert "stream" not in dir(items)
+
+
+@pytest.mark.frames
+@pytest.mark.parametrize("knows_rankings", [True, False])
+def test_each_tablet_sends_only_its_first_rows_or_all_if_its_server_ignores_rankings(
+        client: kudu.Client, traffic: Traffic, monkeypatch: pytest.MonkeyPatch, knows_rankings: bool) -> None:
+    pytest.importorskip("duckdb")
+    if not knows_rankings:
+        monkeypatch.setattr(TableSource, "scan_ranked", lambda source, columns, predicates, rankings, at: source._scan(
+            columns, predicates, None, rankings if rankings[0].order == (("id", False),) else (), at))
+    for query, expected, row_count in (
+            ("select id from items order by id desc limit 2", [(999,), (998,)], 6),
+            ("select name from items order by load desc limit 1", [("n999",)], 3),
+            ("select min(load), max(name) from items", [(0, "n999")], 6)):
+        assert client.sql(query).fetchall() == expected
+        assert traffic.take()[2] == (row_count if knows_rankings else ROW_COUNT)
+    for query, expected, row_count in (
+            ("select id from items where id > 5 order by id limit 2", [(6,), (7,)], 6),
+            ("select count(*) from (from items limit 4)", [(4,)], 4),
+            ("select count(*) from items where name like 'n99%'", [(11,)], 11)):
+        assert client.sql(query).fetchall() == expected
+        assert traffic.take()[2] == row_count
+    assert client.sql("select count(*), min(load), max(load) from items").fetchall() == [(ROW_COUNT, 0, 249.75)]
 
 
 @pytest.mark.frames

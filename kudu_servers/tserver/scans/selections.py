@@ -12,7 +12,7 @@ from typing import Final
 from google.protobuf.message import DecodeError, Message
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
-from kudu_servers.tserver.scans.projections import check_defaults, matching_column
+from kudu_servers.tserver.scans.projections import IS_DELETED, check_defaults, matching_column
 from kudu_servers.tserver.scans.refusals import bad_spec, invalid
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFormat
@@ -20,6 +20,7 @@ from kudu_storage.protos import pb
 from kudu_storage.schema.keys import decode_key_cell, encode_key_cell
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate, PredicateKind, only_key
+from kudu_storage.table.rankings import RANKINGS_MAX, Ranking, SortColumn, are_servable
 from kudu_storage.tablet.scans.served_scan import Selection, sorted_keys
 from kudu_storage.tablet.stores.view import View
 
@@ -68,7 +69,19 @@ def selection_of(scan: pb.NewScanRequestPB, view: View, *, ordered: bool) -> Sel
     keys = _listed_keys(scan, view, predicates) if limit is None and not order.descending else None
     if keys is not None:
         keys = keys[bisect_left(keys, lower or b""):None if upper is None else bisect_left(keys, upper)]
-    return Selection(predicates, lower, upper, limit, keys, order.descending)
+    rankings = _rankings(scan, order) if order.rankings and not ordered and limit is None else ()
+    return Selection(predicates, lower, upper, limit, keys, order.descending, rankings)
+
+
+def _rankings(scan: pb.NewScanRequestPB, order: pb.ScanOrderPB) -> tuple[Ranking, ...]:
+    """Return the rankings, or none if they cannot be served: they are a hint.
+
+    Their columns must be projected, because a user may lack the privilege to learn anything about the others.
+    """
+    rankings = tuple(Ranking(tuple(SortColumn(one.name, one.descending) for one in ranking.order), ranking.limit)
+                     for ranking in order.rankings[:RANKINGS_MAX + 1])
+    projected = [one.name for one in scan.projected_columns if one.type != IS_DELETED]
+    return rankings if are_servable(rankings, projected) else ()
 
 
 def _order_of(scan: pb.NewScanRequestPB) -> pb.ScanOrderPB:

@@ -9,6 +9,8 @@ from kudu_storage._native.columns.block cimport (
     block_release,
 )
 
+from kudu_storage.errors import InternalError
+
 
 cdef int copy_picked(const ColumnBuffers* source, const ColumnBuffers* other, const int64_t* picks, BlockBuffers* target,
                      int32_t column) noexcept nogil:
@@ -37,8 +39,18 @@ cdef int copy_picked(const ColumnBuffers* source, const ColumnBuffers* other, co
 
 
 def reversed_rows(ColumnBlock block not None):
+    return stepped_rows(block, block.buffers.row_count - 1, -1, block.buffers.row_count)
+
+
+def repeated_row(ColumnBlock block not None, int64_t count):
+    if not block.buffers.row_count or not 0 <= count < 1 << 31:
+        raise InternalError(f"cannot repeat the first of {len(block)} rows {count} times")
+    return stepped_rows(block, 0, 0, count)
+
+
+cdef ColumnBlock stepped_rows(ColumnBlock block, int64_t first, int64_t step, int64_t count):
     cdef const BlockBuffers* source = block.buffers
-    cdef int64_t row, count = source.row_count
+    cdef int64_t row
     cdef int32_t column
     cdef int64_t* picks = <int64_t*> malloc((<size_t> count + 1) * sizeof(int64_t))
     cdef BlockBuffers* target
@@ -46,7 +58,7 @@ def reversed_rows(ColumnBlock block not None):
         raise MemoryError()
     with nogil:
         for row in range(count):
-            picks[row] = count - 1 - row
+            picks[row] = first + row * step
         target = block_new(source.column_count, count)
         for column in range(source.column_count):
             if target != NULL and copy_picked(&source.columns[column], NULL, picks, target, column) < 0:

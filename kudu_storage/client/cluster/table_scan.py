@@ -75,7 +75,8 @@ class TableScan:
         self.server: TabletServer | None = None         # that gave the last batch
         self.snapshot = spec.snapshot
         self.cluster, self._table = cluster, table
-        self._at_once = 1 if (spec.by_key and not interleaved) or spec.limit is not None else at_once
+        self._limit = None if spec.limits_each_tablet else spec.limit
+        self._at_once = 1 if (spec.by_key and not interleaved) or self._limit is not None else at_once
         self._deferred_count = 0                        # by which fewer tablets are read at a time (A6)
         self._waiting: deque[Tablet] | None = None if tablets is None else deque(tablets)
         self._cached_map: TabletMap | None = None       # that gave the tablets, if it is older than the scan (A7)
@@ -159,8 +160,8 @@ class TableScan:
         spec = self.spec
         if self.snapshot is not None and spec.read_mode == AT_SNAPSHOT:
             spec = replace(spec, snapshot=self.snapshot)
-        if spec.limit is not None:
-            spec = replace(spec, limit=spec.limit - self._rows)
+        if self._limit is not None:
+            spec = replace(spec, limit=self._limit - self._rows)
         return TabletScan(self.cluster, self._table, tablet, spec, self.metrics, self._refusing)
 
     async def next_batch(self) -> ColumnBlock | None:
@@ -181,7 +182,7 @@ class TableScan:
         # With its tablets and its snapshot given, a scan need not wait for the first tablet before it starts others.
         if not self._is_open and (self._waiting is None or self.snapshot is None):
             await self.open()
-        while self.spec.limit is None or self._rows < self.spec.limit:
+        while self._limit is None or self._rows < self._limit:
             await self._start_tablets(self._at_once - self._deferred_count)
             if self._is_closed:
                 raise scan_closed()

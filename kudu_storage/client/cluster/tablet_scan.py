@@ -45,6 +45,7 @@ from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import Answer, CallOptions, Proxy
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
+from kudu_storage.table.rankings import Ranking
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
@@ -84,6 +85,8 @@ class ScanSpec:
     timeout_s: float = 30.0                     # of one batch
     prefers_leader: bool = False                # read the leader while there is one, however far away it is
     descending: bool = False                    # with `by_key`: the last tablet and its greatest key come first
+    rankings: Sequence[Ranking] = ()            # a hint; only for a scan without `by_key` and `limit`
+    limits_each_tablet: bool = False            # `limit` counts the rows of each tablet, and not those of all
 
 
 class _ScanCall(NamedTuple):
@@ -406,6 +409,10 @@ class TabletScan:
         if spec.descending:
             new.MergeFromString(pb.ScanOrderPB(descending=True).SerializeToString())
             flags.append(pb.ScanOrderPB.DESCENDING_SCANS)
+        if spec.rankings:
+            new.MergeFromString(pb.ScanOrderPB(rankings=[
+                {"order": [{"name": name, "descending": descending} for name, descending in order], "limit": limit}
+                for order, limit in spec.rankings]).SerializeToString())
         if token := self._cluster.authz_token(self._table.id):
             new.authz_token.ParseFromString(token)
         return flags

@@ -12,7 +12,9 @@ from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.table.predicates import Predicate
+from kudu_storage.table.rankings import Ranking
 from kudu_storage.tablet.scans.descending_scan import DescendingScan
+from kudu_storage.tablet.scans.ranked_scan import RankedScan
 from kudu_storage.tablet.scans.scan_cursor import Reading
 from kudu_storage.tablet.scans.scan_plan import ScanPlan
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
@@ -113,6 +115,10 @@ class OpenScan:
     def reading(self, *, outlives_close: bool = False) -> Reading:
         """Start a pass over all rows."""
         return Reading(self._blocks(self._scan(self._wanted), outlives_close))
+
+    def ranked(self, rankings: Sequence[Ranking]) -> Iterator[ColumnBlock]:
+        """Yield the rows of the rankings, and perhaps others. The scan must have no limit."""
+        return self._blocks(RankedScan(self._plan(self._wanted), rankings), False)
 
     def _blocks(self, scan: Iterable[ColumnBlock], outlives_close: bool) -> Iterator[ColumnBlock]:
         blocks = iter(scan)

@@ -26,10 +26,12 @@ class ScanPlan(NamedTuple):
     pulses: bool = False
     holdings: Holdings | None = None
 
-    def scan(self, *, ordered: bool = False, limit: int | None = None, batch_rows: int | None = None) -> TabletScan:
+    def scan(self, *, ordered: bool = False, limit: int | None = None, batch_rows: int | None = None,
+             threads: int = 1) -> TabletScan:
         return TabletScan(self.rowsets, self.memory, self.schema, self.snapshot, columns=self.columns,
                           predicates=self.predicates, ordered=ordered, limit=limit, batch_rows=batch_rows,
-                          lower=self.lower, upper=self.upper, pulses=self.pulses, holdings=self.holdings)
+                          threads=threads, lower=self.lower, upper=self.upper, pulses=self.pulses,
+                          holdings=self.holdings)
 
     @property
     def shown(self) -> Schema:

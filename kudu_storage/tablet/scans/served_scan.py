@@ -34,8 +34,10 @@ from kudu_storage.common.limits import KIB
 from kudu_storage.schema.keys import encode_key_cell
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate, key_range
+from kudu_storage.table.rankings import Ranking
 from kudu_storage.tablet.scans.cache_budget import CacheBudget
 from kudu_storage.tablet.scans.descending_scan import DescendingScan
+from kudu_storage.tablet.scans.ranked_scan import RankedScan
 from kudu_storage.tablet.scans.scan_plan import ScanPlan
 from kudu_storage.tablet.scans.short_range import ROWS_MAX, ShortRange
 from kudu_storage.tablet.scans.tablet_scan import TabletScan, open_rowset_files
@@ -83,7 +85,7 @@ class Selection(NamedTuple):
     """The rows of a scan: the first `limit` that pass the predicates and have encoded keys in [lower, upper).
 
     `keys` is set if the rows with these encoded keys, which ascend, are all that the client needs. A `descending`
-    scan is ordered, and has no `keys`.
+    scan is ordered, and has no `keys`. One with `rankings` is unordered, has no limit, and needs only their rows.
     """
 
     predicates: Sequence[Predicate]
@@ -92,6 +94,7 @@ class Selection(NamedTuple):
     limit: int | None
     keys: list[bytes] | None = None
     descending: bool = False
+    rankings: Sequence[Ranking] = ()
 
 
 def sorted_keys(view: View, keys: Iterable[tuple[bytes, ...]]) -> list[bytes]:
@@ -241,14 +244,16 @@ class _KeyScan:
 
 
 def _scan_of(point: ReadPoint, projection: Projection, selection: Selection, may_cache: bool,
-             holdings: Holdings) -> TabletScan | DescendingScan | _KeyScan:
+             holdings: Holdings) -> TabletScan | DescendingScan | RankedScan | _KeyScan:
     view = point.view
     if selection.keys is not None and may_cache and (reader := _reader(view.layout, projection, True)) is not None:
         return _KeyScan(reader, point, selection.keys)
-    if selection.descending:
-        return DescendingScan(ScanPlan(view.rowsets, view.memrowsets, projection.schema, point.snapshot,
-                                       projection.names, selection.predicates, selection.lower, selection.upper,
-                                       pulses=True, holdings=holdings), limit=selection.limit)
+    if selection.descending or selection.rankings:
+        plan = ScanPlan(view.rowsets, view.memrowsets, projection.schema, point.snapshot, projection.names,
+                        selection.predicates, selection.lower, selection.upper, pulses=True, holdings=holdings)
+        if selection.descending:
+            return DescendingScan(plan, limit=selection.limit)
+        return RankedScan(plan, selection.rankings)
     return TabletScan(view.rowsets, view.memrowsets, projection.schema, point.snapshot, columns=projection.names,
                       predicates=selection.predicates, ordered=bool(projection.key_places), limit=selection.limit,
                       lower=selection.lower, upper=selection.upper, since=point.since,

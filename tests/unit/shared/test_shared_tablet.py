@@ -107,7 +107,7 @@ def test_every_method_does_what_it_does_on_an_unshared_tablet(role, request, tmp
     watched, unshared = Watched(shared), Tablet.create(tmp_path / "unshared", people_schema(), table_name="people")
     assert list(use_everything(watched)) == list(use_everything(Watched(unshared)))
     assert public_names(Tablet) - watched.used == {"open", "create", "hold_files", "maintained", "maintenance",
-                                                   "scan_polars"}
+                                                   "scan_polars", "sql"}
 
 
 def test_values_of_all_types_reach_a_guest(path):

@@ -149,6 +149,23 @@ def test_a_descending_scan_resumes_after_any_response_and_must_be_ordered(tablet
     asyncio.run(main())
 
 
+def test_a_ranking_is_a_hint_that_is_ignored_unless_it_is_valid_and_projected(tablet: Tablet) -> None:
+    def ranked(names: list[str], limit: int = 2, count: int = 1, **fields: Any) -> Any:
+        request = new_scan(tablet.tablet_id, tablet.schema.project(["text"]), 0, **fields)
+        order = [{"name": name, "descending": True} for name in names]
+        return with_order(request, rankings=[{"order": order, "limit": limit}] * count)
+
+    async def main() -> None:
+        async with serving(tablet) as (_, caller):
+            found = (await caller.scan(ranked(["text"]))).rows
+            assert sorted(found)[-2:] == [("row 998",), ("row 999",)] and len(found) < 20
+            for request in (ranked(["id"]), ranked(["none"]), ranked([]), ranked(["text", "text"]), ranked(["text"], 0),
+                            ranked(["text"], 2**32 - 1), ranked(["text"], count=65), ranked(["text"], **BY_KEY)):
+                assert len((await caller.scan(request)).rows) == ROWS
+
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("row", [-1, 0, 255, 5999, 6000, 6143, ROWS])
 def test_a_row_is_found_by_its_key_however_a_client_asks(tablet: Tablet, row: int) -> None:
     start, stop = (encode_key(tablet.schema, [cell(key)]) for key in (row, row + 1))

@@ -1,0 +1,99 @@
+"""Scans a tablet for the rows of some rankings (table/rankings.py), and leaves out most others.
+
+K1  A ranking in key order is an ordered scan with a limit, in either direction.
+K2  Any other reads store by store and drops each row that enough earlier ones precede. The last of those becomes a
+    predicate for the rest of the scan, so that stores need not return, or even read, what cannot precede it.
+K3  No predicate selects NaN, so a floating-point column that descends gets none.
+
+Does blocking I/O. May not touch: the log, or files except through rowsets.
+"""
+from __future__ import annotations
+
+import math
+import struct
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from kudu_storage._native.columns.best_rows import BestRows
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.schema.keys import encode_key
+from kudu_storage.schema.schema import ColumnSchema
+from kudu_storage.table.predicates import Predicate, PredicateKind
+from kudu_storage.table.rankings import Ranking, key_direction
+from kudu_storage.tablet.scans.descending_scan import DescendingScan
+from kudu_storage.tablet.scans.scan_plan import ScanPlan
+from kudu_storage.tablet.stores.disk_rowset import PULSE
+
+# A store's scan is planned again, with a stricter predicate, after it has returned so many rows.
+_REPLAN_ROWS = 2048
+_REAL_LAYOUTS: Final = {"FLOAT": "<f", "DOUBLE": "<d"}
+
+
+class RankedScan:
+    """The rows of rankings whose columns the plan returns, in any order. Each use starts at the beginning."""
+
+    def __init__(self, plan: ScanPlan, rankings: Sequence[Ranking]) -> None:
+        self._plan, self._rankings = plan, rankings
+        self.schema = plan.shown
+        self._with_keys = list(dict.fromkeys([*self.schema.names, *plan.schema.primary_keys()]))
+
+    def open_files(self) -> None:
+        """Open all the scan's files now, so that it can continue after their blocks are deleted."""
+        self._plan._replace(columns=self._with_keys).scan().open_files()
+
+    def blocks(self) -> Iterator[ColumnBlock]:
+        plan = self._plan
+        for ranking in self._rankings:
+            match key_direction(plan.schema, plan.predicates, ranking):     # K1
+                case "ascending":
+                    yield from plan.scan(ordered=True, limit=ranking.limit)
+                case "descending":
+                    yield from DescendingScan(plan, limit=ranking.limit)
+                case None:
+                    yield from self._best(ranking)
+
+    __iter__ = blocks
+
+    def _best(self, ranking: Ranking) -> Iterator[ColumnBlock]:
+        first = ranking.order[0]
+        column = self.schema.columns[self.schema.names.index(first.name)]
+        is_bounded = not (first.descending and column.type.name in _REAL_LAYOUTS)       # K3
+        plan = self._plan._replace(columns=self._with_keys) if is_bounded else self._plan
+        read = plan.shown
+        best = BestRows(read, self.schema, [(read.names.index(name), down) for name, down in ranking.order],
+                        ranking.limit)
+        stores = [*(plan._replace(rowsets=[one], memory=()) for one in sorted(plan.rowsets, key=lambda one: one.id)),
+                  *(plan._replace(rowsets=(), memory=[one]) for one in plan.memory)]
+        if not first.descending:        # Many columns grow with time, so the best rows tend to be in the first store.
+            stores.reverse()
+        while stores:
+            store, row_count = stores.pop(), 0
+            bound = _bound(column, ranking, best) if is_bounded else ()
+            for block in store._replace(predicates=(*plan.predicates, *bound)).scan(ordered=True):
+                found = best.add(block) if len(block) else PULSE
+                if plan.holdings is not None:
+                    plan.holdings[self] = (best.held_rows,)
+                if len(found) or plan.pulses:
+                    yield found
+                row_count += len(block)
+                if is_bounded and len(block) and row_count >= _REPLAN_ROWS and _bound(column, ranking, best) != bound:
+                    cells = dict(zip(read.names, block.cells(len(block) - 1), strict=True))
+                    key = encode_key(plan.schema, [cells[name] or b"" for name in plan.schema.primary_keys()],
+                                     bytes_max=None)
+                    stores.append(store._replace(lower=key + b"\0"))
+                    break
+            if plan.holdings is not None:
+                plan.holdings.clear()
+
+
+def _bound(column: ColumnSchema, ranking: Ranking, best: BestRows) -> tuple[Predicate, ...]:
+    """Return a predicate on the first sort column that holds for each row that may yet be among the first (K2)."""
+    if (cells := best.last_cells()) is None:
+        return ()
+    cell, may_tie = cells[0], len(ranking.order) > 1
+    if cell is None:
+        return () if may_tie else (Predicate(column.name, "not_null"),)
+    if (layout := _REAL_LAYOUTS.get(column.type.name)) and not math.isfinite(struct.unpack(layout, cell)[0]):
+        return ()
+    kinds: tuple[PredicateKind, PredicateKind] = ("gt", "ge") if ranking.order[0].descending else ("lt", "le")
+    return (Predicate(column.name, kinds[may_tie], (cell,)),)

@@ -1,0 +1,159 @@
+"""A scan leaves out the rows that a query does not need, and the result stays what DuckDB gives on all of them."""
+from __future__ import annotations
+
+import datetime
+from contextlib import ExitStack
+
+import pyarrow
+import pytest
+from support import duckdb_releases
+from support.effort import tries
+from support.tablet.generated_filters import TYPES, rows
+from support.tablet.generated_queries import compare_queries, prepare
+
+from kudu_servers.local.tables import schema_of
+from kudu_storage import Tablet
+from kudu_storage.directories import Directories
+from kudu_storage.embedded_tablet.scan_source import TabletCatalog
+from kudu_storage.query import duckdb_scan
+from kudu_storage.query.connection import connect
+from kudu_storage.shared import messages
+from kudu_storage.tablet.scans import ranked_scan
+
+duckdb = duckdb_releases.duckdb
+pytestmark = pytest.mark.frames
+OPTIONS = {"durability": "os", "maintenance": "manual"}
+HOST_COUNT, ROW_COUNT = 10, 1000
+START = datetime.datetime(2024, 1, 1, tzinfo=datetime.UTC)
+
+
+@pytest.mark.parametrize("kind", ["tablet", "empty", "directory", "guest"])
+def test_random_queries_return_what_they_do_on_a_table_of_duckdb(kind, tmp_path, duckdb, monkeypatch):
+    monkeypatch.setattr(ranked_scan, "_REPLAN_ROWS", 1)
+    with ExitStack() as stack:
+        tablet = stack.enter_context(Tablet.open(tmp_path, create=schema_of(TYPES), table_name="t",
+                                                 shared=kind == "guest", **OPTIONS))
+        frame = pyarrow.Table.from_pylist([] if kind == "empty" else rows(), pyarrow.schema(tablet))
+        for part in range(3):
+            tablet.flush()
+            tablet.insert_arrow(pyarrow.Table.from_pylist(frame.to_pylist()[part::3], frame.schema))
+        if kind == "guest":
+            tablet = stack.enter_context(Tablet.open(tmp_path, shared=True, **OPTIONS))
+        catalog = stack.enter_context(Directories(tmp_path)) if kind == "directory" else TabletCatalog(tablet)
+        native, pushed = stack.enter_context(duckdb.connect()), stack.enter_context(connect(catalog))
+        native.from_arrow(frame).create("t")
+        for connection in (native, pushed):
+            prepare(connection)
+        compare_queries(native, pushed, len(kind), tries(600 if kind == "tablet" else 100))
+
+
+def metrics():
+    numbers = range(ROW_COUNT)
+    return pyarrow.table({"host": [n % HOST_COUNT for n in numbers], "time": [n // HOST_COUNT for n in numbers],
+                          "load": [number * 7 % ROW_COUNT for number in numbers], "name": [f"n{n}" for n in numbers],
+                          "seen": [START + datetime.timedelta(seconds=number) for number in numbers]})
+
+
+COLUMNS = {"host": "int64 key", "time": "int64 key", "load": "int64", "name": "string", "seen": "unixtime_micros"}
+
+
+@pytest.fixture(scope="module")
+def tablet(tmp_path_factory):
+    with Tablet.open(tmp_path_factory.mktemp("m"), create=schema_of(COLUMNS), table_name="m", **OPTIONS) as made:
+        made.insert_arrow(metrics())
+        made.flush()
+        yield made
+
+
+@pytest.fixture
+def native():
+    with pytest.importorskip("duckdb").connect() as connection:
+        connection.from_arrow(metrics()).create("m")
+        yield connection
+
+
+@pytest.fixture
+def scanned(monkeypatch):
+    """A function that returns how many rows DuckDB was given since it was last called."""
+    counts, scan_needed = [], duckdb_scan.scan_needed
+
+    def counted(*arguments):
+        blocks = list(scan_needed(*arguments))
+        counts.extend(map(len, blocks))
+        return iter(blocks)
+
+    def take():
+        total = sum(counts)
+        counts.clear()
+        return total
+
+    monkeypatch.setattr(duckdb_scan, "scan_needed", counted)
+    return take
+
+
+@pytest.mark.parametrize(("query", "params", "row_count"), [
+    ("select time, load from m where host = 7 order by time desc limit 10", None, 10),
+    ("select load from m where host = ? and time < ? order by host, time desc limit ? offset 1", [7, 50, 3], 4),
+    ("select name from M as x order by x.host, time limit $n", {"n": 2}, 2),
+    ("select upper(name), load as l from m order by l desc fetch first 3 rows only", None, 3),
+    ("select name from m where host in (3, 4) order by time desc, host limit 5", None, 5),
+    ("select name from m where seen < ? order by load limit 2", [START + datetime.timedelta(seconds=500)], 2),
+    ("select name from m where seen < now() - interval 1 day order by load limit 2", None, 2),
+    ("select count(*) from (from m where load > 5 limit 7)", None, 7),
+    ("select min(time), max(time), max(load) - min(load) from m", None, 4),
+    ("with one as (select load as l from m where host = 1) select (select max(l) from one)", None, 1),
+    ("select count(*) from m where name like 'n99%'", None, 11),
+    ("select count(*) from m where name like ? escape '!'", ["!n9_9"], 111),
+    ("select max(load) from m where starts_with(name, 'n99')", None, 1),
+    ("select max(load), count(*) from m where host = 1", None, 100),
+    ("select name from m where load % 2 = 1 order by host, time limit 2", None, ROW_COUNT),
+    ("select name from m where seen::varchar > '2' and seen < now() order by load limit 2", None, ROW_COUNT),
+    ("select max(load), (select sum(load) from m) from m", None, 2 * ROW_COUNT)])
+def test_a_query_is_given_only_the_rows_that_it_needs(tablet, native, scanned, query, params, row_count):
+    assert tablet.sql(query, params=params).fetchall() == native.execute(query, params).fetchall()
+    assert scanned() in range(row_count, min(3 * row_count, row_count + 10))      # each batch has its own first rows
+
+
+def test_a_relation_is_planned_as_a_whole_in_each_run(tablet, scanned):
+    values = [7]
+    relation = tablet.sql("select time from m where host = ? order by time desc limit 1", params=values)
+    values[0] = 8
+    assert (relation.fetchall(), relation.to_arrow_reader().read_all().num_rows, scanned()) == ([(99,)], 1, 2)
+    assert relation.query("unused", "select count(*) from m").fetchall() == [(ROW_COUNT,)]
+    scanned()
+    early = tablet.sql("select time, seen from m where seen < ?", params=[START + datetime.timedelta(seconds=20)])
+    assert (early.aggregate("max(time)").fetchall(), scanned()) == ([(1,)], 20)
+    whole = tablet.sql("select host, time from m")
+    assert (whole.filter("host = 2").order("time desc").limit(1).fetchall(), scanned()) == ([(2, 99)], 1)
+    assert (len(whole.fetchall()), scanned()) == (ROW_COUNT, ROW_COUNT)
+
+
+@pytest.mark.parametrize(("setup", "query"), [
+    ("set default_order = 'desc'", "select load from m order by load limit 1"),
+    ("create macro max(x) as sum(x)", "select max(load) from m"),
+    ("create macro upper(x) as unnest(range(x // 999))", "select upper(load) from m order by load limit 1"),
+    ("create macro total() as (select sum(load) from m)", "select max(load) + total() from m"),
+    ("create view v as from m; alter view v rename to w", "with u as (from m limit 1) select count(*) from w"),
+    ("set default_collation = 'nocase'", "select count(*) from m where name like 'N99%'"),
+    ("select 1", "with m as (select 5 as load) select max(load), (select count(*) from query_table('m')) from m")])
+def test_settings_macros_and_views_that_change_a_query_keep_its_rows(tablet, native, setup, query):
+    with connect(TabletCatalog(tablet)) as sql:
+        assert sql.execute(setup).execute(query).fetchall() == native.execute(setup).execute(query).fetchall()
+
+
+def test_a_second_use_of_a_table_that_the_text_does_not_show_keeps_all_rows(tablet):
+    with connect(TabletCatalog(tablet)) as sql:
+        sql.register("total", sql.sql("select sum(load) as total from m"))
+        for _ in range(2):
+            assert sql.execute("from (select max(load) from m), total").fetchall() == [(999, 499_500)]
+            sql._database.definitions.opaque_names.clear()
+
+
+def test_a_guest_gets_the_last_rows_by_key_from_an_owner_of_any_release(tmp_path, scanned, monkeypatch):
+    query = "select time from m where host = 7 order by time desc limit 2"
+    with Tablet.open(tmp_path, create=schema_of(COLUMNS), table_name="m", shared=True) as owner, \
+            Tablet.open(tmp_path, shared=True) as guest:
+        owner.insert_arrow(metrics())
+        assert (guest.sql(query).fetchall(), scanned()) == ([(99,), (98,)], 2)
+        monkeypatch.setattr(messages, "_VALUES", {one for one in messages._VALUES if one[1] != "WantedDescending"})
+        assert (guest.sql(query).fetchall(), scanned()) == ([(99,), (98,)], 100)

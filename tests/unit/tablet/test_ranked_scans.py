@@ -1,0 +1,62 @@
+"""A ranked scan returns the first rows of its sort order, whatever stores, deltas and batches they are in."""
+from __future__ import annotations
+
+import random
+from operator import itemgetter
+from pathlib import Path
+from typing import Any
+
+import pyarrow
+import pytest
+from support.effort import tries
+from support.tablet.scanned_table import every_type, fill
+
+from kudu_servers.local.tables import schema_of
+from kudu_storage import Tablet
+from kudu_storage.table.rankings import Ranking, SortColumn
+from kudu_storage.tablet.scans import ranked_scan, tablet_scan
+
+
+def first_rows(rows: list[tuple[Any, ...]], ranking: Ranking) -> list[tuple[Any, ...]]:
+    """The rows begin with the columns of the order, and only those are returned."""
+    for place, (_, descending) in reversed(list(enumerate(ranking.order))):
+        present = sorted((row for row in rows if row[place] is not None), key=itemgetter(place), reverse=descending)
+        rows = present + [row for row in rows if row[place] is None]
+    return [row[:len(ranking.order)] for row in rows[:ranking.limit]]
+
+
+def test_it_has_the_first_rows_of_the_whole_scan(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ranked_scan, "_REPLAN_ROWS", 20)
+    monkeypatch.setattr(tablet_scan, "_batch_rows", lambda *_: 16)
+    luck = random.Random(1)
+    with Tablet.create(tmp_path / "t", every_type(), durability="os", maintenance="manual") as tablet:
+        moments = fill(tablet)
+        for _ in range(tries(300)):
+            names = list(dict.fromkeys(luck.choices([*tablet.schema.names, *["k1", "k2", "n_bool"] * 4], k=4)))
+            ranking = Ranking(tuple(SortColumn(name, luck.random() < 0.5) for name in names[:luck.randint(1, 3)]),
+                              luck.choice([1, 2, 30, 700]))
+            scanner = tablet.scanner().set_projected_column_names(names).set_snapshot(luck.choice(moments[1:]))
+            scanner.add_predicate(luck.choice([[], tablet["n_int8"] > 0, tablet["k2"] > -500, tablet["k2"] == -8]))
+            found = [row for block in scanner._opened().ranked([ranking]) for row in block.to_tuples()]
+            whole = scanner.read_all_tuples()
+            assert first_rows(found, ranking) == first_rows(whole, ranking), ranking
+            assert set(found) <= set(whole) and len(found) <= len(whole)
+
+
+def test_stores_return_only_rows_that_can_still_be_among_the_first(tmp_path: Path,
+                                                                   monkeypatch: pytest.MonkeyPatch) -> None:
+    counts, blocks = [], tablet_scan.TabletScan._blocks
+
+    def counted(scan: Any) -> Any:
+        for block in blocks(scan):
+            counts.append(len(block))
+            yield block
+
+    monkeypatch.setattr(tablet_scan, "_batch_rows", lambda *_: 2048)
+    monkeypatch.setattr(tablet_scan.TabletScan, "_blocks", counted)
+    with Tablet.create(tmp_path / "t", schema_of({"id": "int64 key", "load": "int64"}), durability="os") as tablet:
+        tablet.insert_arrow(pyarrow.table({"id": range(20_000), "load": [n % 100 for n in range(19_999)] + [500]}))
+        tablet.flush()
+        found = tablet.scanner()._opened().ranked([Ranking((SortColumn("load", True),), 1)])
+        assert [row for block in found for row in block.to_tuples()][-1] == (19_999, 500)
+        assert sum(counts) == 2049
