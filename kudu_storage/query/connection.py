@@ -144,6 +144,10 @@ class SqlConnection:
         self._shadowed.discard(fold(view_name))
         return self
 
+    def begin(self) -> Self:
+        """Begin DuckDB's transaction, which covers temporary tables and views."""
+        return self.execute("BEGIN")
+
     def rollback(self) -> Self:
         """Roll back DuckDB's transaction, which covers temporary tables and views."""
         return self.execute("ROLLBACK")
@@ -255,6 +259,7 @@ class SqlConnection:
         failures = self._update_views(self._names.resolve(tokens, tables), tables)
         self._order_if_needed(tokens)
         words = {fold(token.text) for token in tokens}
+        self._planner.uses_transactions |= "begin" in words or {"start", "transaction"} <= words
         for key in words.intersection(failures):
             if "." in key:      # DuckDB would take the name for that of a file
                 raise failures[key]

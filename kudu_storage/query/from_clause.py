@@ -84,6 +84,8 @@ class FromClause:
     def __init__(self, select: Node, query: Query, tables: Mapping[str, Source]) -> None:
         self._query, self._tables = query, tables
         self.conjuncts: list[Conjunct] = []
+        self.using: list[tuple[tuple[Node, Names], tuple[Node, Names], Sequence[Input]]] = []
+        """For each column of a USING clause: its two sides, and the inputs that their equality can reduce."""
         self.names, reducible = self._add(select["from_table"])
         if "sample" not in select:      # it is drawn before WHERE applies
             self.conjuncts += [Conjunct(one, self.names, reducible) for one in conjuncts_of(select.get("where_clause"))]
@@ -121,6 +123,9 @@ class FromClause:
         merged = left.merged | right.merged | set(map(fold, node.get("using_columns", ())))
         names = Names(left.inputs + right.inputs, merged)
         self.conjuncts += [Conjunct(one, names, own) for one in conjuncts_of(node.get("condition"))]
+        for name in node.get("using_columns", ()):
+            column = {"class": "COLUMN_REF", "type": "COLUMN_REF", "column_names": [name]}
+            self.using.append(((column, left), (column, right), own))
         return Names(left.inputs, merged) if node["join_type"] in ("SEMI", "ANTI") else names, above
 
     def _input(self, node: Node) -> Input:

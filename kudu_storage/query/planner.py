@@ -1,8 +1,11 @@
-"""Works out, just before a query runs, which rows its scans can leave out (needed_rows.py).
+"""Works out, just before a query runs, which rows its scans can leave out (needed_rows.py, join_keys.py).
 
 P1  A need belongs to one use of a table in the query's text. So a query gets none if it names a view, a macro or
     anything else that may read tables or replace a built-in function. query/snapshots.B4 guards against others.
 P2  Needs assume DuckDB's default sort order and collation. A database in which one of them was ever set gets none.
+P3  The keys of a join are compared as the table's column compares them. A type does not show its collation, so strings
+    are not used once a statement may have stored one.
+P4  A key query that fails must leave no trace. It would abort a transaction, so a connection that uses them runs none.
 """
 from __future__ import annotations
 
@@ -10,22 +13,32 @@ import functools
 import json
 import re
 from collections.abc import Collection, Mapping, Sequence
+from itertools import islice
 from typing import Any, Final
 
 from kudu_storage.common.limits import KIB
 from kudu_storage.process.extras import import_duckdb
+from kudu_storage.query.conditions import Test, is_real, push_down
+from kudu_storage.query.join_keys import JOIN_KEYS_MAX, JoinKeys, KeyQuery
 from kudu_storage.query.needed_rows import needed_rows
 from kudu_storage.query.snapshots import Snapshots
 from kudu_storage.query.source import NeededRows, Source
 from kudu_storage.query.sql_text import Token, by_statement, fold
-from kudu_storage.query.syntax import Parameters, Query
+from kudu_storage.query.syntax import Parameters, Query, placeholders_in
 from kudu_storage.query.writes import writes_in
+from kudu_storage.table.predicates import Predicate
 
 # Getting a query's tree takes as long as running a small query, so it is done only if the text has one of these.
-_PROMISING: Final = re.compile(r"\b(?:limit|fetch|min|max|like|like_escape|starts_with|prefix)\b|~~|\^@")
+_PROMISING: Final = re.compile(r"\b(?:limit|fetch|min|max|like|like_escape|starts_with|prefix|join|any)\b|~~|\^@"
+                               r"|\bin\s*(?:\(\s*)+(?:select|from|with|values)\b")
 _SERIALIZE: Final = "SELECT system.main.json_serialize_sql(?, skip_null := true, skip_empty := true)"
 _TEXT_LENGTH_MAX: Final = 32 * KIB
+_DESERIALIZE: Final = "SELECT system.main.json_deserialize_sql(?)"
 _QUERIES_KEPT: Final = 128
+_KEY_QUERIES_MAX: Final = 8
+# A table with fewer rows is read in the time of a key query.
+_JOINED_ROWS_MIN = 20_000
+_KEY_TYPES: Final = re.compile("U?(?:TINYINT|SMALLINT|INTEGER|BIGINT)|VARCHAR|BLOB|DATE")
 _FILTERING_OPERATORS: Final = frozenset({"FILTER", "COLUMN_DATA_SCAN", "CHUNK_GET"})     # a long IN list becomes a join
 _ORDER_SETTINGS: Final = frozenset({"default_collation", "default_order", "default_null_order", "null_order"})
 
@@ -36,6 +49,8 @@ class Definitions:
     def __init__(self, root: Any) -> None:
         self.opaque_names = {"query", "query_table"}        # P1; a name stays after DROP
         self.has_other_order = False                        # P2
+        self.may_have_collations = False                    # P3
+        self.text_of = functools.lru_cache(_QUERIES_KEPT)(functools.partial(_text_of, root))
         self.query_of = functools.lru_cache(_QUERIES_KEPT)(functools.partial(_parsed, root))
 
     def note(self, tokens: Sequence[Token]) -> None:
@@ -43,6 +58,8 @@ class Definitions:
         words = {fold(token.text) for token in tokens}
         if not words.isdisjoint(("set", "pragma")) and not words.isdisjoint(_ORDER_SETTINGS):
             self.has_other_order = True
+        if "attach" in words or (words & {"create", "alter"} and any("collat" in word for word in words)):
+            self.may_have_collations = True
         if words.isdisjoint(("view", "macro", "function", "rename")):
             return
         for statement, _ in by_statement(tokens):
@@ -54,7 +71,9 @@ class Definitions:
 
 def _parsed(root: Any, text: str) -> Query | None:
     """Return the tree of a text that is one query, or None."""
-    if not _PROMISING.search(fold(text)):
+    folded = fold(text)
+    lists_tables = "," in folded.partition("from")[2].rpartition("where")[0]
+    if not lists_tables and not _PROMISING.search(folded):
         return None
     try:
         with root.cursor() as cursor:
@@ -63,6 +82,17 @@ def _parsed(root: Any, text: str) -> Query | None:
         return None
     statements = json.loads(tree).get("statements", ())
     return Query(statements[0]["node"]) if len(statements) == 1 else None
+
+
+def _text_of(root: Any, select_json: str) -> str | None:
+    """Return the text of a query's tree, or None if this version of DuckDB has other nodes (syntax.X1)."""
+    duckdb = import_duckdb()
+    with root.cursor() as cursor:
+        try:
+            [(text,)] = cursor.execute(_DESERIALIZE, [f'{{"statements": [{{"node": {select_json}}}]}}']).fetchall()
+        except (duckdb.ProgrammingError, duckdb.SerializationException):
+            return None
+    return str(text)
 
 
 def copied_values(values: object) -> Any:
@@ -79,6 +109,7 @@ class Planner:
                  local_names: Collection[str]) -> None:
         self._connection, self._definitions, self._snapshots = connection, definitions, snapshots
         self._local_names = local_names
+        self.uses_transactions = False      # P4
 
     def prepare(self, text: str, values: object, tables: Mapping[str, Source]) -> None:
         """Tell the scans of the query that runs next what it needs. `tables` is by folded name."""
@@ -101,24 +132,59 @@ class Planner:
         needs = needed_rows(query, tables, parameters)
         if any(need.unproven for need in needs.values()) and not (
                 query.placeholders == parameters.keys() and self._applies_no_filter(text, values)):
-            needs = {table_id: NeededRows(need.predicates) if need.unproven else need
-                     for table_id, need in needs.items()}
+            needs = _proven(needs)
+        if not self.uses_transactions:
+            for keys in islice(filter(_is_worthwhile, JoinKeys(query, tables, self._local_names)), _KEY_QUERIES_MAX):
+                if predicates := self._listed(keys, tables, parameters):
+                    needs.setdefault(keys.table.table_id, NeededRows()).predicates += predicates
         return needs
+
+    def _listed(self, keys: KeyQuery, tables: Mapping[str, Source], parameters: Parameters) -> tuple[Predicate, ...]:
+        """Run a key query. Returns its IN list, unless it has too many keys or ones of another type (P3)."""
+        placeholders, text = placeholders_in(keys.select), self._definitions.text_of(json.dumps(keys.select))
+        if text is None or not placeholders <= parameters.keys():
+            return ()
+        needs = _proven(needed_rows(Query(keys.select), tables, parameters)) if keys.reads else {}
+        types, rows = self._result(text, {name: parameters[name] for name in placeholders}, needs)
+        if (len(types) != 1 or not _KEY_TYPES.fullmatch(types[0]) or len(rows) > JOIN_KEYS_MAX
+                or (types[0] == "VARCHAR" and self._definitions.may_have_collations)):
+            return ()
+        values = [value for value, in set(rows) if value is not None]
+        return push_down(keys.table.schema, Test(keys.column, "eq" if len(values) == 1 else "in", values),
+                         nan_is_greatest=True).predicates
 
     def _applies_no_filter(self, text: str, values: object) -> bool:
         """Whether DuckDB's plan leaves all filters to the scans (needed_rows.N2)."""
-        plans = self._rows(f"EXPLAIN (FORMAT JSON) {text}", values) or ()
+        _, plans = self._result(f"EXPLAIN (FORMAT JSON) {text}", values, {})
         operators = re.findall(r'"name": "(\w+)"', " ".join(str(row[-1]) for row in plans))
         return bool(operators) and _FILTERING_OPERATORS.isdisjoint(operators)
 
-    def _rows(self, text: str, values: object) -> list[tuple[Any, ...]] | None:
-        """Run a statement of our own. A mistake in it is left for the user's query to report, if it has it too."""
+    def _result(self, text: str, values: object, needs: dict[str, NeededRows]) -> tuple[list[str], list[Any]]:
+        """Return the types and rows of a statement of our own, or none. The query reports a mistake if it shares it."""
         duckdb = import_duckdb()
         self._snapshots.expect({})
         try:
-            return list(self._connection.sql(text, params=values).fetchall())
+            relation = self._connection.sql(text, params=values)
+            self._snapshots.expect(needs)
+            return list(map(str, relation.types)), relation.fetchall()
         except (duckdb.BinderException, duckdb.CatalogException, duckdb.ParserException, duckdb.DataError):
-            return None
+            return [], []
+
+
+def _proven(needs: Mapping[str, NeededRows]) -> dict[str, NeededRows]:
+    return {table_id: NeededRows(need.predicates) if need.unproven else need for table_id, need in needs.items()}
+
+
+def _is_worthwhile(keys: KeyQuery) -> bool:
+    """Whether a key query is likely to save more than it costs. An estimate of 0 may be that of a new table."""
+    row_count, schema = keys.table.estimate_rows(), keys.table.schema
+    read_counts = [table.estimate_rows() for table in keys.reads]
+    if is_real(schema, keys.column) or 0 < (row_count or 0) < _JOINED_ROWS_MIN or None in read_counts:
+        return False
+    read_count = sum(filter(None, read_counts))
+    if keys.is_whole_table and (read_count > JOIN_KEYS_MAX or keys.column not in schema.primary_keys()):
+        return False        # most likely every row has a match
+    return not keys.reads or 2 * read_count < (row_count or 0)
 
 
 def _by_name(values: object) -> Parameters:

@@ -17,6 +17,7 @@ from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table, schema_of
 from kudu_storage import Tablet
 from kudu_storage.errors import KuduNotSupported
+from kudu_storage.query import planner
 from kudu_storage.query.connection import connect
 
 pytestmark = pytest.mark.simulated_servers
@@ -111,7 +112,9 @@ class OneTable:
 
 
 @pytest.mark.frames
-def test_limits_extremes_prefixes_and_joins_return_what_they_do_on_a_table_of_duckdb(table: Any, duckdb: Any) -> None:
+def test_limits_extremes_prefixes_and_joins_return_what_they_do_on_a_table_of_duckdb(
+        table: Any, duckdb: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(planner, "_JOINED_ROWS_MIN", 0)
     with duckdb.connect() as native, connect(OneTable(table)) as pushed:
         native.from_arrow(frame_for(table)).create("t")
         for connection in (native, pushed):

@@ -15,7 +15,7 @@ from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
 from kudu_storage.directories import Directories
 from kudu_storage.embedded_tablet.scan_source import TabletCatalog
-from kudu_storage.query import duckdb_scan
+from kudu_storage.query import duckdb_scan, planner
 from kudu_storage.query.connection import connect
 from kudu_storage.shared import messages
 from kudu_storage.tablet.scans import ranked_scan
@@ -25,6 +25,11 @@ pytestmark = pytest.mark.frames
 OPTIONS = {"durability": "os", "maintenance": "manual"}
 HOST_COUNT, ROW_COUNT = 10, 1000
 START = datetime.datetime(2024, 1, 1, tzinfo=datetime.UTC)
+
+
+@pytest.fixture(autouse=True)
+def small_tables_get_join_keys(monkeypatch):
+    monkeypatch.setattr(planner, "_JOINED_ROWS_MIN", 0)
 
 
 @pytest.mark.parametrize("kind", ["tablet", "empty", "directory", "guest"])
@@ -105,13 +110,23 @@ def scanned(monkeypatch):
     ("select count(*) from m where name like 'n99%'", None, 11),
     ("select count(*) from m where name like ? escape '!'", ["!n9_9"], 111),
     ("select max(load) from m where starts_with(name, 'n99')", None, 1),
+    ("select count(*), sum(load) from m join (select unnest([3, 4]) as host) using (host)", None, 200),
+    ("select sum(load) from m where host in (select unnest(?)) and time < ?", [[3, None], 50], 50),
+    ("select sum(load) from (values ('n5', 1), ('n6', 2)) v(k, x) left join m on k = name where x > 1", None, 1),
+    ("with a as (select 3 h), b as (from a) select load from m, b, range(1) r(t) where b.h = host and time = r.t",
+     None, 1),
+    ("select count(*) from m semi join range(0) r(k) on r.k = m.load", None, 0),
+    ("select count(*) from m left join range(3) r(k) on k = load", None, ROW_COUNT),
+    ("select count(*) from m join range(5000) r(k) on k = load", None, ROW_COUNT),
+    ("select count(*) from m join (select (random() / 9)::int as k) on k = load", None, ROW_COUNT),
+    ("select count(*) from m join (from range(9) r(k) limit 1) on k = load", None, ROW_COUNT),
     ("select max(load), count(*) from m where host = 1", None, 100),
     ("select name from m where load % 2 = 1 order by host, time limit 2", None, ROW_COUNT),
     ("select name from m where seen::varchar > '2' and seen < now() order by load limit 2", None, ROW_COUNT),
     ("select max(load), (select sum(load) from m) from m", None, 2 * ROW_COUNT)])
 def test_a_query_is_given_only_the_rows_that_it_needs(tablet, native, scanned, query, params, row_count):
     assert tablet.sql(query, params=params).fetchall() == native.execute(query, params).fetchall()
-    assert scanned() in range(row_count, min(3 * row_count, row_count + 10))      # each batch has its own first rows
+    assert scanned() in range(row_count, min(3 * row_count + 1, row_count + 10))      # each batch has its first rows
 
 
 def test_a_relation_is_planned_as_a_whole_in_each_run(tablet, scanned):
@@ -139,6 +154,33 @@ def test_a_relation_is_planned_as_a_whole_in_each_run(tablet, scanned):
 def test_settings_macros_and_views_that_change_a_query_keep_its_rows(tablet, native, setup, query):
     with connect(TabletCatalog(tablet)) as sql:
         assert sql.execute(setup).execute(query).fetchall() == native.execute(setup).execute(query).fetchall()
+
+
+def test_the_keys_of_frames_temporary_tables_and_small_tables_are_pushed_down(tablet, scanned, tmp_path):
+    class TwoTables:
+        def names(self):
+            return ["m", "hosts"]
+
+        def open(self, name):
+            return (tablet if name == "m" else hosts)._scan_source()
+
+    frame = pyarrow.table({"host": [1, 2, 3], "city": ["Oslo", "Rome", "Oslo"]})
+    with Tablet.open(tmp_path, create=schema_of({"host": "int8 key", "city": "string"})) as hosts, \
+            connect(TwoTables()) as sql:
+        hosts.insert_arrow(frame)
+        sql.register("frame", frame).register("once", frame.to_reader()).execute("create temp table kept as from frame")
+        for name, row_count in (("frame", 200), ("kept", 200), ("hosts", 204), ("once", ROW_COUNT)):
+            query = f"select count(*) from m join {name} h on h.host = m.host and city = 'Oslo'"
+            assert (sql.execute(query).fetchall(), scanned()) == ([(200,)], row_count)
+        sql.execute("create temp table names (name varchar collate nocase); insert into names values ('N5')")
+        assert sql.execute("select load from m join names using (name)").fetchall() == [(35,)]
+
+
+def test_a_key_query_that_fails_changes_neither_the_result_nor_a_transaction(tablet):
+    query = "select count(*) from m join (select k::int as k from (values ('1'), ('x')) v(k)) on k = host where false"
+    with connect(TabletCatalog(tablet)) as sql:
+        assert sql.execute(query).fetchall() == sql.begin().execute(query).fetchall() == [(0,)]
+        sql.commit()
 
 
 def test_a_second_use_of_a_table_that_the_text_does_not_show_keeps_all_rows(tablet):
