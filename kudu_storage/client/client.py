@@ -286,12 +286,15 @@ class Client(BaseClient):
             Unsupported: The statement would have no effect, as a temporary table would. Use duckdb() for those.
             MissingExtra: duckdb is not installed.
         """
+        from kudu_storage.client.scan_source import ClusterCatalog
         from kudu_storage.query.connection import Database
         from kudu_storage.query.lost_effects import run_alone
 
         if os.getpid() not in self._databases:
             self._databases.setdefault(os.getpid(), Database())
-        return run_alone(self._connect(self._databases[os.getpid()], at, strings_as_binary), query, params)
+        timestamp = None if at is None else hybrid_time_of(at)
+        database = self._databases[os.getpid()]
+        return run_alone(database, ClusterCatalog(self), query, params, timestamp, strings_as_binary)
 
     def duckdb(self, *, at: int | datetime.datetime | None = None, strings_as_binary: bool = False) -> SqlConnection:
         """Return a connection to a new DuckDB database in memory, in which the cluster's tables are known by name.
@@ -302,17 +305,11 @@ class Client(BaseClient):
         Raises:
             MissingExtra: duckdb is not installed.
         """
-        from kudu_storage.query.connection import Database
-
-        return self._connect(Database(), at, strings_as_binary)
-
-    def _connect(self, database: Database, at: int | datetime.datetime | None,
-                 strings_as_binary: bool) -> SqlConnection:
         from kudu_storage.client.scan_source import ClusterCatalog
-        from kudu_storage.query.connection import SqlConnection
+        from kudu_storage.query.connection import Database, SqlConnection
 
         timestamp = None if at is None else hybrid_time_of(at)
-        return SqlConnection(database, ClusterCatalog(self), timestamp, strings_as_binary)
+        return SqlConnection(Database(), ClusterCatalog(self), timestamp, strings_as_binary)
 
 
 async def _new_cluster(addresses: Sequence[Address], options: ConnectionOptions, rpc_timeout_s: float) -> Cluster:

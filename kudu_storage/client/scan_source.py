@@ -81,7 +81,7 @@ class TableSource:
                 first = self._pass(spec if len(asked) == 1 else ScanSpec(Schema(()), read_mode=AT_SNAPSHOT, limit=1),
                                    asked[:1])
                 try:
-                    first.open()
+                    first.open(is_read_whole=len(asked) == 1)
                     at.timestamp = first.scan.snapshot
                     break
                 except KuduNotFound:
@@ -91,7 +91,8 @@ class TableSource:
             else:
                 if at.timestamp is None:
                     return self._pass(spec, [])
-        tablets = self._tablets(spec)       # only now, so that every range with rows in the snapshot is among them
+        # Only now, so that every range with rows in the snapshot is among them.
+        tablets = asked if _leave_no_room(asked) else self._tablets(spec)
         if first is not None:
             if len(asked) == 1 and [tablet.id for tablet in tablets] == [asked[0].id]:
                 return first
@@ -127,10 +128,15 @@ async def _current_tablets(cluster: Cluster, table: TableInfo, spec: ScanSpec) -
     """Like tablets_with_matches(), but ask the master again if another client could have added a range."""
     now = asyncio.get_running_loop().time()
     tablets = await tablets_with_matches(cluster, table, spec)
-    if tablets and not (tablets[0].partition.range_start or tablets[0].partition.range_end):
-        return tablets      # an unbounded range leaves no room for another
+    if _leave_no_room(tablets):
+        return tablets
     await cluster.locations.map_of(table, Deadline(spec.timeout_s), newer_than=now)
     return await tablets_with_matches(cluster, table, spec)
+
+
+def _leave_no_room(tablets: Sequence[Tablet]) -> bool:
+    """Whether the tablets are of an unbounded range, beside which there can be no other."""
+    return bool(tablets) and not (tablets[0].partition.range_start or tablets[0].partition.range_end)
 
 
 async def _live_row_count(client: Client, table_id: str) -> int | None:

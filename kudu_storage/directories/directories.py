@@ -79,7 +79,8 @@ class Directories(metaclass=UnlistedInClass):
         """Return a query's result as a DuckDB relation. The arguments are as for `Client.sql()`."""
         if os.getpid() not in self._databases:
             self._databases.setdefault(os.getpid(), Database())
-        return run_alone(self._connect(self._databases[os.getpid()], at, strings_as_binary), query, params)
+        timestamp = None if at is None else hybrid_time_of(at)
+        return run_alone(self._databases[os.getpid()], self, query, params, timestamp, strings_as_binary)
 
     def duckdb(self, *, at: int | datetime.datetime | None = None, strings_as_binary: bool = False) -> SqlConnection:
         """Return a DuckDB connection that knows all tables by name. Raises MissingExtra.
@@ -88,11 +89,7 @@ class Directories(metaclass=UnlistedInClass):
             at: A hybrid time, or a datetime with a time zone, as of which the tables are read.
             strings_as_binary: Read STRING and VARCHAR columns as BLOB, so that they need not be UTF-8.
         """
-        return self._connect(Database(), at, strings_as_binary)
-
-    def _connect(self, database: Database, at: int | datetime.datetime | None,
-                 strings_as_binary: bool) -> SqlConnection:
-        return SqlConnection(database, self, None if at is None else hybrid_time_of(at), strings_as_binary)
+        return SqlConnection(Database(), self, None if at is None else hybrid_time_of(at), strings_as_binary)
 
     def names(self) -> list[str]:
         """Return the names of all tables."""

@@ -194,13 +194,13 @@ class TabletReading(Scannable):
         The arguments and errors are those of `Client.sql()`. It pushes down more than DuckDB's own connections can.
         """
         from kudu_storage.embedded_tablet.scan_source import TabletCatalog
-        from kudu_storage.query.connection import Database, SqlConnection
+        from kudu_storage.query.connection import Database
         from kudu_storage.query.lost_effects import run_alone
 
         databases: dict[int, Database] = vars(self).setdefault("_databases", {})     # by process, as a client's
         database = databases.get(os.getpid()) or databases.setdefault(os.getpid(), Database())
         timestamp = None if at is None else hybrid_time_of(at)
-        return run_alone(SqlConnection(database, TabletCatalog(self), timestamp, strings_as_binary), query, params)
+        return run_alone(database, TabletCatalog(self), query, params, timestamp, strings_as_binary)
 
     def _scan_source(self) -> Source:
         from kudu_storage.embedded_tablet.scan_source import TabletSource

@@ -17,7 +17,7 @@ import os
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, Self
+from typing import Any, Final, Self, cast
 from weakref import WeakKeyDictionary, WeakSet
 
 from kudu_storage.errors import InvalidArgument, KuduStorageError
@@ -30,6 +30,7 @@ from kudu_storage.query.planner import Definitions, Planner, copied_values
 from kudu_storage.query.relations import intercepted
 from kudu_storage.query.snapshots import Snapshots
 from kudu_storage.query.source import Catalog, Source
+from kudu_storage.query.spare_cursors import READS_WHOLE, Cursor, SpareCursors
 from kudu_storage.query.sql_text import Token, by_statement, fold, quote, shape_of, tokens_of
 from kudu_storage.query.table_names import TableNames
 from kudu_storage.query.writes import OWN_SCHEMAS, Scope, Write, refuse_whole_database, refuse_write, writes_in
@@ -60,6 +61,7 @@ class Database:
         self.stored_names: dict[str, str] = {}      # see TableNames
         self.schemas = set(OWN_SCHEMAS)             # see writes.Scope
         self.definitions = Definitions(self.root)
+        self.spare_cursors = SpareCursors()
         _databases.add(self)
 
 
@@ -86,15 +88,18 @@ class SqlConnection:
     Kudu's tables as `ReadOnly`, and a statement that would ignore them, such as `EXPORT DATABASE`, as `Unsupported`.
     """
 
-    def __init__(self, database: Database, catalog: Catalog, at: int | None, strings_as_binary: bool = False) -> None:
-        self._connection = database.root.cursor()
+    def __init__(self, database: Database, catalog: Catalog, at: int | None, strings_as_binary: bool = False,
+                 *, spare: Cursor | None = None) -> None:
+        self._cursor = spare or Cursor(database.root.cursor(), Snapshots(at), {})
+        self._connection, self._snapshots = self._cursor.connection, self._cursor.snapshots
+        self._snapshots.restart(at)
         self._database, self._catalog, self._at = database, catalog, at
         self._strings_as_binary = strings_as_binary
         self._is_default_own = True             # see writes.Scope
-        self._snapshots = Snapshots(at)
         self._names = TableNames(database.stored_names)
         self._shadowed: set[str] = set()        # the user's own tables and views, which hide later ones of the catalog
-        self._views: dict[str, Any] = {}        # by table name: the object that DuckDB scans, or None if outdated
+        self._views = self._cursor.views
+        self._is_read_whole = True              # its relations have left nothing behind that uses the connection
         self._planner = Planner(self._connection, database.definitions, self._snapshots, self._shadowed)
         self._values: WeakKeyDictionary[Any, object] = WeakKeyDictionary()      # of the relations' placeholders
 
@@ -196,12 +201,18 @@ class SqlConnection:
         """Drop the unread rows of the last statement, as the next would. No view can be made while they are pending."""
         self._connection.execute("")
 
+    def _give_up_cursor(self) -> None:
+        """Let a later call of sql() use DuckDB's connection. The only relation of this one is gone."""
+        if self._is_read_whole:
+            self._database.spare_cursors.keep(self._cursor)
+
     def _scope(self) -> Scope:
         tables = [name for name in self._catalog.names() if fold(name) not in self._shadowed]
         return Scope(tables, self._database.schemas, self._is_default_own)
 
     def _call_relation(self, relation: Any, method: str, arguments: Sequence[Any], run: Callable[[], Any]) -> Any:
         """Call a method of one of this connection's relations (V4)."""
+        self._is_read_whole &= method in READS_WHOLE
         texts = [argument for argument in arguments if isinstance(argument, str)]
         if method == "query" and len(texts) == 2:
             return self._run(texts[1], run, alias=texts[0])
@@ -276,7 +287,7 @@ class SqlConnection:
             raise
         finally:
             if words & {"rollback", "abort"}:       # it may have undone changes of views
-                self._views = dict.fromkeys(self._views)
+                self._views.update(dict.fromkeys(self._views))
         self._is_default_own = scope.is_default_own
         for write in writes:
             if write.verb.startswith("create"):
@@ -309,7 +320,7 @@ class SqlConnection:
             if self._strings_as_binary:
                 source = BinaryStrings(source)
             view = self._views.get(meant)
-            if view is not None and view.source.schema == source.schema:
+            if view is not None and _schema_of(view) == source.schema:
                 view.source = source
             else:
                 self._views[meant] = self._create_view(meant, source)
@@ -336,6 +347,11 @@ class SqlConnection:
                             for position, column in enumerate(_column_names(source.schema), first))
         self._connection.register(name, rows.project(columns))
         return scanned
+
+
+def _schema_of(view: Any) -> Schema:
+    """Return the columns that a view was made for. That of a spare cursor has no source yet."""
+    return view.source_schema if isinstance(view, DuckDbScan) else cast(Schema, view.source.schema)
 
 
 def _column_names(schema: Schema) -> list[str]:

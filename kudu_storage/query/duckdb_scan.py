@@ -27,13 +27,13 @@ _PLACEHOLDER: Final = ColumnSchema("kudu_storage_row_placeholder", BY_NAME["INT8
 
 
 class DuckDbScan:
-    """The methods of DuckDB's ArrowScanSource. `source` may be replaced by one with the same schema."""
+    """The methods of DuckDB's ArrowScanSource. `source` may be replaced by one with the same `source_schema`."""
 
     obj = None
     one_shot = pull_under_gil = schema_is_stable = False
 
     def __init__(self, source: Source, snapshots: Snapshots, *, has_placeholder: bool) -> None:
-        self.source = source
+        self.source, self.source_schema = source, source.schema
         self._snapshots = snapshots
         self._declared = Schema((_PLACEHOLDER, *map(_plain, source.schema))) if has_placeholder else source.schema  # K3
 

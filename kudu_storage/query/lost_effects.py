@@ -6,11 +6,14 @@ A temporary table or a setting of the connection is therefore refused, unless a 
 from __future__ import annotations
 
 import re
+import weakref
 from collections.abc import Sequence
 from typing import Any, Final
 
 from kudu_storage.errors import ReadOnly, Unsupported
-from kudu_storage.query.connection import SqlConnection
+from kudu_storage.query.connection import Database, SqlConnection
+from kudu_storage.query.source import Catalog
+from kudu_storage.query.spare_cursors import leaves_no_state
 from kudu_storage.query.sql_text import Token, by_statement, fold, shape_of, tokens_of
 from kudu_storage.query.writes import writes_in
 
@@ -19,10 +22,18 @@ _LEAVES_STATE: Final = re.compile(       # a temporary secret belongs to the dat
 _MAY_SET: Final = re.compile(r"(?:set|reset|pragma|call) ")
 
 
-def run_alone(connection: SqlConnection, query: Any, params: object) -> Any:
-    """Return `connection.sql()` of the query, for a new connection that is not used again. Raises Unsupported."""
-    text = query if isinstance(query, str) else getattr(query, "query", "")
-    unused = _trailing([tokens for tokens, _ in by_statement(tokens_of(text))])
+def run_alone(database: Database, catalog: Catalog, query: Any, params: object, at: int | None,
+              strings_as_binary: bool) -> Any:
+    """Return `sql()` of the query, on a connection of its own. Raises Unsupported."""
+    tokens = tokens_of(query if isinstance(query, str) else getattr(query, "query", ""))
+    words = {fold(token.text) for token in tokens}
+    if leaves_no_state(tokens) and words.isdisjoint(database.definitions.opaque_names):
+        connection = SqlConnection(database, catalog, at, strings_as_binary, spare=database.spare_cursors.take(words))
+        if (relation := connection.sql(query, params=params)) is not None:
+            weakref.finalize(relation, connection._give_up_cursor).atexit = False
+        return relation
+    connection = SqlConnection(database, catalog, at, strings_as_binary)
+    unused = _trailing([statement for statement, _ in by_statement(tokens)])
     for shape in unused:
         if match := _LEAVES_STATE.match(shape):
             raise _forgotten(match[0].strip().upper())

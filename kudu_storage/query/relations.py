@@ -18,7 +18,7 @@ from kudu_storage.process.extras import import_duckdb
 Interceptor: TypeAlias = Callable[[Any, str, Sequence[Any], Callable[[], Any]], Any]
 
 _SPECIAL_METHODS: Final = frozenset({
-    "__arrow_c_stream__", "__getattr__", "__getitem__", "__len__", "__repr__", "__str__"})
+    "__arrow_c_stream__", "__getattr__", "__getitem__", "__len__", "__reduce_ex__", "__repr__", "__str__"})
 _interceptors: WeakKeyDictionary[Any, Interceptor] = WeakKeyDictionary()
 
 

@@ -31,6 +31,10 @@ class Snapshots:
     """The snapshots of queries that run one at a time: a new one for each, or `timestamp`."""
 
     def __init__(self, timestamp: int | None) -> None:
+        self.restart(timestamp)
+
+    def restart(self, timestamp: int | None) -> None:
+        """Forget all earlier queries."""
         self._timestamp = timestamp
         self.ordered: set[str] = set()      # see ReadPoint
         self._current = self._new()

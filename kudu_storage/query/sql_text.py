@@ -4,6 +4,7 @@ from __future__ import annotations
 import re
 import string
 from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -13,6 +14,9 @@ _ASCII_LOWER: Final = str.maketrans(string.ascii_uppercase, string.ascii_lowerca
 # DuckDB's parser turns these into blanks before it calls the tokenizer, which would take them for letters.
 _UNICODE_BLANK: Final = re.compile("[\u00a0\u2000-\u200f\u202f\u205f\u2060\u3000\ufeff]")
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
+# The tokens of so many short texts are kept. Finding them takes a tenth of the time of a small query.
+_TEXTS_KEPT: Final = 128
+_KEPT_LENGTH_MAX: Final = 4096
 _QUOTED: Final = re.compile(r"""[eEnN]?(?P<mark>['"`]|\$\w*\$)(?P<inside>.*?)(?P=mark)?""", re.DOTALL)
 
 
@@ -26,7 +30,7 @@ class Token(NamedTuple):
 
 def fold(name: str) -> str:
     """Return the form in which DuckDB compares names, quoted or not: it ignores the case of ASCII letters."""
-    return name.translate(_ASCII_LOWER)
+    return name.lower() if name.isascii() else name.translate(_ASCII_LOWER)
 
 
 def quote(name: str) -> str:
@@ -36,6 +40,10 @@ def quote(name: str) -> str:
 
 def tokens_of(text: str) -> list[Token]:
     """Return the tokens of SQL text. A comment is left out, unless it is never closed."""
+    return list(_kept_tokens(text)) if len(text) <= _KEPT_LENGTH_MAX else _tokenize(text)
+
+
+def _tokenize(text: str) -> list[Token]:
     duckdb = import_duckdb()
     # The tokenizer counts bytes, so it gets one for each character. The last semicolon is a token unless a quote or a
     # comment is open.
@@ -45,6 +53,9 @@ def tokens_of(text: str) -> list[Token]:
         if start < len(text) and (kind != duckdb.token_type.comment or following is None):
             tokens.append(_token(text[start:start + len(plain[start:end].rstrip())], start))
     return tokens
+
+
+_kept_tokens = lru_cache(_TEXTS_KEPT)(_tokenize)
 
 
 def _token(written: str, start: int) -> Token:

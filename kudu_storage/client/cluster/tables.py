@@ -2,12 +2,17 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, lru_cache
+from typing import Final
 
 from kudu_storage.protos import pb
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.schema.schema import Schema
+
+# SQL opens its tables for each query, and converting their schemas takes longer than the RPC. So many are kept.
+_SCHEMAS_KEPT: Final = 64
+_without_column_ids = lru_cache(_SCHEMAS_KEPT)(without_column_ids)
 
 
 @dataclass(frozen=True)
@@ -27,7 +32,7 @@ class TableInfo:
     @cached_property
     def client_schema(self) -> Schema:
         """The schema without column ids, as write requests carry it."""
-        return without_column_ids(self.schema)
+        return _without_column_ids(self.schema)
 
     @cached_property
     def client_schema_bytes(self) -> bytes:
@@ -46,12 +51,18 @@ class TableInfo:
 
 def table_info(response: pb.GetTableSchemaResponsePB) -> TableInfo:
     """Convert the master's response. Raises Unsupported for a column type that this version does not know."""
-    schema = Schema.from_pb(response.schema)
+    partitions_bytes = response.partition_schema.SerializeToString()
+    schema, partition_schema = _schemas(response.schema.SerializeToString(), partitions_bytes)
     return TableInfo(
-        id=response.table_id.decode(), name=response.table_name, schema=schema,
-        partition_schema=PartitionSchema.from_pb(response.partition_schema, schema), num_replicas=response.num_replicas,
-        owner=response.owner, comment=response.comment, extra_configs=dict(response.extra_configs),
-        partitions_bytes=response.partition_schema.SerializeToString())
+        id=response.table_id.decode(), name=response.table_name, schema=schema, partition_schema=partition_schema,
+        num_replicas=response.num_replicas, owner=response.owner, comment=response.comment,
+        extra_configs=dict(response.extra_configs), partitions_bytes=partitions_bytes)
+
+
+@lru_cache(_SCHEMAS_KEPT)
+def _schemas(schema_bytes: bytes, partitions_bytes: bytes) -> tuple[Schema, PartitionSchema]:
+    schema = Schema.from_pb(pb.SchemaPB.FromString(schema_bytes))
+    return schema, PartitionSchema.from_pb(pb.PartitionSchemaPB.FromString(partitions_bytes), schema)
 
 
 def table_info_of_token(response: pb.TableMetadataPB) -> TableInfo:

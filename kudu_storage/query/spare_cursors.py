@@ -1,0 +1,65 @@
+"""Keeps the DuckDB connections of finished `sql()` calls, because making a table's view costs more than a small query.
+
+U1  A connection is kept only if nothing can tell it from a new one with the same views: it ran one query that changes
+    no state, and nothing refers to it any more. That is so once its relation is gone, if that was only read whole.
+U2  A kept connection refers to no table. DuckDB's references are hidden from the garbage collector, so a client would
+    otherwise never be freed.
+U3  It serves only a query that names all its views. Each of them is then brought up to date, or dropped.
+"""
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from kudu_storage.query.duckdb_scan import DuckDbScan
+from kudu_storage.query.snapshots import Snapshots
+from kudu_storage.query.sql_text import Token, fold, shape_of
+
+# The methods of a relation that leave neither another relation nor an open result behind (U1).
+READS_WHOLE: Final = frozenset({"__len__", "__repr__", "__str__", "df", "fetch_arrow_table", "fetchall", "fetchdf",
+                                "fetchnumpy", "show", "to_arrow_table", "to_df", "to_dicts"})
+_KEPT_MAX: Final = 8
+_QUERY: Final = re.compile(r"(?:\( )*(?:select|from|with) [^;]*(?:; )*")
+_STATEFUL_WORD: Final = re.compile(r"setseed|(?:en|dis)able_\w+|query|pivot\w*|insert|update|delete|merge")
+
+
+@dataclass(eq=False, frozen=True, slots=True)
+class Cursor:
+    """One of DuckDB's connections. `views` has, by table name, the object that DuckDB scans, or None if outdated."""
+
+    connection: Any
+    snapshots: Snapshots
+    views: dict[str, Any]
+
+
+def leaves_no_state(tokens: Sequence[Token]) -> bool:
+    """Whether a text is one query that leaves its connection as it was, unless it calls a macro that does not."""
+    return bool(_QUERY.fullmatch(shape_of(tokens))) and not any(
+        _STATEFUL_WORD.fullmatch(fold(token.text)) for token in tokens)
+
+
+class SpareCursors:
+    """The kept connections of one database. It takes no lock, so that a finalizer may call it in any thread."""
+
+    def __init__(self) -> None:
+        self._kept: list[Cursor] = []       # the latest last; each operation on it is atomic
+
+    def keep(self, cursor: Cursor) -> None:
+        if cursor.views and all(isinstance(view, DuckDbScan) for view in cursor.views.values()):
+            for view in cursor.views.values():
+                del view.source     # U2
+            cursor.snapshots.restart(None)
+            self._kept.append(cursor)
+            del self._kept[:-_KEPT_MAX]
+
+    def take(self, words: set[str]) -> Cursor | None:
+        """Return the connection with the most views among those that a query with these folded words can use (U3)."""
+        for cursor in sorted(self._kept[::-1], key=lambda one: -len(one.views)):
+            if words.issuperset(map(fold, cursor.views.copy())):
+                with suppress(ValueError):      # another thread has taken it
+                    self._kept.remove(cursor)
+                    return cursor
+        return None

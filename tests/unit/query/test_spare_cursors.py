@@ -1,0 +1,90 @@
+"""A call of sql() reuses the connection of an earlier one only if nothing can tell."""
+from __future__ import annotations
+
+import copy
+import gc
+import weakref
+
+import pyarrow
+import pytest
+
+import kudu_storage.client as kudu
+from kudu_servers.local.tables import schema_of
+from kudu_storage import Tablet
+from kudu_storage.query.connection import SqlConnection
+
+duckdb = pytest.importorskip("duckdb")
+pytestmark = pytest.mark.frames
+SUM = "select sum(id) from t"
+
+
+def open_tablet(path):
+    made = Tablet.open(path, create=schema_of({"id": "int64 key", "name": "string"}), table_name="t")
+    made.insert_arrow(pyarrow.table({"id": [1, 2], "name": ["a", "b"]}))
+    return made
+
+
+@pytest.fixture
+def tablet(tmp_path):
+    with open_tablet(tmp_path) as made:
+        yield made
+
+
+@pytest.fixture
+def views_made(monkeypatch):
+    names, create = [], SqlConnection._create_view
+
+    def counted(connection, name, source):
+        names.append(name)
+        return create(connection, name, source)
+
+    monkeypatch.setattr(SqlConnection, "_create_view", counted)
+    return names
+
+
+def test_queries_share_a_view_and_each_has_its_own_time_and_columns(tablet, views_made):
+    then = tablet.now()
+    assert tablet.sql(SUM).fetchall() == [(3,)]
+    tablet.insert_arrow(pyarrow.table({"id": [4]}))
+    assert [tablet.sql(SUM, at=at).fetchall() for at in (None, then, None)] == [[(7,)], [(3,)], [(7,)]]
+    assert views_made == ["t"]
+    assert tablet.sql("from t where id = 1", strings_as_binary=True).fetchall() == [(1, b"a")]
+    alterer = tablet.new_table_alterer()
+    alterer.add_column("added", kudu.int32, default=7)
+    alterer.alter()
+    assert tablet.sql("from t where id = 1").fetchall() == [(1, "a", 7)]
+
+
+@pytest.mark.parametrize("use", [
+    lambda relation: relation.fetchall, lambda relation: relation.limit(5).fetchall,
+    lambda relation: copy.copy(relation).fetchall,
+    lambda relation: lambda reader=relation.to_arrow_reader(): [(reader.read_all()[0][0].as_py(),)]])  # noqa: B008
+def test_a_connection_is_not_reused_while_anything_can_read_from_it(tablet, views_made, use):
+    read = use(tablet.sql(SUM))
+    gc.collect()
+    assert (tablet.sql("select count(*) from t").fetchall(), read(), views_made) == ([(2,)], [(3,)], ["t", "t"])
+
+
+def test_a_later_query_sees_global_settings_and_nothing_else_of_earlier_ones(tablet):
+    zone = "select current_setting('TimeZone') from t limit 1"
+    tablet.sql(zone).fetchall()
+    tablet.sql("set global TimeZone = 'Asia/Tokyo'")
+    tablet.sql(f"set TimeZone = 'Europe/Oslo'; {zone}").fetchall()
+    assert tablet.sql(zone).fetchall() == [("Asia/Tokyo",)]
+    draws = set()
+    for _ in range(2):
+        tablet.sql("select setseed(0.5) from t").fetchall()
+        draws.update(tablet.sql("select random() from t limit 1").fetchall())
+    assert len(draws) == 2
+    with pytest.raises(duckdb.ConversionException):
+        tablet.sql("select name::int from t").fetchall()
+    assert tablet.sql(SUM).fetchall() == [(3,)]
+
+
+def test_a_kept_connection_does_not_keep_its_table_alive(tmp_path):
+    with open_tablet(tmp_path) as tablet:
+        tablet.sql(SUM).fetchall()
+    watched = weakref.ref(tablet)
+    del tablet
+    gc.collect()
+    assert watched() is None
