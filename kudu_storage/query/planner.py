@@ -2,7 +2,7 @@
 
 P1  A need belongs to one use of a table in the query's text. So a query gets none if it names a view, a macro or
     anything else that may read tables or replace a built-in function. query/snapshots.B4 guards against others.
-P2  Needs assume DuckDB's default sort order and collation. A database in which one of them was ever set gets none.
+P2  Needs assume DuckDB's own dialect, sort order and collation. A database in which one was ever set gets none.
 P3  The keys of a join are compared as the table's column compares them. A type does not show its collation, so strings
     are not used once a statement may have stored one.
 P4  A key query that fails must leave no trace. It would abort a transaction, so a connection that uses them runs none.
@@ -40,7 +40,10 @@ _KEY_QUERIES_MAX: Final = 8
 _JOINED_ROWS_MIN = 20_000
 _KEY_TYPES: Final = re.compile("U?(?:TINYINT|SMALLINT|INTEGER|BIGINT)|VARCHAR|BLOB|DATE")
 _FILTERING_OPERATORS: Final = frozenset({"FILTER", "COLUMN_DATA_SCAN", "CHUNK_GET"})     # a long IN list becomes a join
-_ORDER_SETTINGS: Final = frozenset({"default_collation", "default_order", "default_null_order", "null_order"})
+_MEANING_SETTINGS: Final = frozenset({
+    "default_collation", "default_order", "default_null_order", "null_order", "current_dialect",
+    "dialect_compatibility_mode", "active_grammar_extensions", "allow_parser_override_extension",
+    "scalar_subquery_error_on_multiple_rows"})
 
 
 class Definitions:
@@ -48,7 +51,7 @@ class Definitions:
 
     def __init__(self, root: Any) -> None:
         self.opaque_names = {"query", "query_table"}        # P1; a name stays after DROP
-        self.has_other_order = False                        # P2
+        self.has_other_meaning = False                      # P2
         self.may_have_collations = False                    # P3
         self.text_of = functools.lru_cache(_QUERIES_KEPT)(functools.partial(_text_of, root))
         self.query_of = functools.lru_cache(_QUERIES_KEPT)(functools.partial(_parsed, root))
@@ -56,8 +59,8 @@ class Definitions:
     def note(self, tokens: Sequence[Token]) -> None:
         """Take note of statements that are about to run."""
         words = {fold(token.text) for token in tokens}
-        if not words.isdisjoint(("set", "pragma")) and not words.isdisjoint(_ORDER_SETTINGS):
-            self.has_other_order = True
+        if not words.isdisjoint(("set", "pragma")) and not words.isdisjoint(_MEANING_SETTINGS):
+            self.has_other_meaning = True
         if "attach" in words or (words & {"create", "alter"} and any("collat" in word for word in words)):
             self.may_have_collations = True
         if words.isdisjoint(("view", "macro", "function", "rename")):
@@ -121,7 +124,7 @@ class Planner:
 
     def _needs(self, text: str, values: object, tables: Mapping[str, Source]) -> dict[str, NeededRows]:
         definitions = self._definitions
-        if not tables or definitions.has_other_order or len(text) > _TEXT_LENGTH_MAX:
+        if not tables or definitions.has_other_meaning or len(text) > _TEXT_LENGTH_MAX:
             return {}
         query = definitions.query_of(text)
         if (query is None or query.has_twin_ctes

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import datetime
+import itertools
 from contextlib import ExitStack
 
 import pyarrow
@@ -129,6 +130,16 @@ def test_a_query_is_given_only_the_rows_that_it_needs(tablet, native, scanned, q
     assert scanned() in range(row_count, min(3 * row_count + 1, row_count + 10))      # each batch has its first rows
 
 
+def test_wildcards_and_escapes_in_rows_and_patterns_match_as_in_duckdb(tmp_path, native):
+    words = ["".join(letters) for length in range(4) for letters in itertools.product("a%_\\", repeat=length)]
+    native.from_arrow(pyarrow.table({"word": words})).create("t")
+    with Tablet.open(tmp_path, create=schema_of({"word": "string key"}), table_name="t") as tablet:
+        tablet.insert_arrow(pyarrow.table({"word": words}))
+        for start, escape in itertools.product(words[:21], ["", "escape '\\'", "escape '_'"]):
+            query, params = f"from t where word like ? {escape} order by word desc limit 3", [f"{start}%"]
+            assert tablet.sql(query, params=params).fetchall() == native.execute(query, params).fetchall(), params
+
+
 def test_a_relation_is_planned_as_a_whole_in_each_run(tablet, scanned):
     values = [7]
     relation = tablet.sql("select time from m where host = ? order by time desc limit 1", params=values)
@@ -145,6 +156,7 @@ def test_a_relation_is_planned_as_a_whole_in_each_run(tablet, scanned):
 
 @pytest.mark.parametrize(("setup", "query"), [
     ("set default_order = 'desc'", "select load from m order by load limit 1"),
+    ("set dialect_compatibility_mode = 'spark'", "select load from m order by load limit 1"),
     ("create macro max(x) as sum(x)", "select max(load) from m"),
     ("create macro upper(x) as unnest(range(x // 999))", "select upper(load) from m order by load limit 1"),
     ("create macro total() as (select sum(load) from m)", "select max(load) + total() from m"),
