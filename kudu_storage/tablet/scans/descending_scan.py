@@ -2,8 +2,9 @@
 
 D1  Each window ends where the one before it began, so the result does not depend on where the windows are cut.
 D2  A window has at most `step` rows of each store. The step starts small and grows, so that a scan which stops early
-    reads little more than it returns, and a long one seeks seldom.
-D3  A window is held in memory. One that exceeds _WINDOW_BYTES_MAX is given up, and read again with a smaller step.
+    reads little more than it returns, and a long one, or one whose predicates leave few rows, seeks seldom.
+D3  A window is held in memory. One that exceeds _WINDOW_BYTES_MAX is given up, and read again with a smaller step,
+    which then stays for some windows: where stores overlap, small and large windows take turns.
 
 Does blocking I/O. May not touch: the log, or files except through rowsets.
 """
@@ -26,8 +27,10 @@ from kudu_storage.tablet.scans.tablet_scan import limited
 from kudu_storage.tablet.stores.disk_rowset import PULSE, DiskRowSet
 
 _STEP_FIRST: Final = 256
-_STEP_MAX: Final = 1 << 16
+_STEP_FIRST_MAX: Final = 1 << 16
+_STEP_MAX: Final = 1 << 30
 _STEP_FACTOR: Final = 4
+_STEADY_WINDOWS: Final = 32
 _WINDOW_BYTES_MAX = 8 * MIB
 
 
@@ -53,15 +56,18 @@ class DescendingScan:
         plan, lower, upper = self._plan, self._plan.lower or b"", self._plan.upper
         rowsets = sorted((one for one in plan.rowsets if one.row_count and one.max_key >= lower),
                          key=lambda one: one.max_key, reverse=True)
-        step = _STEP_FIRST if self._limit is None else min(self._limit, _STEP_MAX)
+        step = _STEP_FIRST if self._limit is None else min(self._limit, _STEP_FIRST_MAX)
+        steady_count = 0
         while upper is None or lower < upper:
             rowsets = [one for one in rowsets if upper is None or one.min_key < upper]
             cut = self._cut(rowsets, lower, upper, step)
             window = yield from self._read(plan._replace(rowsets=rowsets, lower=cut or None, upper=upper), step > 1)
             if window is None:      # D3
-                step = max(1, step // _STEP_FACTOR**2)
+                step, steady_count = max(1, step // _STEP_FACTOR), _STEADY_WINDOWS
                 continue
-            if _STEP_FACTOR * sum(block.cell_bytes for block in window) < _WINDOW_BYTES_MAX:
+            if steady_count:
+                steady_count -= 1
+            elif _STEP_FACTOR * sum(map(_size_bytes, window)) < _WINDOW_BYTES_MAX:
                 step = min(step * _STEP_FACTOR, _STEP_MAX)
             if plan.pulses and not window:
                 yield PULSE
@@ -94,12 +100,17 @@ class DescendingScan:
         for block in plan.scan(ordered=True, batch_rows=self._batch_rows):
             if len(block):
                 window.append(block)
-                size_bytes += block.cell_bytes
+                size_bytes += _size_bytes(block)
             if size_bytes > _WINDOW_BYTES_MAX and may_give_up:
                 return None
             if plan.pulses and not len(block):
                 yield block
         return window
+
+
+def _size_bytes(block: ColumnBlock) -> int:
+    """Rows count even if their cells are empty or NULL."""
+    return block.cell_bytes + len(block) * (1 + len(block.schema))
 
 
 def _key_at(rowset: DiskRowSet, schema: Schema, row: int) -> bytes:

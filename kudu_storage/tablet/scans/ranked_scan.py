@@ -4,6 +4,8 @@ K1  A ranking in key order is an ordered scan with a limit, in either direction.
 K2  Any other reads store by store and drops each row that enough earlier ones precede. The last of those becomes a
     predicate for the rest of the scan, so that stores need not return, or even read, what cannot precede it.
 K3  No predicate selects NaN, so a floating-point column that descends gets none.
+K4  Many columns grow with time and with the key. So a descending ranking begins with the last rows of the newest store,
+    and an ascending one with the first rows of the oldest.
 
 Does blocking I/O. May not touch: the log, or files except through rowsets.
 """
@@ -17,15 +19,16 @@ from typing import Final
 from kudu_storage._native.columns.best_rows import BestRows
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.schema.keys import encode_key
-from kudu_storage.schema.schema import ColumnSchema
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate, PredicateKind
 from kudu_storage.table.rankings import Ranking, key_direction
 from kudu_storage.tablet.scans.descending_scan import DescendingScan
 from kudu_storage.tablet.scans.scan_plan import ScanPlan
 from kudu_storage.tablet.stores.disk_rowset import PULSE
 
-# A store's scan is planned again, with a stricter predicate, after it has returned so many rows.
+# A store's scan is planned again, with a stricter predicate, after it has returned so many rows or blocks.
 _REPLAN_ROWS = 2048
+_REPLAN_BLOCKS: Final = 2
 _REAL_LAYOUTS: Final = {"FLOAT": "<f", "DOUBLE": "<d"}
 
 
@@ -64,26 +67,36 @@ class RankedScan:
                         ranking.limit)
         stores = [*(plan._replace(rowsets=[one], memory=()) for one in sorted(plan.rowsets, key=lambda one: one.id)),
                   *(plan._replace(rowsets=(), memory=[one]) for one in plan.memory)]
-        if not first.descending:        # Many columns grow with time, so the best rows tend to be in the first store.
+        if not first.descending:        # K4
             stores.reverse()
         while stores:
-            store, row_count = stores.pop(), 0
+            store, work = stores.pop(), 0
             bound = _bound(column, ranking, best) if is_bounded else ()
-            for block in store._replace(predicates=(*plan.predicates, *bound)).scan(ordered=True):
+            is_filling = is_bounded and best.last_cells() is None
+            is_from_end = is_filling and first.descending       # K4
+            bounded = store._replace(predicates=(*plan.predicates, *bound))
+            for block in (DescendingScan(bounded) if is_from_end
+                          else bounded.scan(ordered=True, batch_rows=_REPLAN_ROWS if is_filling else None)):
                 found = best.add(block) if len(block) else PULSE
                 if plan.holdings is not None:
                     plan.holdings[self] = (best.held_rows,)
                 if len(found) or plan.pulses:
                     yield found
-                row_count += len(block)
-                if is_bounded and len(block) and row_count >= _REPLAN_ROWS and _bound(column, ranking, best) != bound:
-                    cells = dict(zip(read.names, block.cells(len(block) - 1), strict=True))
-                    key = encode_key(plan.schema, [cells[name] or b"" for name in plan.schema.primary_keys()],
-                                     bytes_max=None)
-                    stores.append(store._replace(lower=key + b"\0"))
+                if not len(block) or not is_bounded:
+                    continue
+                work += max(len(block), _REPLAN_ROWS // _REPLAN_BLOCKS)
+                if (best.last_cells() is not None if is_filling
+                        else work >= _REPLAN_ROWS and _bound(column, ranking, best) != bound):
+                    key = _last_key(plan.schema, block)
+                    stores.append(store._replace(upper=key) if is_from_end else store._replace(lower=key + b"\0"))
                     break
             if plan.holdings is not None:
                 plan.holdings.clear()
+
+
+def _last_key(schema: Schema, block: ColumnBlock) -> bytes:
+    cells = dict(zip(block.schema.names, block.cells(len(block) - 1), strict=True))
+    return encode_key(schema, [cells[name] or b"" for name in schema.primary_keys()], bytes_max=None)
 
 
 def _bound(column: ColumnSchema, ranking: Ranking, best: BestRows) -> tuple[Predicate, ...]:

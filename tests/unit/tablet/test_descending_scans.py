@@ -91,6 +91,18 @@ def test_the_last_rows_are_found_without_reading_the_others(tmp_path: Path, kind
         assert tablet.scanner().ordered(descending=True).set_limit(2).read_all_tuples() == expected[-3:-1]
 
 
+def test_windows_that_are_too_large_are_seldom_read_twice(tmp_path: Path, rows_read: list[int],
+                                                          monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(descending_scan, "_WINDOW_BYTES_MAX", 40_000)
+    with Tablet.create(tmp_path / "t", schema_of({"host": "int32 key", "time": "int64 key"}), **OPTIONS) as tablet:
+        for first in range(0, 1200, 300):
+            tablet.insert_arrow(pyarrow.table({"host": [host for host in range(25) for _ in range(300)],
+                                               "time": [*range(first, first + 300)] * 25}))
+            tablet.flush()
+        assert sum(map(len, tablet.scanner().ordered(descending=True).blocks())) == 30_000
+        assert sum(rows_read) < 45_000
+
+
 def test_a_diff_scan_and_a_change_of_direction_are_refused(filled: tuple[Tablet, list[int]]) -> None:
     tablet, moments = filled
     with pytest.raises(InvalidArgument, match="diff scan cannot be descending"):

@@ -52,11 +52,14 @@ def test_stores_return_only_rows_that_can_still_be_among_the_first(tmp_path: Pat
             counts.append(len(block))
             yield block
 
-    monkeypatch.setattr(tablet_scan, "_batch_rows", lambda *_: 2048)
     monkeypatch.setattr(tablet_scan.TabletScan, "_blocks", counted)
-    with Tablet.create(tmp_path / "t", schema_of({"id": "int64 key", "load": "int64"}), durability="os") as tablet:
-        tablet.insert_arrow(pyarrow.table({"id": range(20_000), "load": [n % 100 for n in range(19_999)] + [500]}))
+    with Tablet.create(tmp_path / "t", schema_of({"id": "int64 key", "load": "int64", "time": "int64"})) as tablet:
+        loads = [{9000: 500, 9001: -1}.get(number, number % 100) for number in range(20_000)]
+        tablet.insert_arrow(pyarrow.table({"id": range(20_000), "load": loads, "time": range(20_000)}))
         tablet.flush()
-        found = tablet.scanner()._opened().ranked([Ranking((SortColumn("load", True),), 1)])
-        assert [row for block in found for row in block.to_tuples()][-1] == (19_999, 500)
-        assert sum(counts) == 2049
+        for column, descending, expected in (("load", True, 500), ("load", False, -1), ("time", True, 19_999)):
+            scanner = tablet.scanner().set_projected_column_names([column])
+            found = scanner._opened().ranked([Ranking((SortColumn(column, descending),), 1)])
+            assert [row for block in found for row in block.to_tuples()][-1] == (expected,)
+            assert sum(counts) <= 2049
+            counts.clear()
