@@ -17,8 +17,8 @@ import os
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, Self
-from weakref import WeakSet
+from typing import Any, Final, Self, cast
+from weakref import WeakKeyDictionary, WeakSet
 
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
@@ -26,9 +26,11 @@ from kudu_storage.query.binary_strings import BinaryStrings
 from kudu_storage.query.duckdb_protocol import joined_class, scan_base
 from kudu_storage.query.duckdb_scan import BindWatch, DuckDbScan
 from kudu_storage.query.interrupts import interruptible
+from kudu_storage.query.planner import Definitions, Planner, copied_values
 from kudu_storage.query.relations import intercepted
 from kudu_storage.query.snapshots import Snapshots
 from kudu_storage.query.source import Catalog, Source
+from kudu_storage.query.spare_cursors import READS_WHOLE, Cursor, SpareCursors
 from kudu_storage.query.sql_text import Token, by_statement, fold, quote, shape_of, tokens_of
 from kudu_storage.query.table_names import TableNames
 from kudu_storage.query.writes import OWN_SCHEMAS, Scope, Write, refuse_whole_database, refuse_write, writes_in
@@ -38,6 +40,13 @@ _UNKNOWN_TABLE: Final = re.compile(r'Catalog Error: Table with name "?(.+?)"? do
 # The methods of a relation that write to the name in their first argument, and the statements that they stand for.
 _RELATION_WRITES: Final = {"create": "CREATE TABLE", "to_table": "CREATE TABLE", "insert_into": "INSERT INTO",
                            "create_view": "CREATE VIEW", "to_view": "CREATE VIEW"}
+# The methods of a relation that run its query, and no other that reads tables.
+_RELATION_RUNS: Final = frozenset({
+    "__arrow_c_stream__", "__len__", "__repr__", "__str__", "arrow", "df", "fetch_arrow_reader", "fetch_arrow_table",
+    "fetch_record_batch", "fetchall", "fetchdf", "fetchnumpy", "iter_rows", "materialize", "pl", "show",
+    "to_arrow_reader", "to_arrow_table", "to_csv", "to_df", "to_dicts", "to_parquet", "write_csv", "write_parquet"})
+# The classes of registered objects that hold their rows, by package and name. Others may run a query.
+_FRAMES: Final = {("pandas", "DataFrame"), ("polars", "DataFrame"), ("pyarrow", "Table"), ("pyarrow", "RecordBatch")}
 _NAME_PART: Final = re.compile(r'"(?:[^"]|"")*"|[^.]+')
 # Matches the shape of a statement that pairs or numbers rows in the order in which they are scanned.
 _BY_POSITION: Final = re.compile(r"\bpositional join |\brow_number (?:\( \) )?over \( \) ")
@@ -51,6 +60,8 @@ class Database:
         self.root = import_duckdb().connect(config={"python_enable_replacements": False})
         self.stored_names: dict[str, str] = {}      # see TableNames
         self.schemas = set(OWN_SCHEMAS)             # see writes.Scope
+        self.definitions = Definitions(self.root)
+        self.spare_cursors = SpareCursors()
         _databases.add(self)
 
 
@@ -77,19 +88,27 @@ class SqlConnection:
     Kudu's tables as `ReadOnly`, and a statement that would ignore them, such as `EXPORT DATABASE`, as `Unsupported`.
     """
 
-    def __init__(self, database: Database, catalog: Catalog, at: int | None, strings_as_binary: bool = False) -> None:
-        self._connection = database.root.cursor()
+    def __init__(self, database: Database, catalog: Catalog, at: int | None, strings_as_binary: bool = False,
+                 *, spare: Cursor | None = None) -> None:
+        self._cursor = spare or Cursor(database.root.cursor(), Snapshots(at), {})
+        self._connection, self._snapshots = self._cursor.connection, self._cursor.snapshots
+        self._snapshots.restart(at)
         self._database, self._catalog, self._at = database, catalog, at
         self._strings_as_binary = strings_as_binary
         self._is_default_own = True             # see writes.Scope
-        self._snapshots = Snapshots(at)
         self._names = TableNames(database.stored_names)
         self._shadowed: set[str] = set()        # the user's own tables and views, which hide later ones of the catalog
-        self._views: dict[str, Any] = {}        # by table name: the object that DuckDB scans, or None if outdated
+        self._views = self._cursor.views
+        self._is_read_whole = True              # its relations have left nothing behind that uses the connection
+        self._planner = Planner(self._connection, database.definitions, self._snapshots, self._shadowed)
+        self._values: WeakKeyDictionary[Any, object] = WeakKeyDictionary()      # of the relations' placeholders
 
     def sql(self, query: Any, **options: Any) -> Any:
         """Return a lazy DuckDB relation for a query. Any other statement runs at once. `params=` fills placeholders."""
-        return intercepted(self._run(query, lambda: self._connection.sql(query, **options)), self._call_relation)
+        relation = self._run(query, lambda: self._connection.sql(query, **options))
+        if relation is not None and options.get("params") is not None:
+            self._values[relation] = copied_values(options["params"])
+        return intercepted(relation, self._call_relation)
 
     query = from_query = sql
     """Other names of sql(), as in DuckDB."""
@@ -97,7 +116,8 @@ class SqlConnection:
     def execute(self, query: Any, parameters: object = None) -> Self:
         """Run a statement, whose rows `fetchall()`, `df()` and the other methods of this connection then return."""
         self._discard_result()
-        self._run(query, lambda: self._connection.execute(query, parameters))
+        run = functools.partial(self._connection.execute, query, parameters)
+        self._run(query, self._planned(query, parameters, run) if isinstance(query, str) else run)
         return self
 
     def executemany(self, query: Any, parameters: object = None) -> Self:
@@ -118,6 +138,8 @@ class SqlConnection:
         refuse_write(Write("create view", [view_name]), self._scope())
         self._connection.register(view_name, python_object)
         self._shadowed.add(fold(view_name))
+        if (type(python_object).__module__.partition(".")[0], type(python_object).__name__) not in _FRAMES:
+            self._database.definitions.opaque_names.add(fold(view_name))
         return self
 
     def unregister(self, view_name: str) -> Self:
@@ -126,6 +148,10 @@ class SqlConnection:
         self._connection.unregister(view_name)
         self._shadowed.discard(fold(view_name))
         return self
+
+    def begin(self) -> Self:
+        """Begin DuckDB's transaction, which covers temporary tables and views."""
+        return self.execute("BEGIN")
 
     def rollback(self) -> Self:
         """Roll back DuckDB's transaction, which covers temporary tables and views."""
@@ -175,12 +201,18 @@ class SqlConnection:
         """Drop the unread rows of the last statement, as the next would. No view can be made while they are pending."""
         self._connection.execute("")
 
+    def _give_up_cursor(self) -> None:
+        """Let a later call of sql() use DuckDB's connection. The only relation of this one is gone."""
+        if self._is_read_whole:
+            self._database.spare_cursors.keep(self._cursor)
+
     def _scope(self) -> Scope:
         tables = [name for name in self._catalog.names() if fold(name) not in self._shadowed]
         return Scope(tables, self._database.schemas, self._is_default_own)
 
     def _call_relation(self, relation: Any, method: str, arguments: Sequence[Any], run: Callable[[], Any]) -> Any:
         """Call a method of one of this connection's relations (V4)."""
+        self._is_read_whole &= method in READS_WHOLE
         texts = [argument for argument in arguments if isinstance(argument, str)]
         if method == "query" and len(texts) == 2:
             return self._run(texts[1], run, alias=texts[0])
@@ -190,7 +222,18 @@ class SqlConnection:
             return self._run(f"{_RELATION_WRITES[method]} {name}{body}", run)
         for text in texts:
             self._order_if_needed(tokens_of(f"{method} {text}"))
+        if method in _RELATION_RUNS:
+            run = self._planned(import_duckdb().DuckDBPyRelation.sql_query(relation), self._values.get(relation), run)
         return self._call(run)
+
+    def _planned(self, text: str, values: object, run: Callable[[], Any]) -> Callable[[], Any]:
+        """Return a function for _call() that tells the scans which rows a query needs, and then runs it."""
+        def plan_and_run() -> Any:
+            self._planner.prepare(text, values, {fold(name): view.source for name, view in self._views.items()
+                                                 if isinstance(view, DuckDbScan)})
+            return run()
+
+        return run if self._snapshots.is_in_call else plan_and_run
 
     def _call(self, run: Callable[[], Any]) -> Any:
         """Make a call into DuckDB that may run a query (V2)."""
@@ -221,11 +264,13 @@ class SqlConnection:
         tokens = tokens_of(text)
         writes, scope = self._checked_writes(tokens, self._scope())
         tables = scope.tables
+        self._database.definitions.note(tokens)
         if alias is not None:
             tokens = [token for token in tokens if fold(token.text) != fold(alias)]
         failures = self._update_views(self._names.resolve(tokens, tables), tables)
         self._order_if_needed(tokens)
         words = {fold(token.text) for token in tokens}
+        self._planner.uses_transactions |= "begin" in words or {"start", "transaction"} <= words
         for key in words.intersection(failures):
             if "." in key:      # DuckDB would take the name for that of a file
                 raise failures[key]
@@ -242,7 +287,7 @@ class SqlConnection:
             raise
         finally:
             if words & {"rollback", "abort"}:       # it may have undone changes of views
-                self._views = dict.fromkeys(self._views)
+                self._views.update(dict.fromkeys(self._views))
         self._is_default_own = scope.is_default_own
         for write in writes:
             if write.verb.startswith("create"):
@@ -275,7 +320,7 @@ class SqlConnection:
             if self._strings_as_binary:
                 source = BinaryStrings(source)
             view = self._views.get(meant)
-            if view is not None and view.source.schema == source.schema:
+            if view is not None and _schema_of(view) == source.schema:
                 view.source = source
             else:
                 self._views[meant] = self._create_view(meant, source)
@@ -302,6 +347,11 @@ class SqlConnection:
                             for position, column in enumerate(_column_names(source.schema), first))
         self._connection.register(name, rows.project(columns))
         return scanned
+
+
+def _schema_of(view: Any) -> Schema:
+    """Return the columns that a view was made for. That of a spare cursor has no source yet."""
+    return view.source_schema if isinstance(view, DuckDbScan) else cast(Schema, view.source.schema)
 
 
 def _column_names(schema: Schema) -> list[str]:
