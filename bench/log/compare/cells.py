@@ -49,7 +49,7 @@ class Cell:
     base: str = "c"
     batch: int = 1
     entry_bytes: int = 0
-    mode: str = ""              # append: each, grouped, prepared; durable: threads, asyncio; open: clean, killed
+    mode: str = ""              # append: each, grouped, prepared, rows; durable: threads, asyncio; open: clean, killed
     compression: str = "none"
     producers: int = 1
     durability: str = "os"      # of the log in an append cell

@@ -371,6 +371,19 @@ def make_batches(pool: list[bytes], calls: int, batch: int, first: int = 0) -> I
     return _batches([payload[8:] for payload in pool], calls, batch, first)
 
 
+def make_rows(pool: list[bytes], calls: int, batch: int, first: int) -> Iterator[Any]:
+    """The entries of make_batches() as the rows of one buffer, which only our log takes."""
+    size = len(pool[0])
+    twice, buffer = memoryview(b"".join(pool * 2)), memoryview(bytearray(batch * size))
+    counters, rows = buffer.cast("Q")[::size // 8], buffer.cast("B", (batch, size))
+    pack = struct.Struct(f"{batch}Q").pack
+    for start in range(first, first + calls * batch, batch):
+        at = start % len(pool) * size
+        buffer[:] = twice[at:at + batch * size]
+        counters[:] = memoryview(pack(*range(start, start + batch))).cast("Q")
+        yield rows
+
+
 def prepared_batches(pool: list[bytes], calls: int, batch: int) -> Iterator[list[bytes]]:
     """Batches that are made now and then repeated, so that iterating costs next to nothing."""
     return itertools.islice(itertools.cycle(list(make_batches(pool, len(pool) // batch, batch))), calls)

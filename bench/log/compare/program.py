@@ -1,9 +1,9 @@
 """The log as a whole Python program uses it, beside a C program: entries per second, in alternating rounds.
 
-    python bench log.compare.program [--rounds 7] [--quick] [--dir DIR]
+    python bench log.compare.program [--rounds 7] [--quick] [--only TEXT] [--dir DIR]
 
-Nothing is subtracted: the program's own loop, asyncio and the making of entries all count. The appending C program is
-one thread that writes and syncs for all 64 producers, which is the disk's limit. README.md here has the method.
+Nothing is subtracted: the program's own loop, asyncio and the making of entries all count. The C program for 64 producers is
+one thread that writes and syncs for all of them, which is the disk's limit. It needs `lmdb`. README.md has the method.
 """
 from __future__ import annotations
 
@@ -19,11 +19,17 @@ from bench.log.compare.measure import Bench, cpu_per_entry
 from bench.shared.rounds import print_rounds
 
 SCALE = dataclasses.replace(cells.FULL, durable_seconds=2, read_bytes=128 << 20)
+SIDES = {"naive": "plain Python", "lmdb": "LMDB"}
 CELLS = [
+    *(Cell(f"16 entries of 1 KiB in a call, beside {other}", "append", ("kudu", other), batch=16, entry_bytes=1024,
+           mode="each") for other in ("c", "naive", "lmdb")),
+    *(Cell(f"128 entries of 128 bytes in {form}", "append", ("kudu", "c"), batch=128, entry_bytes=128, mode=mode)
+      for form, mode in (("a list", "each"), ("one buffer", "rows"))),
     Cell("64 tasks await synced appends of 1 KiB", "durable", ("kudu", "c-one-thread"), entry_bytes=1024,
          mode="asyncio", producers=64),
     *(Cell(f"read() of {cells.size_text(size)}, {batch} in a batch", "scan", ("kudu-objects", "c"), batch=batch,
            entry_bytes=size) for size, batch in ((256, 1), (256, 128), (1024, 1))),
+    Cell("payloads() of 256B, 128 in a batch", "scan", ("kudu", "c"), batch=128, entry_bytes=256),
 ]
 
 
@@ -32,17 +38,18 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=SCALE.rounds)
     parser.add_argument("--quick", action="store_true", help="little work: to try, not for figures")
     parser.add_argument("--dir", type=Path, help="on the disk to measure; default: $TMPDIR")
+    parser.add_argument("--only", default="", help="a part of the names of the workloads to run")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="program.", dir=options.dir) as work:
         bench = Bench(Path(work), cells.QUICK if options.quick else SCALE)
-        for cell in CELLS:
+        for cell in (cell for cell in CELLS if options.only in cell.name):
             outcome = bench.run_cell(cell, options.rounds)
             if outcome.absent:
                 sys.exit(f"{cell.name}: {outcome.absent}")
             print_rounds(cell.name, {
                 side: [{"entries per second": run["entries_per_s"], "CPU time per entry, ns": cpu_per_entry(run) * 1e9}
                        for run in outcome.runs[system] if run is not None]
-                for side, system in zip(("ours", "C"), cell.systems, strict=True)})
+                for side, system in zip(("ours", SIDES.get(cell.systems[1], "C")), cell.systems, strict=True)})
 
 
 if __name__ == "__main__":

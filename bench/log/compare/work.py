@@ -24,7 +24,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from bench.log.compare.peers import PEERS, KuduLog, Peer, make_batches, make_producers, prepared_batches
+from bench.log.compare.peers import PEERS, KuduLog, Peer, make_batches, make_producers, make_rows, prepared_batches
 
 WARM_UP_CALLS_MAX = 32
 
@@ -69,6 +69,8 @@ def append(spec: Spec) -> Result:
     peer.each(make_batches(pool, warm_up_calls, batch))
     if spec["mode"] == "prepared":
         batches = prepared_batches(pool, calls, batch)
+    elif spec["mode"] == "rows":
+        batches = make_rows(pool, calls, batch, warm_up_calls * batch)
     else:
         batches = make_batches(pool, calls, batch, warm_up_calls * batch)
     clock = Clock()

@@ -57,9 +57,30 @@ cdef bint _is_one_payload(payloads) except *:
     return is_row
 
 
+cdef bint get_rows(object payloads, Py_buffer* view) except -1:
+    if not PyObject_CheckBuffer(payloads):
+        return False
+    try:
+        PyObject_GetBuffer(payloads, view, PyBUF_FULL_RO)
+    except (TypeError, ValueError, BufferError):
+        return False
+    if view.ndim == 2 and view.len and PyBuffer_IsContiguous(view, c"C"):
+        return True
+    PyBuffer_Release(view)
+    return False
+
+
 cpdef list payload_list(object payloads):
+    cdef Py_buffer view
+    cdef Py_ssize_t size, row
     if type(payloads) is list:
         return payloads
+    if get_rows(payloads, &view):
+        try:
+            size = view.len // view.shape[0]
+            return [PyBytes_FromStringAndSize(<const char*> view.buf + row * size, size) for row in range(view.shape[0])]
+        finally:
+            PyBuffer_Release(&view)
     if _is_one_payload(payloads):
         raise WrongType(f"a batch must be a list of payloads, not {type(payloads).__name__}", advice="append() takes one payload")
     if isinstance(payloads, Mapping):       # not all that have keys(): a series of pandas gives its values

@@ -20,6 +20,13 @@ cdef class Append:
     cdef bint _outcome(self, int state) except -1
     cdef bint _settle(self, int state) except -1
 
+# The payloads of a batch, which the caller holds: bytes objects, or else rows of one size in a buffer.
+cdef struct Payloads:
+    Py_ssize_t count
+    PyObject** objects
+    const uint8_t* rows
+    size_t row_bytes
+
 cdef class LogWriter:
     cdef LogCore* core
     cdef Disk disk
@@ -34,6 +41,7 @@ cdef class LogWriter:
     cdef bint closed
     cpdef Append append_many(self, list payloads, uint64_t timestamp=*)
     cdef Append append_one(self, payload)
+    cdef Append append_rows(self, const Py_buffer* view)
     # An operation that its caller encodes in place: reserve() gives a batch of one REPLICATE and, in *message, where the caller
     # writes its ReplicateMsg of exactly so many bytes, with this id and timestamp. Then queue_reserved() takes the batch over.
     # NULL, or None: `index` is not the next one, or not any more. Both raise as append_many(), reserve() also BadFormat,
@@ -41,7 +49,7 @@ cdef class LogWriter:
     cdef Batch* reserve(self, int64_t term, int64_t index, uint64_t timestamp, size_t message_bytes,
                         uint8_t** message) except? NULL
     cdef Append queue_reserved(self, Batch* batch, Append after)
-    cdef Append _append_payloads(self, PyObject** payloads, Py_ssize_t count, uint64_t timestamp, announce)
+    cdef Append _append_payloads(self, const Payloads* payloads, uint64_t timestamp, announce)
     cdef Append _append_body(self, bytes body, bint replace, bint lazy)
     cdef Append _queue(self, Batch* batch, int64_t next_index, int64_t first_term, bint lazy=*, Append after=*,
                        bint replace=*)

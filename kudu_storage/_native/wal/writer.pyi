@@ -47,8 +47,11 @@ class LogAppender:
     def _append_without_writer(self, payloads: list[Any]) -> Append: ...
     def append(self, payload: Buffer) -> Append:
         """Queue one entry and return its token at once, without waiting for the disk."""
-    def append_many(self, payloads: Iterable[Buffer]) -> Append:
-        """Queue several entries as one batch, which is acknowledged as a unit."""
+    def append_many(self, payloads: Iterable[Buffer] | Buffer) -> Append:
+        """Queue several entries as one batch, which is acknowledged as a unit.
+
+        `payloads` may also be a two-dimensional buffer, such as a NumPy array, with an entry in each row.
+        """
 
 class LogWriter:
     """The single writer of a log directory."""

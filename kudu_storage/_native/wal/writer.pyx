@@ -1,5 +1,6 @@
 """The Python interface to a log's write side: batches, tokens and waiting. The work is done in core.pyx."""
 cimport cython
+from cpython.buffer cimport PyBuffer_Release
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_CheckExact, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.exc cimport PyErr_CheckSignals
 from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
@@ -32,7 +33,7 @@ from kudu_storage._native.wal.state cimport (
     AHEAD_BUSY, AHEAD_READY, BOUND_COUNT, DURABILITY_OS, Durability, Durations, Listener, LogCore,
 )
 from kudu_storage._native.wal.truncations cimport Truncations, truncations_retain
-from kudu_storage._native.base.payload cimport payload_bytes, payload_list
+from kudu_storage._native.base.payload cimport get_rows, payload_bytes, payload_list
 from kudu_storage._native.base.posix cimport (
     coarse_realtime_us, monotonic_us, pthread_cond_signal, pthread_cond_wait, pthread_mutex_lock, pthread_mutex_unlock,
 )
@@ -175,6 +176,20 @@ cdef double _seconds(timeout) except? -1:
     return FOREVER_S if checked is None else checked
 
 
+cdef inline Payloads _listed(list held) noexcept:
+    return Payloads(PyList_GET_SIZE(held), (<PyListObject*> held).ob_item, NULL, 0)
+
+
+cdef inline size_t _size_of(const Payloads* payloads, Py_ssize_t i) noexcept:
+    return payloads.row_bytes if payloads.objects == NULL else <size_t> PyBytes_GET_SIZE(<object> payloads.objects[i])
+
+
+cdef inline const uint8_t* _data_of(const Payloads* payloads, Py_ssize_t i) noexcept:
+    if payloads.objects == NULL:
+        return payloads.rows + <size_t> i * payloads.row_bytes
+    return <const uint8_t*> PyBytes_AS_STRING(<object> payloads.objects[i])
+
+
 def seconds_of(timeout):
     """Normalize a timeout to seconds, or to None for no limit. Raises WrongType, InvalidArgument."""
     cdef double seconds
@@ -280,8 +295,9 @@ cdef class LogWriter:
                 break
         if self.compresses_here and held is payloads:
             held = list(held)       # other threads may run meanwhile
+        cdef Payloads batch = _listed(held)
         while token is None:
-            token = self._append_payloads((<PyListObject*> held).ob_item, PyList_GET_SIZE(held), timestamp, None)
+            token = self._append_payloads(&batch, timestamp, None)
         return token
 
     def append_announced(self, list payloads not None, announce):
@@ -294,8 +310,9 @@ cdef class LogWriter:
         cdef Append token = None
         if not held:
             raise InvalidArgument("a batch must have at least one entry")
+        cdef Payloads batch = _listed(held)
         while token is None:
-            token = self._append_payloads((<PyListObject*> held).ob_item, PyList_GET_SIZE(held), 0, announce)
+            token = self._append_payloads(&batch, 0, announce)
         return token
 
     def skip_timestamps(self, uint64_t count):
@@ -306,14 +323,23 @@ cdef class LogWriter:
         """append_many() of one."""
         cdef bytes held = payload if type(payload) is bytes else payload_bytes(payload)
         cdef PyObject* item = <PyObject*> held
+        cdef Payloads batch = Payloads(1, &item, NULL, 0)
         cdef Append token = None
         while token is None:
-            token = self._append_payloads(&item, 1, 0, None)
+            token = self._append_payloads(&batch, 0, None)
         return token
 
-    cdef Append _append_payloads(self, PyObject** payloads, Py_ssize_t count, uint64_t timestamp, announce):
-        """Of bytes objects, which the caller holds. None: the next index is another by now."""
-        cdef Py_ssize_t i
+    cdef Append append_rows(self, const Py_buffer* view):
+        """append_many() of the rows of a buffer that get_rows() has accepted."""
+        cdef Payloads batch = Payloads(view.shape[0], NULL, <const uint8_t*> view.buf, <size_t> (view.len // view.shape[0]))
+        cdef Append token = None
+        while token is None:
+            token = self._append_payloads(&batch, 0, None)
+        return token
+
+    cdef Append _append_payloads(self, const Payloads* payloads, uint64_t timestamp, announce):
+        """Returns None if the next index has changed meanwhile."""
+        cdef Py_ssize_t i, count = payloads.count
         cdef size_t body = 0, size
         cdef int64_t term = self.core.term, index
         cdef Batch* batch
@@ -327,7 +353,7 @@ cdef class LogWriter:
             self.core.last_timestamp = max(self.core.last_timestamp, timestamp)
         envelope.index_end = 0
         for i in range(count):
-            size = <size_t> PyBytes_GET_SIZE(<object> payloads[i])
+            size = _size_of(payloads, i)
             if index + i >= envelope.index_end or size != envelope.payload_bytes:
                 make_envelope(&envelope, term, index + i, timestamp, size)
             body += envelope.bytes + size
@@ -342,10 +368,10 @@ cdef class LogWriter:
         if varint_size(<uint64_t> index) != varint_size(<uint64_t> (index + count - 1)):
             envelope.index_end = 0
         for i in range(count):
-            size = <size_t> PyBytes_GET_SIZE(<object> payloads[i])
+            size = _size_of(payloads, i)
             if index + i >= envelope.index_end or size != envelope.payload_bytes:
                 make_envelope(&envelope, term, index + i, timestamp, size)
-            out = put_entry(out, &envelope, index + i, <const uint8_t*> PyBytes_AS_STRING(<object> payloads[i]))
+            out = put_entry(out, &envelope, index + i, _data_of(payloads, i))
         batch.first_index = index
         batch.term = term
         batch.count = <int32_t> count
@@ -963,8 +989,18 @@ cdef class LogAppender:
 
     def append_many(self, payloads):
         """Queue opaque entries as one batch, acknowledged together. As append()."""
-        cdef list batch = payloads if type(payloads) is list else payload_list(payloads)
+        cdef Py_buffer view
         cdef LogWriter writer = _writer_of(self)
+        if type(payloads) is not list and writer is not None and get_rows(payloads, &view):
+            try:
+                return writer.append_rows(&view)
+            except LogBackpressure:
+                if not self._waits_for_room:
+                    raise
+            finally:
+                PyBuffer_Release(&view)
+        cdef list batch = payloads if type(payloads) is list else payload_list(payloads)
+        writer = _writer_of(self)       # An iterator may have let another thread replace it.
         if writer is None:
             return self._append_without_writer(batch)
         if self._waits_for_room:

@@ -67,7 +67,7 @@ def use_everything(log):
 
     token = log.append(bytearray(b"1")).wait()
     yield token.first, token.last, token.done, repr(token)
-    yield log.append_many(iter([b"2", memoryview(b"3")])).wait(WAIT_S).last
+    yield log.append_many(memoryview(b"23").cast("B", (2, 1))).wait(WAIT_S).last
     yield asyncio.run(append_in_a_loop())
     log.term = 2
     yield log.append_replicate(replicate(2, 8, payload=b"8")).wait().last, log.append_commit(commit(2, 8)).wait().last

@@ -134,6 +134,20 @@ def test_any_contiguous_byte_buffer_is_a_valid_payload(value: Any, tmp_path: Pat
         assert list(log.payloads()) == [b"abc"] * 3
 
 
+@pytest.mark.parametrize("options", [{}, {"compression": "zlib"}, {"when_full": "wait", "queue_size": "16KiB"}])
+def test_the_rows_of_a_buffer_are_appended_like_a_list(options: dict[str, Any], tmp_path: Path) -> None:
+    data = bytearray(bytes(range(256)) * 50)
+    rows = [bytes(data[start:start + 64]) for start in range(0, len(data), 64)]
+    with Log.open(tmp_path, create=True, **options) as log:
+        tokens = [log.append_many(memoryview(data).cast(kind, (200, count))) for kind, count in (("B", 64), ("Q", 8))]
+        data.clear()        # The log has copied it, and holds no view of it.
+        log.append_many((ctypes.c_char * 2 * 1).from_buffer_copy(b"ab")).wait()
+        assert [(token.first_index, token.last_index) for token in tokens] == [(1, 200), (201, 400)]
+        assert list(log.payloads()) == [*rows, *rows, b"ab"]
+        with refused(InvalidArgument):
+            log.append_many((ctypes.c_char * 2 * 0)())
+
+
 def test_the_log_cache_refuses_invalid_payloads() -> None:
     cache = LogCache(1000)
     for value in NO_PAYLOADS:
@@ -160,6 +174,9 @@ def test_numpy_numbers_and_strings_are_refused_as_payloads(tmp_path: Path) -> No
         log.append_many([numpy.arange(3, dtype="u1"), numpy.bytes_(b"ab"), numpy.arange(6, dtype="u1")[::2]]).wait()
         log.append(memoryview(b"abcdef")[::-1]).wait()
         assert list(log.payloads()) == [b"\0\1\2", b"ab", b"\0\2\4", b"fedcba"]
+        square = numpy.arange(4, dtype="u1").reshape(2, 2)
+        log.append_many(square), log.append_many(square.T).wait()
+        assert list(log.payloads(5)) == [b"\0\1", b"\2\3", b"\0\2", b"\1\3"]
 
 
 @pytest.mark.frames
