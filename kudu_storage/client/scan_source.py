@@ -19,6 +19,7 @@ from kudu_storage.query.conditions import is_real
 from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
+from kudu_storage.table.rankings import Ranking, key_direction
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
@@ -47,15 +48,26 @@ class TableSource:
 
     def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
              at: ReadPoint) -> Iterator[ColumnBlock]:
+        return self._scan(columns, predicates, limit, (), at)
+
+    def scan_ranked(self, columns: Sequence[str], predicates: Sequence[Predicate], rankings: Sequence[Ranking],
+                    at: ReadPoint) -> Iterator[ColumnBlock]:
+        return self._scan(columns, predicates, None, rankings, at)
+
+    def _scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
+              rankings: Sequence[Ranking], at: ReadPoint) -> Iterator[ColumnBlock]:
         # On Kudu's servers NaN satisfies some comparisons, so those of floating-point columns are evaluated again.
         doubtful = [one for one in predicates if one.cells and is_real(self.schema, one.column)]
         names = list(dict.fromkeys([*columns, *(one.column for one in doubtful)]))
         read = self.schema.project(names)
         matching = BlockFilter(read, self.schema.project(columns),
                                [(names.index(one.column), one.kind, one.cells) for one in doubtful])
-        scan_pass = self._open(ScanSpec(read, tuple(predicates), read_mode=AT_SNAPSHOT, batch_bytes=_BATCH_BYTES,
-                                        limit=None if doubtful else limit, by_key=self.table_id in at.ordered), at)
-        for block in scan_pass.blocks():
+        spec = ScanSpec(read, tuple(predicates), read_mode=AT_SNAPSHOT, batch_bytes=_BATCH_BYTES, rankings=rankings,
+                        limit=None if doubtful else limit, by_key=self.table_id in at.ordered)
+        if len(rankings) == 1 and not doubtful and key_direction(self.schema, predicates, rankings[0]) == "ascending":
+            # Kudu's servers ignore rankings, but can do this.
+            spec = replace(spec, rankings=(), by_key=True, limit=rankings[0].limit, limits_each_tablet=True)
+        for block in self._open(spec, at).blocks():
             found = matching.apply(block, limit)
             yield found
             if limit is not None and not (limit := limit - len(found)):
@@ -69,7 +81,7 @@ class TableSource:
                 first = self._pass(spec if len(asked) == 1 else ScanSpec(Schema(()), read_mode=AT_SNAPSHOT, limit=1),
                                    asked[:1])
                 try:
-                    first.open()
+                    first.open(is_read_whole=len(asked) == 1)
                     at.timestamp = first.scan.snapshot
                     break
                 except KuduNotFound:
@@ -79,7 +91,8 @@ class TableSource:
             else:
                 if at.timestamp is None:
                     return self._pass(spec, [])
-        tablets = self._tablets(spec)       # only now, so that every range with rows in the snapshot is among them
+        # Only now, so that every range with rows in the snapshot is among them.
+        tablets = asked if _leave_no_room(asked) else self._tablets(spec)
         if first is not None:
             if len(asked) == 1 and [tablet.id for tablet in tablets] == [asked[0].id]:
                 return first
@@ -88,7 +101,8 @@ class TableSource:
 
     def _pass(self, spec: ScanSpec, tablets: list[Tablet]) -> ScanPass:
         client = self._table.client
-        return ScanPass(client, TableScan(client.cluster, self._table.info, spec, tablets=tablets))
+        return ScanPass(client, TableScan(client.cluster, self._table.info, spec, tablets=tablets,
+                                          interleaved=spec.limits_each_tablet))
 
     def _tablets(self, spec: ScanSpec, *, is_current: bool = True) -> list[Tablet]:
         client = self._table.client
@@ -114,10 +128,15 @@ async def _current_tablets(cluster: Cluster, table: TableInfo, spec: ScanSpec) -
     """Like tablets_with_matches(), but ask the master again if another client could have added a range."""
     now = asyncio.get_running_loop().time()
     tablets = await tablets_with_matches(cluster, table, spec)
-    if tablets and not (tablets[0].partition.range_start or tablets[0].partition.range_end):
-        return tablets      # an unbounded range leaves no room for another
+    if _leave_no_room(tablets):
+        return tablets
     await cluster.locations.map_of(table, Deadline(spec.timeout_s), newer_than=now)
     return await tablets_with_matches(cluster, table, spec)
+
+
+def _leave_no_room(tablets: Sequence[Tablet]) -> bool:
+    """Whether the tablets are of an unbounded range, beside which there can be no other."""
+    return bool(tablets) and not (tablets[0].partition.range_start or tablets[0].partition.range_end)
 
 
 async def _live_row_count(client: Client, table_id: str) -> int | None:

@@ -71,6 +71,10 @@ class DeltaFile:
             return self.stats.max_timestamp >= (snapshot if since is None else since).all_before
         return self.stats.min_timestamp < snapshot.all_before
 
+    def may_set(self, column_id: int | None) -> bool:
+        """Return whether a delta could set a cell of this column. A REINSERT is taken to set all of them."""
+        return self.stats is None or self.stats.reinsert_count > 0 or column_id in self.stats.update_counts
+
     def runs_between(self, since: Snapshot, snapshot: Snapshot, first: int, end: int) -> Iterator[DeltaRun]:
         """Yield the decoded blocks of rows [first, end), unless no delta is between the two snapshots (D2)."""
         if is_between(self.stats, since, snapshot):
@@ -144,15 +148,17 @@ class DeltaFile:
                             path=self.reader.name)
         return run
 
-    def window(self) -> DeltaWindow:
-        return DeltaWindow(self)
+    def window(self, ahead: dict[int, DeltaRun] | None = None) -> DeltaWindow:
+        """Start a scan. It takes blocks out of `ahead`, where another reader may leave those that it has decoded."""
+        return DeltaWindow(self, ahead)
 
 
 class DeltaWindow:
     """A scan's position in one delta file. It keeps the decoded blocks of the current batch. Not thread-safe."""
 
-    def __init__(self, file: DeltaFile) -> None:
+    def __init__(self, file: DeltaFile, ahead: dict[int, DeltaRun] | None = None) -> None:
         self.file = file
+        self._ahead = {} if ahead is None else ahead
         self._cursor = ColumnCursor(file.reader)
         self._runs: dict[int, DeltaRun] = {}
 
@@ -166,7 +172,8 @@ class DeltaWindow:
                                                      None if since is None else since.all_before))
 
     def _decoded(self, wanted: Sequence[int]) -> list[DeltaRun]:
-        self._runs = {leaf: self._runs.get(leaf) or self.file.decode(self._cursor, leaf) for leaf in wanted}
+        self._runs = {leaf: self._runs.get(leaf) or self._ahead.pop(leaf, None) or self.file.decode(self._cursor, leaf)
+                      for leaf in wanted}
         return list(self._runs.values())
 
 
