@@ -14,6 +14,11 @@ cdef bint _is_number(payload, const Py_buffer* view) except *:
     return (view.ndim == 0 or getattr(payload, "ndim", 1) == 0) and (view.format == NULL or view.format[0] != c"T")
 
 
+cdef bint _has_objects(const Py_buffer* view) noexcept:
+    """Whether its items are pointers to Python objects, as in a NumPy array of dtype object."""
+    return view.format != NULL and view.format[0] == c"O"
+
+
 cpdef bytes payload_bytes(object payload):
     cdef Py_buffer view
     if PyBytes_Check(payload):
@@ -32,6 +37,8 @@ cpdef bytes payload_bytes(object payload):
     try:
         if _is_number(payload, &view):
             raise WrongType(f"a payload must be bytes, not a number ({type(payload).__name__})")
+        if _has_objects(&view):
+            raise WrongType(f"a payload must be bytes, but this {type(payload).__name__} holds Python objects")
         if not PyBuffer_IsContiguous(&view, c"C"):
             return memoryview(payload).tobytes()        # a view with gaps, or in another order
         return PyBytes_FromStringAndSize(<const char*> view.buf, view.len)
@@ -64,7 +71,7 @@ cdef bint get_rows(object payloads, Py_buffer* view) except -1:
         PyObject_GetBuffer(payloads, view, PyBUF_FULL_RO)
     except (TypeError, ValueError, BufferError):
         return False
-    if view.ndim == 2 and view.len and PyBuffer_IsContiguous(view, c"C"):
+    if view.ndim == 2 and view.len and PyBuffer_IsContiguous(view, c"C") and not _has_objects(view):
         return True
     PyBuffer_Release(view)
     return False

@@ -174,6 +174,9 @@ def test_numpy_numbers_and_strings_are_refused_as_payloads(tmp_path: Path) -> No
         log.append_many([numpy.arange(3, dtype="u1"), numpy.bytes_(b"ab"), numpy.arange(6, dtype="u1")[::2]]).wait()
         log.append(memoryview(b"abcdef")[::-1]).wait()
         assert list(log.payloads()) == [b"\0\1\2", b"ab", b"\0\2\4", b"fedcba"]
+        for call in (log.append, log.append_many):      # Their buffers hold addresses.
+            with refused(WrongType):
+                call(numpy.array([[b"a"], [b"b"]], dtype=object))
         square = numpy.arange(4, dtype="u1").reshape(2, 2)
         log.append_many(square), log.append_many(square.T).wait()
         assert list(log.payloads(5)) == [b"\0\1", b"\2\3", b"\0\2", b"\1\3"]
