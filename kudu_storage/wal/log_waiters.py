@@ -143,7 +143,7 @@ class LoopWaiters(Waiters):
             if len(self._bindings) > 1 or binding is not self._binding:
                 self._settle_others(binding, writer)
             settled = binding.take_settled(writer)
-        wake(settled, writer)
+        wake(settled)
 
     def _settle_others(self, own: _Binding, writer: LogWriter) -> None:
         """Pass the notification on to the other loops (E1). The caller holds the lock."""

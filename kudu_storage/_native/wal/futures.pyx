@@ -3,12 +3,7 @@
 A future says only that its token is settled. The awaiting task then asks the token how, and raises its error.
 F1  While a queue has tokens, the writer is armed for the first one, or has already signalled the eventfd.
 """
-from libc.stdint cimport int64_t
-
-from kudu_storage._native.base.atomics cimport kudu_load
-from kudu_storage._native.base.posix cimport monotonic_us
 from kudu_storage._native.wal.core cimport TOKEN_PENDING
-from kudu_storage._native.wal.state cimport DURABILITY_FSYNC, LogCore
 from kudu_storage._native.wal.writer cimport Append, LogWriter
 
 from kudu_storage.errors import KuduStorageError, LogClosed
@@ -89,32 +84,19 @@ cdef bint _arm(LogWriter writer, Append token) except -1:
         return True
 
 
-def wake(list futures not None, LogWriter writer=None):
+def wake(list futures not None):
     """Resolve the futures, and run the next step of each waiting task. Call it from a callback of their loop.
 
     asyncio would wake each task through `call_soon`, which costs several times as much as the append. The tasks run in the order
     and the contexts that the loop would give them.
-
-    Once they have run for as long as a sync of `writer` takes, it begins to write what they have appended. From then on one
-    half of the tasks runs while the other waits for the disk.
     """
-    cdef int64_t sync_us = 0 if writer is None or len(futures) == 1 else _mean_sync_us(writer.core)
-    cdef int64_t hurry_at_us = monotonic_us() + sync_us if sync_us else 0
     remaining = iter(futures)
     try:
         for future in remaining:
             _wake(future)
-            if hurry_at_us and monotonic_us() >= hurry_at_us and not writer.is_foreign():
-                hurry_at_us += sync_us
-                writer.hurry()
     finally:
         # KeyboardInterrupt and SystemExit leave a task's step, and the loop. The other tasks go on when it runs again.
         resolve(remaining)
-
-
-cdef int64_t _mean_sync_us(LogCore* core) noexcept:
-    cdef int64_t count = kudu_load(&core.syncs)
-    return kudu_load(&core.sync_durations.total_us) // count if count and core.durability == DURABILITY_FSYNC else 0
 
 
 def resolve(futures):
