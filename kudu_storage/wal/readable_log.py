@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from types import TracebackType
 from typing import Any, Self
 
-from kudu_storage._native.wal.entries import Entry, EntryIterator
+from kudu_storage._native.wal.entries import Entry, EntryIterator, PayloadBlock, payload_blocks
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWritten
 from kudu_storage.wal.asyncio_support import aside
@@ -55,6 +55,11 @@ class ReadableLog:
     def payloads(self, from_index: int | None = None, max_bytes: int | str | None = None) -> Iterator[bytes]:
         """Like `read()`, but yield only each entry's payload as bytes, which is cheaper than `bytes(entry)`."""
         return EntryIterator(*self._range(from_index, max_bytes), as_bytes=True)
+
+    def payload_blocks(self, from_index: int | None = None,
+                       max_bytes: int | str | None = None) -> Iterator[PayloadBlock]:
+        """Like `payloads()`, but join them into blocks of about 64 KiB, without an object for each entry."""
+        return payload_blocks(self.read(from_index, max_bytes))
 
     def _start(self, from_index: int | None, written: int) -> int:
         first = self.first_index

@@ -58,7 +58,7 @@ class Outcome:
 
 def needed_peer(system: str) -> str | None:
     """The program behind a name in a cell: kudu-objects is kudu; the C loops and plain Python need none."""
-    name = system.removesuffix("-native").removesuffix("-objects")
+    name = "kudu" if system.startswith("kudu-") else system
     return name if name in peers.PEERS else "kudu" if system == "scan" else None
 
 

@@ -158,6 +158,9 @@ class KuduLog(Peer):
             count += 1
         return count
 
+    def scan_blocks(self) -> int:
+        return sum(len(block) for block in self.log.payload_blocks(from_index=1))
+
     def get_each(self, indexes: list[int]) -> int:
         get, total = self.log.get, 0
         for index in indexes:

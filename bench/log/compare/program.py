@@ -2,8 +2,8 @@
 
     python bench log.compare.program [--rounds 7] [--quick] [--only TEXT] [--dir DIR]
 
-Nothing is subtracted: the program's own loop, asyncio and the making of entries all count. The C program for 64 producers is
-one thread that writes and syncs for all of them, which is the disk's limit. It needs `lmdb`. README.md has the method.
+Nothing is subtracted: the program's own loop, asyncio and the making of entries all count. For 64 producers, one C
+thread writes and syncs, which is the disk's limit. The benchmark needs `lmdb`. README.md here has the method.
 """
 from __future__ import annotations
 
@@ -23,13 +23,15 @@ SIDES = {"naive": "plain Python", "lmdb": "LMDB"}
 CELLS = [
     *(Cell(f"16 entries of 1 KiB in a call, beside {other}", "append", ("kudu", other), batch=16, entry_bytes=1024,
            mode="each") for other in ("c", "naive", "lmdb")),
+    Cell("16 entries of 1 KiB in one buffer", "append", ("kudu", "c"), batch=16, entry_bytes=1024, mode="rows"),
     *(Cell(f"128 entries of 128 bytes in {form}", "append", ("kudu", "c"), batch=128, entry_bytes=128, mode=mode)
       for form, mode in (("a list", "each"), ("one buffer", "rows"))),
     Cell("64 tasks await synced appends of 1 KiB", "durable", ("kudu", "c-one-thread"), entry_bytes=1024,
          mode="asyncio", producers=64),
     *(Cell(f"read() of {cells.size_text(size)}, {batch} in a batch", "scan", ("kudu-objects", "c"), batch=batch,
            entry_bytes=size) for size, batch in ((256, 1), (256, 128), (1024, 1))),
-    Cell("payloads() of 256B, 128 in a batch", "scan", ("kudu", "c"), batch=128, entry_bytes=256),
+    *(Cell(f"payload_blocks() of 256B, {batch} in a batch", "scan", ("kudu-blocks", "c"), batch=batch, entry_bytes=256)
+      for batch in (1, 128)),
 ]
 
 

@@ -164,15 +164,16 @@ def fill(spec: Spec) -> Result:
 
 
 def scan(spec: Spec) -> Result:
-    """system kudu-native: the segments by the native scanner. kudu-objects: what Log.read() gives. Else bytes."""
+    """kudu-native uses the native scanner, kudu-objects read() and kudu-blocks payload_blocks(). Others make bytes."""
     if spec["system"] == "kudu-native":
         return scan_segments(Path(spec["directory"]))
     warm_up(spec["system"])
-    peer = open_peer({**spec, "system": spec["system"].removesuffix("-objects")})
+    system, _, form = spec["system"].partition("-")
+    peer = open_peer({**spec, "system": system})
     clock = Clock()
-    if spec["system"] == "kudu-objects":
+    if form:
         assert isinstance(peer, KuduLog)
-        count = peer.scan_objects()
+        count = peer.scan_objects() if form == "objects" else peer.scan_blocks()
     else:
         count = peer.scan()
     result = clock.result(count)

@@ -1,4 +1,4 @@
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Generic, TypeVar, final
 
 from typing_extensions import disjoint_base
@@ -67,6 +67,23 @@ class EntryIterator(Generic[_T]):
     def __iter__(self) -> EntryIterator[_T]: ...
     def __next__(self) -> _T: ...
 
+@final
+class PayloadBlock:
+    """The payloads of consecutive entries in one buffer. `len()` is their number."""
+
+    def __new__(cls, first_index: int, data: bytes, packed_offsets: bytes) -> PayloadBlock: ...
+    @property
+    def first_index(self) -> int:
+        """The index of the first entry."""
+    @property
+    def data(self) -> bytes:
+        """The payloads, with nothing between them."""
+    @property
+    def offsets(self) -> memoryview:
+        """64-bit positions as in Arrow's `large_binary`: payload `i` is `data[offsets[i]:offsets[i + 1]]`."""
+    def __len__(self) -> int: ...
+
+def payload_blocks(entries: Iterator[Entry]) -> Iterator[PayloadBlock]: ...
 def chunk_entries(chunk: BatchChunk, from_index: int = 1, below: int = ...,
                   cuts: Cuts | None = None) -> list[Entry]: ...
 def chunk_batch(chunk: BatchChunk, from_index: int, below: int, cuts: Cuts) -> bytes: ...

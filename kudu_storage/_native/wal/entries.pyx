@@ -11,6 +11,7 @@ from libc.stdint cimport INT64_MAX
 from libc.string cimport memcmp, memcpy
 
 from kudu_storage._native.base.atomics cimport kudu_load
+from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free
 from kudu_storage._native.encoding.cursor cimport Field, cursor_left, cursor_of, read_field, read_varint
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_NO_OP, LogEntry, next_entry
 from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, batch_release
@@ -19,6 +20,9 @@ from kudu_storage._native.wal.segment cimport BatchChunk, BatchRef
 
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, InvalidArgument
+
+cdef enum:
+    PAYLOAD_BLOCK_BYTES = 64 << 10      # It stays in the CPU's cache, and malloc does not map pages for it.
 
 
 # -- parsing -----------------------------------------------------------------------------------------------------------
@@ -397,6 +401,81 @@ cdef object _offset_of(BatchChunk chunk, int64_t index):
             if found.type == ENTRY_REPLICATE and found.index == index:
                 return chunk.batches[i].file_offset
     return None
+
+
+@cython.final
+@cython.no_gc
+cdef class PayloadBlock:
+    """The payloads of consecutive entries in one buffer. See entries.pyi."""
+
+    cdef readonly int64_t first_index
+    cdef readonly bytes data
+    cdef bytes packed_offsets
+
+    def __cinit__(self, int64_t first_index, bytes data not None, bytes packed_offsets not None):
+        self.first_index, self.data, self.packed_offsets = first_index, data, packed_offsets
+
+    @property
+    def offsets(self):
+        return memoryview(self.packed_offsets).cast("q")
+
+    def __len__(self):
+        return max(len(self.packed_offsets) // 8 - 1, 0)
+
+    def __repr__(self):
+        return f"<PayloadBlock of {len(self)} entries from index {self.first_index}, {len(self.data)} bytes>"
+
+    def __reduce__(self):
+        return PayloadBlock, (self.first_index, self.data, self.packed_offsets)
+
+
+@cython.final
+cdef class _BlockBuilder:
+    cdef ByteBuffer data, offsets
+    cdef int64_t first_index
+
+    def __dealloc__(self):
+        buffer_free(&self.data)
+        buffer_free(&self.offsets)
+
+    cdef bint fill(self, entries) except -1:
+        """Take entries until the block is full. Returns False if they end before that."""
+        cdef Entry entry
+        cdef int64_t offset = 0
+        for entry in entries:
+            if self.offsets.size == 0:
+                self.first_index = entry.index
+                buffer_append(&self.offsets, <const uint8_t*> &offset, 8)
+            offset += entry.size
+            buffer_append(&self.data, entry.data, <size_t> entry.size)
+            buffer_append(&self.offsets, <const uint8_t*> &offset, 8)
+            if self.data.failed or self.offsets.failed:
+                self.offsets.size = 0
+                raise MemoryError()
+            if self.data.size + self.offsets.size >= PAYLOAD_BLOCK_BYTES:
+                return True
+        return False
+
+    cdef list take(self):
+        """Return the block, if it has any entries, and begin another."""
+        if self.offsets.size == 0:
+            return []
+        block = PayloadBlock(self.first_index, self.data.data[:self.data.size], self.offsets.data[:self.offsets.size])
+        self.data.size = self.offsets.size = 0
+        return [block]
+
+
+def payload_blocks(entries):
+    """Join the payloads of an iterator's entries into blocks. Those before an error are returned before it is raised."""
+    cdef _BlockBuilder builder = _BlockBuilder()
+    cdef bint has_more = True
+    while has_more:
+        try:
+            has_more = builder.fill(entries)
+        except Exception:
+            yield from builder.take()
+            raise
+        yield from builder.take()
 
 
 def chunk_entries(BatchChunk chunk not None, int64_t from_index=1, int64_t below=INT64_MAX, cuts=None):

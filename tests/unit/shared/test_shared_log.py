@@ -76,6 +76,7 @@ def use_everything(log):
     yield log.first_index, log.last, log.durable, log.term, log.may_have_lost_tail, os.path.basename(log.path)
     yield [(entry.term, entry.index, bytes(entry)) for entry in log.read(2, max_bytes=3)], bytes(log.get(9))
     yield list(log.payloads(7)), [bytes(entry) for entry in log.tail(8, timeout=0)], len(log.read_batches(1, 3, 1000))
+    yield [(block.first_index, block.data, list(block.offsets)) for block in log.payload_blocks(7)]
     with log.consumer("mail", from_index=8, timeout=0) as mail:
         yield next(mail).index, mail.commit(), log.consumers(), log.stats()["consumers"]
     log.truncate_after(7)

@@ -1,6 +1,7 @@
 """A log that jumps over operations is corrupt: no reader passes the place in silence; what is before it can be read."""
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -63,8 +64,13 @@ def read_until_error(entries: Iterator[Any]) -> tuple[list[int], MissingOperatio
     return given, caught.value
 
 
+def split(blocks: Iterator[Any]) -> Iterator[bytes]:
+    return (block.data[first:end] for block in blocks for first, end in itertools.pairwise(block.offsets))
+
+
 READERS: dict[str, Callable[[Log, int], Iterator[Any]]] = {
     "read": lambda log, index: log.read(index), "payloads": lambda log, index: log.payloads(index),
+    "blocks": lambda log, index: split(log.payload_blocks(index)),
     "tail": lambda log, index: log.tail(index, timeout=0)}
 
 
