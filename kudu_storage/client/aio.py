@@ -11,8 +11,9 @@ It has the names of the synchronous client where both do the same, and its error
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import datetime
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
@@ -42,6 +43,7 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.result import DtypeBackend, Row, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.row_changes import RowChange
 
 if TYPE_CHECKING:
     from kudu_storage.client.change_stream import AsyncChangeStream
@@ -263,6 +265,23 @@ class Table(OpenTable):
     async def delete_arrow(self, data: Any, *, timeout: float = 30.0, error_limit: int = 1000) -> WriteReport:
         """Delete rows by key. `data` must have only the primary key columns; see apply_arrow()."""
         return await self.apply_arrow(data, "delete", timeout=timeout, error_limit=error_limit)
+
+    # -- by predicate --------------------------------------------------------------------------------------------------
+    async def delete_where(self, where: Predicates, *, timeout: float = 30.0) -> int:
+        """Delete the rows that match the predicates, and return their number, as the synchronous client does."""
+        return await self._change(RowChange.deleting(self.info.client_schema, where), timeout)
+
+    async def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float = 30.0) -> int:
+        """Set columns of the matching rows to the values of a dict by column name. Otherwise like delete_where()."""
+        return await self._change(RowChange.updating(self.info.client_schema, where, values), timeout)
+
+    async def _change(self, change: RowChange, timeout: float) -> int:
+        scanner = self.scanner()._for_change(change, timeout)
+        with change.running():
+            async with contextlib.aclosing(scanner._batches(scanner._spec, lambda block: block)) as keys:
+                async for block in keys:
+                    change.add(await self.apply_arrow(change.frame([block]), change.kind, timeout=timeout))
+        return change.row_count
 
     # -- rows out ------------------------------------------------------------------------------------------------------
     async def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: float = 30.0) -> Row | None:

@@ -37,6 +37,7 @@ from kudu_storage.client.cluster.tablets import Tablet
 from kudu_storage.client.locations import TabletServerInfo
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.scan_pass import ScanPass, scanner_closed
+from kudu_storage.common.arguments import seconds
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
@@ -50,6 +51,7 @@ from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, po
 if TYPE_CHECKING:
     from kudu_storage.client.table import Table
     from kudu_storage.table.protocols import ScannerProtocol
+    from kudu_storage.table.row_changes import RowChange
 
 _Table = TypeVar("_Table", bound=OpenTable)
 # Listed in the order of kudu-python's numbers.
@@ -225,6 +227,13 @@ class BaseScanner(ScanSettings[_Table]):
         if columns is not None:
             self.set_projected_column_names(columns)
         return self if limit is None else self.set_limit(limit)
+
+    def _for_change(self, change: RowChange, timeout: float) -> Self:
+        """Read the keys for a change by predicate, from the leaders, which have all acknowledged writes."""
+        if (timeout_s := seconds(timeout)) is None:
+            raise InvalidArgument("a change by predicate needs a timeout", advice="a number of seconds")
+        self._configured(change.predicates, change.key_names, None).set_fault_tolerant()
+        return self._set(selection=LEADER_ONLY, timeout_s=timeout_s)
 
     @property
     def _counting_spec(self) -> ScanSpec:

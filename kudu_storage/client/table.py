@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from kudu_storage.client.arrow_writes import write_frame
@@ -22,6 +22,7 @@ from kudu_storage.client.tokens import ScanTokenBuilder
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.partial_row import Record
 from kudu_storage.table.outcomes import WriteReport
+from kudu_storage.table.row_changes import RowChange
 
 if TYPE_CHECKING:
     from kudu_storage.changes import ChangeStream
@@ -125,6 +126,29 @@ class Table(OpenTable, Scannable):
     def delete_arrow(self, data: Any, *, timeout: float = 30.0, error_limit: int = 1000) -> WriteReport:
         """Delete rows by key. `data` must have only the primary key columns; see apply_arrow()."""
         return self.apply_arrow(data, "delete", timeout=timeout, error_limit=error_limit)
+
+    # -- by predicate --------------------------------------------------------------------------------------------------
+    def delete_where(self, where: Predicates, *, timeout: float = 30.0) -> int:
+        """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic.
+
+        Args:
+            where: A predicate, several joined by `&`, or a list of them that is not empty.
+            timeout: The timeout for each batch, in seconds.
+
+        Raises:
+            InvalidArgument: An argument does not fit the table. No row was changed.
+            RowErrors: The servers rejected some rows.
+            KuduBadStatus: The scan or a write failed. Some rows may be changed, and the call can be repeated.
+        """
+        return self._change(RowChange.deleting(self.info.client_schema, where), timeout)
+
+    def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float = 30.0) -> int:
+        """Set columns of the matching rows to the values of a dict by column name. Otherwise like delete_where()."""
+        return self._change(RowChange.updating(self.info.client_schema, where, values), timeout)
+
+    def _change(self, change: RowChange, timeout: float) -> int:
+        with self.scanner()._for_change(change, timeout) as scanner, change.running():
+            return change.add(self.apply_arrow(change.frame(scanner.blocks()), change.kind, timeout=timeout))
 
     # -- rows out ------------------------------------------------------------------------------------------------------
     def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: float = 30.0) -> Row | None:

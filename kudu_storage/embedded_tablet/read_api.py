@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import datetime
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self
 
@@ -22,8 +22,8 @@ from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.predicates import Column
-from kudu_storage.table.result import Row, row_type
+from kudu_storage.table.predicates import Column, Predicates
+from kudu_storage.table.result import Row, ScanResult, row_type
 from kudu_storage.tablet.scans.scanner import Scanner, scan_view
 from kudu_storage.tablet.stores.ports import ReadClock
 from kudu_storage.tablet.stores.rows import TabletRows
@@ -81,6 +81,28 @@ class TabletReading(Scannable):
         rows, clock = self._source
         rows.require_usable()
         return Scanner(rows, clock, timeout)
+
+    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
+             limit: int | None = None) -> Scanner:
+        """Create and configure a scanner in one step: `t.scan(t["v"] > 5, ["host"]).to_polars()`."""
+        scanner = self.scanner()
+        if where is not None:
+            scanner.add_predicate(where)
+        if columns is not None:
+            scanner.set_projected_column_names(columns)
+        return scanner if limit is None else scanner.set_limit(limit)
+
+    def to_arrow(self) -> ScanResult:
+        """Return all rows in memory, in a form that any Arrow library can read."""
+        return self.scanner().to_arrow()
+
+    def to_polars(self) -> Any:
+        """Return all rows as a polars.DataFrame."""
+        return self.scanner().to_polars()
+
+    def to_pandas(self) -> Any:
+        """Return all rows as a pandas.DataFrame."""
+        return self.scanner().to_pandas()
 
     def get(self, key: Any, *, at: int | datetime.datetime | None = None) -> Row | None:
         """Return the row with this primary key, or None.

@@ -48,6 +48,8 @@ from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import KINDS, Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
+from kudu_storage.table.predicates import Predicates
+from kudu_storage.table.row_changes import RowChange
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy
 from kudu_storage.tablet.maintenance.operations import Done, Maintenance
 from kudu_storage.tablet.maintenance.rowset_writer import TARGET_ROWSET_BYTES
@@ -506,6 +508,31 @@ class Tablet(TabletReading):
         """Insert the rows with `apply_arrow()`, and return their number."""
         return self.apply_arrow(data, "insert", timeout=timeout, error_limit=error_limit).rows
 
+    def delete_arrow(self, data: Any, *, timeout: float | None = None, error_limit: int = 1000) -> int:
+        """Delete rows by key with `apply_arrow()`, and return their number. `data` must have only the key columns."""
+        return self.apply_arrow(data, "delete", timeout=timeout, error_limit=error_limit).rows
+
+    def delete_where(self, where: Predicates, *, timeout: float | None = None) -> int:
+        """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic.
+
+        Args:
+            where: A predicate, several joined by `&`, or a list of them that is not empty.
+            timeout: Seconds to wait for the log; None means no limit.
+
+        Raises:
+            InvalidArgument: An argument does not fit the table. No row was changed.
+            NoSpace, WaitTimeout, LogPoisoned, TabletClosed: Some rows may be changed, and the call can be repeated.
+        """
+        return self._change(RowChange.deleting(self.schema, where), timeout)
+
+    def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float | None = None) -> int:
+        """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`."""
+        return self._change(RowChange.updating(self.schema, where, values), timeout)
+
+    def _change(self, change: RowChange, timeout: float | None) -> int:
+        with self.scan(change.predicates, change.key_names) as scanner, change.running():
+            return change.add(self.apply_arrow(change.frame(scanner.blocks()), change.kind, timeout=timeout))
+
     # -- maintenance ---------------------------------------------------------------------------------------------------
     @property
     def maintenance(self) -> Maintenance:
@@ -575,8 +602,9 @@ class ReadOnlyTablet(TabletView, Tablet):
 
 
 refuse(ReadOnlyTablet, methods=(
-    "new_session", "apply_arrow", "upsert_arrow", "insert_arrow", "new_table_alterer", "alter", "flush", "compact",
-    "hold_files", "set_history_seconds"), properties=("maintenance", "maintained"))
+    "new_session", "apply_arrow", "upsert_arrow", "insert_arrow", "delete_arrow", "delete_where", "update_where",
+    "new_table_alterer", "alter", "flush", "compact", "hold_files", "set_history_seconds"),
+    properties=("maintenance", "maintained"))
 
 
 class TableAlterer(SchemaAlterer):

@@ -39,32 +39,53 @@ cdef int copy_picked(const ColumnBuffers* source, const ColumnBuffers* other, co
 
 
 def reversed_rows(ColumnBlock block not None):
-    return stepped_rows(block, block.buffers.row_count - 1, -1, block.buffers.row_count)
+    return stepped_rows(block, block.buffers.row_count - 1, -1, block.buffers.row_count, None, block.schema)
 
 
 def repeated_row(ColumnBlock block not None, int64_t count):
     if not block.buffers.row_count or not 0 <= count < 1 << 31:
         raise InternalError(f"cannot repeat the first of {len(block)} rows {count} times")
-    return stepped_rows(block, 0, 0, count)
+    return stepped_rows(block, 0, 0, count, None, block.schema)
 
 
-cdef ColumnBlock stepped_rows(ColumnBlock block, int64_t first, int64_t step, int64_t count):
+def extended_rows(ColumnBlock block not None, int64_t first, int64_t count, ColumnBlock row not None, schema):
+    if not 0 <= first <= block.buffers.row_count or not 0 <= count <= block.buffers.row_count - first or len(row) != 1:
+        raise InternalError(f"cannot extend {count} of {len(block)} rows from row {first} by {len(row)} rows")
+    if [column.type for column in schema] != [column.type for column in (*block.schema, *row.schema)]:
+        raise InternalError("the schema of extended rows must have the columns of both blocks")
+    return stepped_rows(block, first, 1, count, row, schema)
+
+
+cdef ColumnBlock stepped_rows(ColumnBlock block, int64_t first, int64_t step, int64_t count, ColumnBlock suffix, schema):
+    """Each row is followed by the first one of `suffix`, unless that is None."""
     cdef const BlockBuffers* source = block.buffers
-    cdef int64_t row
-    cdef int32_t column
+    cdef const BlockBuffers* repeated = NULL
     cdef int64_t* picks = <int64_t*> malloc((<size_t> count + 1) * sizeof(int64_t))
     cdef BlockBuffers* target
     if picks == NULL:
         raise MemoryError()
+    if suffix is not None:
+        repeated = suffix.buffers
     with nogil:
-        for row in range(count):
-            picks[row] = first + row * step
-        target = block_new(source.column_count, count)
-        for column in range(source.column_count):
-            if target != NULL and copy_picked(&source.columns[column], NULL, picks, target, column) < 0:
+        target = block_new(source.column_count + (repeated.column_count if repeated != NULL else 0), count)
+        if target != NULL:
+            if copy_stepped(source, first, step, picks, target, 0) < 0 \
+                    or (repeated != NULL and copy_stepped(repeated, 0, 0, picks, target, source.column_count) < 0):
                 block_release(target)
                 target = NULL
-        if target != NULL:
-            target.row_count = count
+            else:
+                target.row_count = count
         free(picks)
-    return ColumnBlock.wrap(target, block.schema)
+    return ColumnBlock.wrap(target, schema)
+
+
+cdef int copy_stepped(const BlockBuffers* source, int64_t first, int64_t step, int64_t* picks, BlockBuffers* target,
+                      int32_t first_column) noexcept nogil:
+    cdef int64_t row
+    cdef int32_t column
+    for row in range(target.row_capacity):
+        picks[row] = first + row * step
+    for column in range(source.column_count):
+        if copy_picked(&source.columns[column], NULL, picks, target, first_column + column) < 0:
+            return -1
+    return 0

@@ -52,6 +52,9 @@ def people(ids):
 
 
 def add_age(tablet):
+    number = tablet.target["id"]
+    yield tablet.update_where(number > 101, {"name": "late"}), tablet.delete_where(number.between(100, 101))
+    yield tablet.delete_arrow(tablet.scan(number == 2, "id")), sorted(tablet.to_arrow().tuples())
     alterer = tablet.new_table_alterer()
     alterer.add_column("age", kudu.int32)
     alterer.alter()
@@ -107,7 +110,7 @@ def test_every_method_does_what_it_does_on_an_unshared_tablet(role, request, tmp
     watched, unshared = Watched(shared), Tablet.create(tmp_path / "unshared", people_schema(), table_name="people")
     assert list(use_everything(watched)) == list(use_everything(Watched(unshared)))
     assert public_names(Tablet) - watched.used == {"open", "create", "hold_files", "maintained", "maintenance",
-                                                   "scan_polars", "sql"}
+                                                   "scan_polars", "sql", "to_pandas", "to_polars"}
 
 
 def test_values_of_all_types_reach_a_guest(path):

@@ -9,6 +9,7 @@ from support.waiting import wait_until
 
 from kudu_servers.local.tables import create_table
 from kudu_storage.changes import Checkpoint
+from kudu_storage.client.scanner import Scanner
 from sim.cluster.local_cluster import SimulatedCluster
 
 
@@ -62,6 +63,24 @@ def test_an_ordered_scan_with_bounds_and_a_limit_resumes_in_its_direction(cluste
     first = next(rows)
     cluster.kill_leader(table)
     assert [first, *rows] == [(key,) for key in sorted(range(5, 190), reverse=descending)[:150]]
+
+
+@pytest.mark.parametrize("cluster", [SimulatedCluster(tserver_flags={"scanner_batch_size_rows": 10})], ids=["batches"])
+def test_a_delete_by_predicate_completes_although_the_leader_is_lost(cluster, client, monkeypatch):
+    table = create_table(client, "events", {"id": "int64 key"}, replicas=3)
+    write_events(cluster, range(200))
+    blocks, killed = Scanner.blocks, []
+
+    def interrupted(scanner):
+        for number, block in enumerate(blocks(scanner.set_batch_size_bytes(80))):
+            if number == 1:
+                killed.append(cluster.kill_leader(table))
+            yield block
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Scanner, "blocks", interrupted)
+        assert table.delete_where(table["id"] >= 5) == 195
+    assert killed and keys_of(table) == list(range(5))
 
 
 def test_a_change_stream_misses_nothing_while_the_leader_is_lost(cluster, client):
