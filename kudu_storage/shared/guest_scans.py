@@ -6,14 +6,13 @@ the rows that were returned.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from typing import cast
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.changes.iterator import ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Rounds
-from kudu_storage.errors import InvalidArgument, Unsupported, ViewOutdated
+from kudu_storage.errors import InvalidArgument, ViewOutdated
 from kudu_storage.shared.guest_rows import GuestRows
 from kudu_storage.shared.link import Handle
 from kudu_storage.table.rankings import Ranking, key_direction
@@ -31,13 +30,7 @@ class GuestScanner(Scanner):
 
     def _open(self) -> OpenScan:
         request = self._request()
-        try:
-            return _GuestScan(self._guest_rows, request._replace(wanted=replace(request.wanted, ordered=True)))
-        except Unsupported as error:
-            if not request.wanted.is_descending:
-                raise
-            raise Unsupported("the tablet's owner runs a release without descending scans",
-                              path=self._guest_rows.link.directory, advice="upgrade that process") from error
+        return _GuestScan(self._guest_rows, request._replace(wanted=replace(request.wanted, ordered=True)))
 
     def _later_moment(self, latest: int) -> int:
         return latest       # The owner has done that for an ordered scan.
@@ -68,12 +61,12 @@ class _GuestScan(OpenScan):
     def ranked(self, rankings: Sequence[Ranking]) -> Iterator[ColumnBlock]:
         """Only rankings in key order leave rows out: another owner would leave out others than this one."""
         directions = [key_direction(self.columns, self._wanted.predicates, one) for one in rankings]
-        if None not in directions:
-            passes = [replace(self._wanted.in_direction(descending=direction == "descending"), limit=one.limit)
-                      for one, direction in zip(rankings, directions, strict=True)]
-            with suppress(Unsupported):     # by an owner of release 0.3.0
-                return iter([block for wanted in passes for block in self._blocks(self._scan(wanted), False)])
-        return self._blocks(self._scan(self._wanted), False)
+        if None in directions:
+            yield from self._blocks(self._scan(self._wanted), False)
+            return
+        for ranking, direction in zip(rankings, directions, strict=True):
+            wanted = replace(self._wanted, limit=ranking.limit, is_descending=direction == "descending")
+            yield from self._blocks(self._scan(wanted), False)
 
     def _scan(self, wanted: Wanted) -> Iterable[ColumnBlock]:
         return self._fetch(self._open_handle(), wanted)

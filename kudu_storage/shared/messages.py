@@ -48,7 +48,7 @@ _VALUES_BY_MODULE: Final = {
     "kudu_storage.table.predicates": "Predicate",
     "kudu_storage.table.result": "ScanResult _row",
     "kudu_storage.tablet.maintenance.operations": "Done",
-    "kudu_storage.tablet.scans.open_scan": "Wanted WantedDescending",
+    "kudu_storage.tablet.scans.open_scan": "Wanted",
     "kudu_storage.tablet.scans.scan_position": "ScanPosition",
     "kudu_storage.tablet.scans.scanner": "ScanRequest",
     "kudu_storage.wal.anchors": "AnchorInfo",

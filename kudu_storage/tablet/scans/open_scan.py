@@ -5,7 +5,7 @@ H1  The view and snapshot are held until close(), and by each Reading until it e
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, replace
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
@@ -28,7 +28,7 @@ DELETED_COLUMN = "is_deleted"
 class Wanted:
     """What a scan returns: the rows in [lower, upper) and after `after`, and the columns in `names` (None means all).
 
-    The keys are encoded.
+    The keys are encoded. In a descending scan, the rows after a key are those below it.
     """
 
     predicates: list[Predicate] = field(default_factory=list)
@@ -40,23 +40,7 @@ class Wanted:
     lower: bytes = b""
     upper: bytes | None = None
     after: bytes | None = None
-
-    @property
-    def is_descending(self) -> bool:
-        return isinstance(self, WantedDescending)
-
-    def in_direction(self, *, descending: bool) -> Wanted:
-        """Return the same request with this direction."""
-        return (WantedDescending if descending else Wanted)(*(getattr(self, one.name) for one in fields(self)))
-
-
-class WantedDescending(Wanted):
-    """The greatest key comes first, and `after` is above the rows.
-
-    It is a class and not a field, so that a shared tablet's owner of release 0.3.0 refuses it, and accepts the others.
-    """
-
-    __slots__ = ()
+    is_descending: bool = False
 
 
 class OpenScan:

@@ -200,7 +200,7 @@ class Scanner:
     def ordered(self, *, descending: bool = False) -> Scanner:
         """Return the rows in primary key order (S1). A descending scan uses one thread, and cannot be a diff scan."""
         self.set_fault_tolerant()
-        self._wanted = self._wanted.in_direction(descending=bool(descending))
+        self._wanted.is_descending = bool(descending)
         return self
 
     def resume(self, position: ScanPosition | str) -> Scanner:
@@ -227,8 +227,7 @@ class Scanner:
             _check_key(self._rows.schema, found.last_key)
         if self._since is None:
             self._since = found.since
-        if found.is_descending:
-            self._wanted = self._wanted.in_direction(descending=True)
+        self._wanted.is_descending |= found.is_descending
         self._wanted.ordered, self._wanted.after = True, found.last_key
         self._mode, self._resumed = "snapshot", found
         return self

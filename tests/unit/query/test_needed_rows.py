@@ -18,7 +18,6 @@ from kudu_storage.directories import Directories
 from kudu_storage.embedded_tablet.scan_source import TabletCatalog
 from kudu_storage.query import duckdb_scan, planner
 from kudu_storage.query.connection import connect
-from kudu_storage.shared import messages
 from kudu_storage.tablet.scans import ranked_scan
 
 duckdb = duckdb_releases.duckdb
@@ -203,11 +202,9 @@ def test_a_second_use_of_a_table_that_the_text_does_not_show_keeps_all_rows(tabl
             sql._database.definitions.opaque_names.clear()
 
 
-def test_a_guest_gets_the_last_rows_by_key_from_an_owner_of_any_release(tmp_path, scanned, monkeypatch):
+def test_a_guest_gets_the_last_rows_by_key_from_its_owner(tmp_path, scanned):
     query = "select time from m where host = 7 order by time desc limit 2"
     with Tablet.open(tmp_path, create=schema_of(COLUMNS), table_name="m", shared=True) as owner, \
             Tablet.open(tmp_path, shared=True) as guest:
         owner.insert_arrow(metrics())
         assert (guest.sql(query).fetchall(), scanned()) == ([(99,), (98,)], 2)
-        monkeypatch.setattr(messages, "_VALUES", {one for one in messages._VALUES if one[1] != "WantedDescending"})
-        assert (guest.sql(query).fetchall(), scanned()) == ([(99,), (98,)], 100)

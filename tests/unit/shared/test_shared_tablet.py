@@ -24,7 +24,7 @@ from kudu_storage.errors import (
     RowExists,
     Unsupported,
 )
-from kudu_storage.shared import messages, tablet_service
+from kudu_storage.shared import tablet_service
 
 KINDS = "insert", "insert_ignore", "upsert", "upsert_ignore", "update", "update_ignore", "delete", "delete_ignore"
 
@@ -225,14 +225,6 @@ def test_a_descending_scan_continues_with_the_next_owner(owner, guest, monkeypat
     owner.close()
     assert [*found, *rows] == [(f"person {number}",) for number in range(999, 299, -1)]
     assert [row[0] for row in guest.scanner().resume(scanner.position)] == list(range(299, -1, -1))
-
-
-def test_an_owner_of_an_earlier_release_refuses_a_descending_scan(owner, guest, monkeypatch):
-    owner.insert_arrow(people(range(3)))
-    monkeypatch.setattr(messages, "_VALUES", {one for one in messages._VALUES if one[1] != "WantedDescending"})
-    with pytest.raises(Unsupported, match="without descending scans"):
-        guest.scanner().ordered(descending=True).open()
-    assert guest.scanner().ordered().count() == 3
 
 
 def test_a_change_stream_continues_with_the_next_owner(owner, guest):
