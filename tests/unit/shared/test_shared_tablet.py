@@ -52,9 +52,6 @@ def people(ids):
 
 
 def add_age(tablet):
-    number = tablet.target["id"]
-    yield tablet.update_where(number > 101, {"name": "late"}), tablet.delete_where(number.between(100, 101))
-    yield tablet.delete_arrow(tablet.scan(number == 2, "id")), sorted(tablet.to_arrow().tuples())
     alterer = tablet.new_table_alterer()
     alterer.add_column("age", kudu.int32)
     alterer.alter()
@@ -89,6 +86,9 @@ def use_everything(tablet):
     yield tablet.to_dataset().count_rows()
     with tablet.changes(follow=False) as stream:
         yield [row for event in stream if isinstance(event, Upserted) for row in event.rows.tuples()]
+    number = tablet.target["id"]
+    yield tablet.update_where(number > 101, {"name": "late"}), tablet.delete_where(number.between(100, 101))
+    yield tablet.delete_arrow(tablet.scan(number == 2, "id")), sorted(tablet.to_arrow().tuples())
     alterer = tablet.new_table_alterer()
     alterer.add_column("age", kudu.int32, default=7)
     yield tablet.alter(alterer).names, tablet.get(1)
