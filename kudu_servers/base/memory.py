@@ -25,7 +25,7 @@ from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_storage._native.base import arena, buffer_pool, heap
 from kudu_storage.common.limits import MIB
 from kudu_storage.former_names import logger_name
-from kudu_storage.process.machine_memory import machine_bytes
+from kudu_storage.process.machine_memory import machine_bytes, physical_bytes
 from kudu_storage.rpc.large_frames import LargeFrames
 from kudu_storage.tablet.scheduler import Scheduler
 from kudu_storage.tablet.scheduling.memory_budget import default_budget_bytes
@@ -105,6 +105,11 @@ class MemoryLimit:
         return max(0, self.cache_bytes - max(self._cached_bytes(), self.cache_bytes // 4))
 
     # -- shares --------------------------------------------------------------------------------------------------------
+    @property
+    def is_default_for_whole_machine(self) -> bool:
+        """Whether neither the flag nor a control group leaves memory to other servers on this machine."""
+        return not self._flags["memory_limit_hard_bytes"] and self._machine_bytes == physical_bytes()
+
     @property
     def _margin_bytes(self) -> int:
         return max(int(self.limit_bytes * _MARGIN_SHARE), _MARGIN_BYTES_MIN)

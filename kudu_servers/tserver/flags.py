@@ -16,6 +16,9 @@ _SCANS = ScanOptions()
 FLAGS: Final = (
     Flag("tserver_master_addrs", f"127.0.0.1:{MASTER_PORT}",
          "Comma-separated host[:port] addresses of all masters. If empty, the server runs without a master."),
+    Flag("machine_name", "",
+         "Name of this server's machine, if it runs several tablet servers. The masters put at most one replica of a "
+         "tablet on the servers that have the same name. Not a Kudu flag."),
     *COMMON_FLAGS,
     *REPLICA_FLAGS,
     Flag("heartbeat_interval_ms", 1000,

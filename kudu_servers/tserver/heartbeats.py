@@ -21,6 +21,7 @@ from kudu_servers.tserver.clock_check import ClockCheck
 from kudu_servers.tserver.relocation import Relocation
 from kudu_servers.tserver.reports import Reports
 from kudu_servers.tserver.vitals import VitalsMonitor
+from kudu_storage.admin.rebalancing.machines import put_machine
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.former_names import logger_name
@@ -132,6 +133,7 @@ class Heartbeater:
         request.common.ts_instance.CopyFrom(self._base.status().node_instance)
         if not self._is_registered:
             request.registration.CopyFrom(self._base.registration())
+            put_machine(request.registration, self._base.flags["machine_name"])
             management = request.replica_management_info
             management.replacement_scheme = management.PREPARE_REPLACEMENT_BEFORE_EVICTION
         put_cursor(request, self._relocation.cursor)

@@ -41,6 +41,7 @@ from kudu_servers.tserver.reports import Reports
 from kudu_servers.tserver.scans import ScanService
 from kudu_servers.tserver.services import TabletServices
 from kudu_servers.tserver.vitals import VitalsMonitor
+from kudu_storage.admin.rebalancing.machines import MACHINE_NAME
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, Timeout, Unsupported
@@ -74,6 +75,9 @@ class TabletServer(Server):
         super().__init__(ServerBase(Flags(FLAGS, arguments, values), PORT, disk))
         self.keyring = self._base.keyring
         self._masters = addresses_of(self.flags, "tserver_master_addrs", MASTER_PORT)
+        if not MACHINE_NAME.fullmatch(machine := self.flags["machine_name"]):
+            raise InvalidArgument("--machine_name takes at most 255 ASCII letters, digits and the characters _.:-, "
+                                  f"not {machine!r:.80}")
         self._heartbeaters: list[Heartbeater] = []
         self._joined = asyncio.Event()
 
@@ -113,6 +117,9 @@ class TabletServer(Server):
         base, parts = self._base, self._parts
         parts.push_async_callback(base.close)
         await base.open(self)
+        if self.flags["machine_name"] and base.memory.is_default_for_whole_machine:
+            _log.warning("this server shares its machine, but may take 80% of the machine's memory; try: "
+                         "--memory_limit_hard_bytes with this server's share")
         await asyncio.to_thread(check_not_duplicate, base.roots.wal_root)
         self.manager = await self._find_replicas()
         clock_check = await self._check_clock()

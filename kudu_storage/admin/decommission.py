@@ -119,10 +119,11 @@ def _goals(report: Report, uuid: str) -> Goals:
 def _crowded_count(report: Report, uuid: str, goals: Goals) -> int:
     """Count the server's tablets that survive the loss of any location now, and cannot without this server."""
     locations = {server.uuid: server.location for server in report.survey.tablet_servers.values()}
+    machines = report.survey.machines()
     hosted = [tablet.master_members.voters for tablet in report.tablets if uuid in tablet.master_members.voters]
     return sum(len(voters) > 2 and len(set(locations.values())) > 1 and crowded_location(voters, locations) is None
-               and not can_spread(len(voters), [location for other, location in locations.items()
-                                                if other != uuid and (other in voters or other not in goals.ignored)])
+               and not can_spread(len(voters), map(locations.__getitem__, machines.one_of_each(
+                   other for other in locations if other != uuid and (other in voters or other not in goals.ignored))))
                for voters in hosted)
 
 

@@ -14,6 +14,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
+from kudu_storage.admin.rebalancing.machines import Machines
 from kudu_storage.admin.tablet_health import TabletHealth as TabletHealth
 from kudu_storage.admin.tablet_health import tablet_health
 from kudu_storage.client.cluster import statuses
@@ -82,6 +83,7 @@ class SurveyedServer:
     flags: dict[str, list[Flag]] = field(default_factory=dict)              # by category
     consensus: dict[str, pb.ConsensusStatePB] = field(default_factory=dict)     # by tablet
     # These fields apply only to tablet servers.
+    machine: str = ""
     has_listed_replicas: bool = False
     replicas: dict[str, pb.TabletStatusPB] = field(default_factory=dict)    # by tablet
     quiescing: Quiescing | None = None
@@ -119,6 +121,9 @@ class Survey:
     has_more: bool = False          # tables or tablets that were not asked for
     # Why the rest is empty: there is no leader master, or it did not list its tables.
     stopped_by: Trouble | None = None
+
+    def machines(self) -> Machines[str]:
+        return Machines({uuid: server.machine for uuid, server in self.tablet_servers.items()})
 
 
 # -- the report --------------------------------------------------------------------------------------------------------

@@ -17,6 +17,6 @@ def crowded_location(voters: Collection[str], locations: Mapping[str, str]) -> s
 
 
 def can_spread(voter_count: int, locations: Iterable[str]) -> bool:
-    """Return whether servers in these locations, one entry for each, can take the voters without crowding one."""
+    """Return whether machines in these locations, one entry for each, can take the voters without crowding one."""
     return sum(min(count, replicas_per_location_max(voter_count)) for count in Counter(locations).values()) \
         >= voter_count

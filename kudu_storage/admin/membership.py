@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage.admin.health import TabletHealth
 from kudu_storage.admin.placement import PlacedReplica, tablet_of
+from kudu_storage.admin.rebalancing.machines import Machines, machine_of
 from kudu_storage.admin.single_server import CONSENSUS, SingleServer
 from kudu_storage.admin.stalled_moves import PATIENCE_S, Party, lack_of_space, obstacle
 from kudu_storage.admin.survey import SurveySettings, survey_tablet
@@ -81,6 +82,7 @@ class Membership:
     # -- members -------------------------------------------------------------------------------------------------------
     async def add(self, uuid: str, member_type: MemberType) -> None:
         """Add a replica on this server, which gets it by tablet copy. Raises ClusterError."""
+        await self._require_free_machine(uuid)
         address = await self._address_of(uuid)
         await self._change(_ADD, {"permanent_uuid": uuid.encode(), "member_type": member_type,
                                   "last_known_addr": {"host": address.host, "port": address.port}})
@@ -101,10 +103,26 @@ class Membership:
         raise statuses.cluster_error(statuses.NOT_FOUND, f"server {uuid} has no RPC address registered with the Master",
                                      advice="kudu-storage tserver list")
 
+    async def _require_free_machine(self, target: str, leaving: str = "") -> None:
+        """Raise ClusterError if the target's machine has a replica of the tablet, other than on `leaving`."""
+        masters, deadline = self._cluster.masters, Deadline(self._timeout_s)
+        listed: pb.ListTabletServersResponsePB = await masters.call(
+            "ListTabletServers", pb.ListTabletServersRequestPB(), deadline)
+        machines = Machines({entry.instance_id.permanent_uuid.decode(): machine_of(entry.registration)
+                             for entry in listed.servers})
+        if target not in machines.names:
+            return
+        replicas = (await tablet_of(masters, self._id, deadline)).replicas
+        if neighbor := machines.neighbor(target, (one.uuid for one in replicas if one.uuid != leaving)):
+            raise statuses.cluster_error(
+                statuses.ILLEGAL_STATE, f"tablet {self._id} already has a replica on machine {machines.names[target]}, "
+                f"on tablet server {neighbor}", advice=f"a server on another machine, or move_replica from {neighbor}")
+
     # -- moves ---------------------------------------------------------------------------------------------------------
     async def move(self, source: str, target: str, copy_timeout_s: float) -> None:
         """Move a replica from one server to another. Raises ClusterError, for example if the tablet is not healthy."""
         await self._require_health()
+        await self._require_free_machine(target, leaving=source)
         await self.begin_move(source, target)
         await self.finish_move(source, target, copy_timeout_s)
 

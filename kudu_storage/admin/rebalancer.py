@@ -105,6 +105,11 @@ def check_servers(report: Report, settings: RebalanceSettings) -> None:
         raise statuses.cluster_error(
             statuses.INVALID_ARGUMENT, f"Too many ignored tservers; {len(targets)} healthy non-ignored servers exist "
             f"but {factor_max} are required.", advice="add a tablet server first")
+    machine_count = report.survey.machines().count(server.uuid for server in targets)
+    if goals.drained and machine_count < factor_max:
+        raise statuses.cluster_error(
+            statuses.INVALID_ARGUMENT, f"the healthy tablet servers that would be left are on too few machines: "
+            f"{machine_count}, but a table has {factor_max} replicas", advice="add a machine first")
 
 
 class Rebalancer:
@@ -136,7 +141,7 @@ class Rebalancer:
             if changing:
                 await self._step_down_replaced_leaders(changing)
                 obstacle = f"the configuration change of tablet {min(changing)} has not finished"
-            elif moves := plan_moves(layouts, locations_of(report), settings.goals):
+            elif moves := plan_moves(layouts, locations_of(report), settings.goals, report.survey.machines()):
                 inherited, obstacle = None, await self._run_plan(moves)
             elif not (obstacle := _unhealthy_obstacle(report, layouts, settings.goals)):
                 return report
@@ -242,7 +247,7 @@ def _changing(report: Report) -> dict[str, pb.ConsensusStatePB]:
     A failed move leaves its source marked for replacement. That is no change while no server could take the replica.
     A move has not finished until the master has learned that its source is gone, since plans begin with its view.
     """
-    servers, found = report.survey.tablet_servers, {}
+    servers, machines, found = report.survey.tablet_servers, report.survey.machines(), {}
     factors = {table.id: table.num_replicas for table in (*report.tables, *report.system_tables)}
     fit = {uuid for uuid, server in servers.items()
            if server.health is ServerHealth.HEALTHY and uuid not in report.survey.states}
@@ -251,8 +256,10 @@ def _changing(report: Report) -> dict[str, pb.ConsensusStatePB]:
             continue
         peers = state.committed_config.peers
         members = {peer.permanent_uuid.decode() for peer in peers}
-        can_replace = len(peers) > factors[tablet.table_id] or not fit <= members
-        if any(peer.attrs.promote or (peer.attrs.replace and can_replace) for peer in peers) or \
+        staying = {peer.permanent_uuid.decode() for peer in peers if not peer.attrs.replace}
+        is_replacing = staying != members and (len(peers) > factors[tablet.table_id]
+                                               or machines.spares(fit, members, staying))
+        if is_replacing or any(peer.attrs.promote for peer in peers) or \
                 any(replica.uuid not in members for replica in tablet.replicas):
             found[tablet.id] = state
     return found
@@ -296,7 +303,8 @@ def _unhealthy_obstacle(report: Report, layouts: list[TabletLayout], goals: Goal
     """Describe an unhealthy tablet that has to be moved, or return "" if there is none."""
     if all(layout.is_movable for layout in layouts):
         return ""
-    moves = plan_moves([layout._replace(is_movable=True) for layout in layouts], locations_of(report), goals)
+    moves = plan_moves([layout._replace(is_movable=True) for layout in layouts], locations_of(report), goals,
+                       report.survey.machines())
     wanted = {move.tablet_id for move in moves}
     return next((f"tablet {tablet.id} is {tablet.health.value}: {tablet.reason}" for tablet in report.tablets
                  if tablet.id in wanted and not is_movable(tablet, goals.drained)), "")

@@ -21,6 +21,7 @@ from kudu_storage.admin.health import (
     judge_tablet,
 )
 from kudu_storage.admin.placement import tablet_of, tablets_of
+from kudu_storage.admin.rebalancing.machines import machine_of
 from kudu_storage.admin.single_server import SingleServer, is_unauthorized
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
@@ -146,7 +147,8 @@ class _Asking:
         """Survey one of the tablet servers that the master listed."""
         response = entry.registration.rpc_addresses[0]
         address = Address(response.host, response.port)
-        found = SurveyedServer(entry.instance_id.permanent_uuid.decode(), str(address), entry.location)
+        found = SurveyedServer(entry.instance_id.permanent_uuid.decode(), str(address), entry.location,
+                               machine=machine_of(entry.registration))
         server = self._single(address)
         try:
             await self._ask_tablet_server(server, found)

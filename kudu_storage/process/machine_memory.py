@@ -17,11 +17,15 @@ _V1, _V2 = "memory", ""     # how /proc/self/cgroup names the hierarchy of each 
 
 def machine_bytes() -> int:
     """Return the machine's memory, or the limit of this process's control group if that is lower. 0: it is unknown."""
+    return min(filter(None, (physical_bytes(), *_group_limits())), default=0)
+
+
+def physical_bytes() -> int:
+    """Return the machine's memory, or 0 if it is unknown."""
     try:
-        total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+        return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     except (OSError, ValueError):
-        total = 0
-    return min(filter(None, (total, *_group_limits())), default=0)
+        return 0
 
 
 def _group_limits() -> Iterator[int]:

@@ -11,17 +11,18 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Sized
+from collections.abc import Iterable
 from typing import Final
 
 from consensus.transport.service import SERVICE as CONSENSUS
 from kudu_servers.master.leader.catalog import Tablet
 from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.rules.entries import is_soft_deleted
-from kudu_servers.master.rules.replication import is_fully_replicated
+from kudu_servers.master.rules.replication import is_fully_replicated, staying
 from kudu_servers.master.rules.reports import Known
 from kudu_storage.admin.rebalancing.layout import TabletLayout
 from kudu_storage.admin.rebalancing.leaders import plan_transfers
+from kudu_storage.admin.rebalancing.machines import Machines
 from kudu_storage.admin.rebalancing.replicas import Goals, Move, plan_moves
 from kudu_storage.admin.rebalancing.schedule import Schedule
 from kudu_storage.errors import KuduStorageError
@@ -79,6 +80,20 @@ class AutoRebalancer:
                 raise _Obstacle(f"{server} has stopped sending heartbeats, or has not reported its replicas yet")
         return {server.uuid.decode(): server.location for server in live}
 
+    def _machines(self) -> Machines[str]:
+        return Machines({_text(uuid): server.machine for uuid, server in self._leader.tservers.by_uuid.items()})
+
+    def _is_healthy(self, tablet: Tablet, servers: Iterable[str]) -> bool:
+        """A replica that is to be replaced, as the source of a failed move is, is harmless if it has nowhere to go."""
+        factor, members = tablet.table.entry.num_replicas, tablet.known.members
+        if tablet.failed or len(members) != factor:
+            return False
+        if tablet.last_healthy_report is not None:
+            return True
+        machines = self._leader.tservers.machines(self._leader.tservers.by_uuid)
+        return is_fully_replicated([replica._replace(replace=False) for replica in tablet.replicas], factor) and \
+            not machines.spares(map(_bytes, servers), members, staying(tablet.replicas))
+
     async def _layouts(self, locations: dict[str, str], *, with_soft_deleted: bool = True) -> list[TabletLayout]:
         """Return all tablets. Raises _Obstacle unless they all are healthy (N1)."""
         layouts = []
@@ -88,7 +103,7 @@ class AutoRebalancer:
             if tablet.is_gone:
                 continue
             servers = tuple(map(_text, tablet.known.members))
-            if not _is_healthy(tablet, locations) or not all(server in locations for server in servers):
+            if not self._is_healthy(tablet, locations) or not all(server in locations for server in servers):
                 raise _Obstacle(f"{tablet} is not fully replicated")
             if with_soft_deleted or not is_soft_deleted(tablet.table.entry):
                 layouts.append(TabletLayout(_text(tablet.id), (_text(tablet.table.id),), servers,
@@ -103,9 +118,9 @@ class AutoRebalancer:
 
     # -- replicas ------------------------------------------------------------------------------------------------------
     async def _move_replicas(self) -> None:
-        flags, locations = self._flags, self._locations()
+        flags, locations, machines = self._flags, self._locations(), self._machines()
         moves = await asyncio.to_thread(plan_moves, await self._layouts(locations), locations, Goals(
-            load_imbalance_threshold=flags["auto_rebalancing_load_imbalance_threshold"]))
+            load_imbalance_threshold=flags["auto_rebalancing_load_imbalance_threshold"]), machines)
         if not moves:
             return
         _log.info("rebalancing: moving %d replicas", len(moves))
@@ -118,10 +133,10 @@ class AutoRebalancer:
         while running or schedule.waiting_count:
             if not flags["auto_rebalancing_enabled"]:
                 raise _Obstacle("--auto_rebalancing_enabled was turned off")
-            if self._locations() != locations:
+            if (self._locations(), self._machines().names) != (locations, machines.names):
                 raise _Obstacle("a tablet server has joined or left the cluster")
             # An election leaves a tablet's health unknown for a moment, so this does not end the round.
-            if all(_is_healthy(tablet, locations) for tablet in self._leader.tasks.misreplicated() - running.keys()):
+            if all(self._is_healthy(one, locations) for one in self._leader.tasks.misreplicated() - running.keys()):
                 for move in schedule.start_more():
                     tablet = self._tablet(move.tablet_id)
                     running[tablet] = move, tablet.known
@@ -153,20 +168,11 @@ class AutoRebalancer:
         for transfer in await asyncio.to_thread(plan_transfers, layouts,
                                                 self._flags["leader_rebalancing_max_moves_per_round"]):
             locations, tablet = self._locations(), self._tablet(transfer.tablet_id)
-            if tablet.known.leader == _bytes(transfer.leader) and _is_healthy(tablet, locations):
+            if tablet.known.leader == _bytes(transfer.leader) and self._is_healthy(tablet, locations):
                 await self._tasks.call(tablet.known.leader, CONSENSUS, "LeaderStepDown", tablet_id=tablet.id,
                                        mode="GRACEFUL", new_leader_uuid=_bytes(transfer.successor))
                 _log.info("%s: leader rebalancing: transferring leadership from tablet server %s to %s", tablet,
                           transfer.leader, transfer.successor)
-
-
-def _is_healthy(tablet: Tablet, servers: Sized) -> bool:
-    """A failed move leaves its source marked for replacement. That is harmless while each server has a replica."""
-    factor = tablet.table.entry.num_replicas
-    if tablet.failed or len(tablet.known.members) != factor:
-        return False
-    return tablet.last_healthy_report is not None or (len(servers) == factor and is_fully_replicated(
-        [replica._replace(replace=False) for replica in tablet.replicas], factor))
 
 
 def _has_moved(tablet: Tablet, before: Known) -> bool:

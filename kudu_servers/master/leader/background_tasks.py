@@ -24,6 +24,7 @@ from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.rules import replication, reports, tables
 from kudu_servers.master.rules.entries import TableState, TabletState, is_soft_deleted
 from kudu_servers.master.rules.forgetting import with_forgotten_before
+from kudu_servers.master.rules.placement import machine_count
 from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.rules.reports import Known
 from kudu_servers.master.state.sys_catalog import Change, Entry
@@ -81,7 +82,12 @@ async def _take(leader: Leader, server: TServer, replicas: dict[Tablet, pb.Repor
             leader.due.set()
         leader.tasks.alter(tablet)
         if reported.leader == server.uuid and reported == tablet.known:  # U2
-            _take_leader_report(leader, tablet, report)
+            _take_sizes(tablet, report.stats)
+            _take_health(leader, tablet, report.schema_version, report.consensus_state)
+        elif tablet.last_healthy_report is not None and _has_neighbor(leader, server, tablet):
+            # The leader has reported before this server named its machine, and has no reason to report again.
+            version, state = tablet.last_healthy_report
+            _take_health(leader, tablet, version, pb.ConsensusStatePB.FromString(state))
         tablet.note_health()
 
 
@@ -123,15 +129,19 @@ def _take_sizes(tablet: Tablet, stats: pb.ReportedTabletStatsPB) -> None:
         tablet.row_count = stats.live_row_count if stats.HasField("live_row_count") else None
 
 
-def _take_leader_report(leader: Leader, tablet: Tablet, report: pb.ReportedTabletPB) -> None:
-    _take_sizes(tablet, report.stats)
-    state = report.consensus_state
+def _has_neighbor(leader: Leader, server: TServer, tablet: Tablet) -> bool:
+    members = tablet.known.members
+    return bool(server.machine) and leader.tservers.machines(members).neighbor(server.uuid, members) is not None
+
+
+def _take_health(leader: Leader, tablet: Tablet, schema_version: int, state: pb.ConsensusStatePB) -> None:
+    """Take the consensus state that the tablet's leader has reported."""
     replicas = replication.replicas_of(state.committed_config)
     is_fine = state.HasField("pending_config") or \
-        replication.is_fully_replicated(replicas, tablet.table.entry.num_replicas)
+        replication.is_fully_replicated(leader.tasks.with_duplicates(tablet, replicas), tablet.table.entry.num_replicas)
     tablet.replicas = [] if is_fine else replicas
-    tablet.last_healthy_report = (report.schema_version, state.SerializeToString()) \
-        if is_fine and tablet.version == report.schema_version and tablet not in tablet.table.creating else None
+    tablet.last_healthy_report = (schema_version, state.SerializeToString()) \
+        if is_fine and tablet.version == schema_version and tablet not in tablet.table.creating else None
     leader.tasks.rereplicate(tablet)
 
 
@@ -140,7 +150,8 @@ async def run_background_tasks(leader: Leader) -> None:
     seen, rebalancer = None, AutoRebalancer(leader)
     while True:
         leader.due.clear()
-        present = leader.tasks.candidates(), len(leader.tservers.by_uuid), dict(leader.flags.given)
+        present = (leader.tasks.candidates(), len(leader.tservers.by_uuid), leader.tservers.may_lack_live_servers,
+                   dict(leader.flags.given))
         if present != seen:
             seen = present
             leader.tasks.rereplicate_all()
@@ -173,7 +184,7 @@ async def _overdue(leader: Leader, table: Table) -> list[Change]:
 async def _retry_creation(leader: Leader, table: Table) -> list[Change]:
     """Place tablets that have no servers yet, and replace those that elected no leader. No client knows them."""
     factor = table.entry.num_replicas
-    if len(leader.tasks.candidates()) < factor:
+    if machine_count(leader.tasks.candidates()) < factor:
         return []
     waiting = [(tablet.id, tablet.entry) for tablet in table.creating if tablet.entry.state == TabletState.PREPARING]
     if waiting:

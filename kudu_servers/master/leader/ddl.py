@@ -26,6 +26,7 @@ from kudu_servers.master.rules.entries import (
 )
 from kudu_servers.master.rules.flags import limits_of
 from kudu_servers.master.rules.forgetting import with_forgotten_before
+from kudu_servers.master.rules.placement import Candidate, machine_count
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, table_not_found
 from kudu_servers.master.state.sys_catalog import Change, Entry, entry_class
 from kudu_storage.former_names import logger_name
@@ -38,8 +39,9 @@ _log = logging.getLogger(logger_name(__name__))
 
 async def create_table(leader: Leader, message: pb.CreateTableRequestPB, response: pb.CreateTableResponsePB,
                        user: str) -> None:
-    plan = await asyncio.to_thread(tables.create, message, user, limits_of(leader.flags),
-                                   len(leader.tasks.candidates()), _now())
+    servers = leader.tasks.candidates()
+    plan = await asyncio.to_thread(tables.create, message, user, limits_of(leader.flags), len(servers), _now())
+    _check_machines(leader, plan.table.num_replicas, servers, "create")
     _check_free(leader, plan.table.name)
     if leader.flags["enable_metadata_cleanup_for_deleted_tables_and_tablets"]:
         plan.table.CopyFrom(with_forgotten_before(plan.table, 0))
@@ -54,8 +56,10 @@ async def alter_table(leader: Leader, message: pb.AlterTableRequestPB, response:
     _check_not_soft_deleted(table, "altered")
     before = table.entry
     ranges = {tablet.partition.range_bounds for tablet in table.tablets}
-    plan = await asyncio.to_thread(tables.alter, before, ranges, message, limits_of(leader.flags),
-                                   len(leader.tasks.candidates()), _now())
+    servers = leader.tasks.candidates()
+    plan = await asyncio.to_thread(tables.alter, before, ranges, message, limits_of(leader.flags), len(servers), _now())
+    if plan.tablets or message.HasField("num_replicas"):
+        _check_machines(leader, plan.table.num_replicas, servers, "alter")
     if message.HasField("new_table_name"):
         _check_free(leader, plan.table.name)
     dropped = [tablet for tablet in table.tablets if tablet.partition.range_start in plan.dropped]
@@ -168,6 +172,17 @@ def _check_free(leader: Leader, name: bytes) -> None:
     if other is not None:
         raise MasterRefusal(f"table {other.name} already exists with id {printable(other.id)}",
                             AppStatus.ALREADY_PRESENT, MasterError.TABLE_ALREADY_PRESENT)
+
+
+def _check_machines(leader: Leader, factor: int, servers: list[Candidate], verb: str) -> None:
+    """Refuse tablets for which there are enough servers, but too few machines. The text begins as for too few servers.
+    """
+    count = machine_count(servers)
+    if count < factor <= len(servers) and leader.flags[f"catalog_manager_check_ts_count_for_{verb}_table"]:
+        raise MasterRefusal(
+            f"not enough live tablet servers to {verb} a table with the replication factor {factor}: each replica "
+            f"needs a machine of its own, and the {len(servers)} servers that can take replicas are on {count} "
+            f"machine{'s' * (count > 1)} (see their --machine_name)", code=MasterError.REPLICATION_FACTOR_TOO_HIGH)
 
 
 def _check_not_soft_deleted(table: Table, verb: str) -> None:

@@ -8,7 +8,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from random import Random
 from typing import Any, Final
@@ -22,6 +23,7 @@ from kudu_servers.master.leader.retrying_tasks import RetryingTasks
 from kudu_servers.master.rules import replication, reports
 from kudu_servers.master.rules.entries import TabletState
 from kudu_servers.master.rules.placement import Candidate, Placer, shares_of
+from kudu_servers.master.rules.replication import ReportedReplica
 from kudu_servers.master.state.tservers import TServers
 from kudu_storage.former_names import logger_name
 from kudu_storage.rpc.services import CallRefused
@@ -171,27 +173,28 @@ class ReplicaTasks:
             if tablet.replicas is replicas:
                 tablet.replicas = []
         elif self._flags["catalog_manager_evict_excess_replicas"] and \
-                replication.leader_must_step_down(replicas, known.leader, tablet.table.entry.num_replicas):
+                replication.leader_must_step_down(self.with_duplicates(tablet, replicas), known.leader,
+                                                  tablet.table.entry.num_replicas):
             await self._tasks.call(known.leader, CONSENSUS, "LeaderStepDown", tablet_id=tablet.id, mode="GRACEFUL")
             # A transfer that fails changes nothing that the leader would report, so look again after the backoff.
             raise CallRefused("its leader is marked for replacement and has not stepped down yet")
 
     def _next_change(self, tablet: Tablet) -> dict[str, Any] | None:
         """Return the ChangeConfigRequestPB fields for the tablet's next re-replication step, or None."""
-        servers, replicas, factor = self._tservers.by_uuid, tablet.replicas, tablet.table.entry.num_replicas
+        servers, factor = self._tservers.by_uuid, tablet.table.entry.num_replicas
         members = [servers[uuid] for uuid in tablet.known.members if uuid in servers]
-        staying = {one.server for one in replicas if one.health == replication.Health.HEALTHY and not one.replace}
-        spare = self.placer().place(
-            shares_of(tablet.entry.dimension_label, tablet.table.id, tablet.partition), 1, members=tablet.known.members,
-            locations=[server.location for server in members if server.uuid in staying], shunned=tablet.shunned,
-        ) if self._flags["master_add_server_when_underreplicated"] else []
         facts = replication.Facts(
-            any(not servers[uuid].is_last_resort and uuid not in tablet.shunned for uuid in spare),
-            self._catalog.in_maintenance, {server.uuid for server in members if self._tservers.is_dead(server)},
+            False, self._catalog.in_maintenance, {server.uuid for server in members if self._tservers.is_dead(server)},
             tablet.failed.union(uuid for uuid in tablet.known.members if uuid not in servers))
-        replicas = replication.failing_when_dead(replicas, facts)
-        if facts.has_spare:
-            replicas = replication.failing_without_space(replicas, {one.uuid for one in members if one.lacks_space})
+        reported = replication.failing_when_dead(tablet.replicas, facts)
+        # A replica that is out of space counts as failed only if that finds it a better server, maybe on its machine.
+        without_full = replication.failing_without_space(reported, {one.uuid for one in members if one.lacks_space})
+        for assumed in dict.fromkeys((tuple(without_full), tuple(reported))):
+            replicas = self.with_duplicates(tablet, assumed)
+            spare = self._spare(tablet, replicas)
+            if any(not servers[uuid].is_last_resort and uuid not in tablet.shunned for uuid in spare):
+                facts = replace(facts, has_spare=True)
+                break
         evicted = replication.to_evict(replicas, tablet.known.leader, factor, facts)
         if evicted is not None and self._flags["catalog_manager_evict_excess_replicas"]:
             tablet.shunned |= {evicted}
@@ -202,3 +205,22 @@ class ReplicaTasks:
         return {"type": "ADD_PEER", "server": {
             "permanent_uuid": spare[0], "member_type": "NON_VOTER", "attrs": {"promote": True},
             "last_known_addr": servers[spare[0]].registration.rpc_addresses[0]}}
+
+    def _spare(self, tablet: Tablet, replicas: Sequence[ReportedReplica]) -> list[bytes]:
+        """Return the server that would get the tablet's next replica, or none."""
+        if not self._flags["master_add_server_when_underreplicated"]:
+            return []
+        servers, staying = self._tservers.by_uuid, replication.staying(replicas, self._catalog.in_maintenance)
+        healthy = [servers[one.server] for one in replicas
+                   if one.health == replication.Health.HEALTHY and not one.is_leaving and one.server in servers]
+        spare = self.placer().place(
+            shares_of(tablet.entry.dimension_label, tablet.table.id, tablet.partition), 1, members=tablet.known.members,
+            locations=[server.location for server in healthy], machines=self._tservers.machines(staying).names.values(),
+            shunned=tablet.shunned)
+        # A member that has yet to register with this master may turn out to be on the spare's machine.
+        may_collide = self._tservers.may_lack_live_servers and not all(uuid in servers for uuid in staying)
+        return [uuid for uuid in spare if not (may_collide and servers[uuid].machine)]
+
+    def with_duplicates(self, tablet: Tablet, replicas: Sequence[ReportedReplica]) -> list[ReportedReplica]:
+        """Return the replicas, with those marked that share a machine by the servers' latest registrations."""
+        return replication.with_duplicates(replicas, tablet.known.leader, self._tservers.machines(tablet.known.members))

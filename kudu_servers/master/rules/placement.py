@@ -1,9 +1,9 @@
 """The replica placement policy: which tablet servers get a tablet's replicas. Pure, given its random numbers.
 
-The goals, in order of priority: no location has a majority of a tablet's replicas; doubtful servers come last; and the
-replicas of a dimension label, of a range, of a table and of the cluster are spread evenly. Loads are counted from the
-catalog, not reported by servers. Ties are broken at random, so that servers do not form fixed groups whose members
-would re-replicate only from each other.
+A machine never gets a second replica of a tablet. The goals, in order of priority: no location has a majority of a
+tablet's replicas; doubtful servers come last; and the replicas of a dimension label, of a range, of a table and of the
+cluster are spread evenly. Loads are counted from the catalog, not reported by servers. Ties are broken at random, so
+that servers do not form fixed groups whose members would re-replicate only from each other.
 """
 from __future__ import annotations
 
@@ -23,6 +23,12 @@ class Candidate(NamedTuple):
     server: bytes
     location: str = ""
     is_doubtful: bool = False
+    machine: str = ""
+
+
+def machine_count(candidates: Iterable[Candidate]) -> int:
+    """Return how many replicas of one tablet these servers can have."""
+    return len({one.machine or one.server for one in candidates})
 
 
 def shares_of(label: str, table_id: bytes, partition: Partition) -> tuple[Hashable, ...]:
@@ -41,18 +47,21 @@ class Placer:
         self._firsts: Counter[bytes] = Counter()
 
     def place(self, shares: Sequence[Hashable], count: int, *, members: Collection[bytes] = (),
-              locations: Sequence[str] = (), shunned: Collection[bytes] = ()) -> list[bytes]:
-        """Return `count` servers, or none if there are too few. The first should become the leader.
+              locations: Sequence[str] = (), machines: Collection[str] = (),
+              shunned: Collection[bytes] = ()) -> list[bytes]:
+        """Return `count` servers, or none if too few machines are left. The first should become the leader.
 
         Args:
             members: The servers that already have a replica.
             locations: The locations of the members that will keep theirs.
+            machines: The names of their machines.
             shunned: The servers on which this tablet has failed.
         """
         counts = [self._counts_of(share) for share in shares]
-        left = sorted((one for one in self._candidates if one.server not in members), key=lambda one: (
+        left = [one for one in self._candidates if one.server not in members and one.machine not in machines]
+        left.sort(key=lambda one: (
             one.is_doubtful or one.server in shunned, [of[one.server] for of in counts], self._random.random()))
-        if len(left) < count:
+        if machine_count(left) < count:
             return []
         taken, minority = Counter(locations), max(1, (count + len(locations) - 1) // 2)
         chosen = []
@@ -60,6 +69,8 @@ class Placer:
             below = max(minority, min(taken[location] for location in {one.location for one in left}) + 1)
             best = next(one for one in left if taken[one.location] < below)
             left.remove(best)
+            if best.machine:
+                left = [one for one in left if one.machine != best.machine]
             taken[best.location] += 1
             chosen.append(best.server)
             for of in counts:

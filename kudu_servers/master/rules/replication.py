@@ -8,6 +8,8 @@
  E4  The leader's report is not trusted blindly. A replica on a server that the master presumes dead does not justify
      evicting another, and only a failure that the master has seen itself takes a tablet below a majority of its
      replication factor.
+ E5  A duplicate, which shares its machine with a better replica, is replaced like one that is marked for replacement.
+     It is evicted before those, so that the replicas that are left are on as many machines as possible.
 """
 from __future__ import annotations
 
@@ -16,6 +18,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from kudu_storage.admin.rebalancing.machines import Machines
 from kudu_storage.common.majority import is_majority
 from kudu_storage.protos import pb
 
@@ -38,6 +41,11 @@ class ReportedReplica(NamedTuple):
     votes: bool = True
     promote: bool = False
     replace: bool = False
+    is_duplicate: bool = False      # the master's own finding (E5)
+
+    @property
+    def is_leaving(self) -> bool:
+        return self.replace or self.is_duplicate
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +72,7 @@ def replicas_of(config: pb.RaftConfigPB) -> list[ReportedReplica]:
 
 def is_fully_replicated(replicas: Sequence[ReportedReplica], factor: int) -> bool:
     """Return whether the tablet has exactly `factor` healthy voters, so that nothing needs to change."""
-    return len(replicas) == factor and all(one.votes and one.health == Health.HEALTHY and not one.replace
+    return len(replicas) == factor and all(one.votes and one.health == Health.HEALTHY and not one.is_leaving
                                            for one in replicas)
 
 
@@ -87,11 +95,30 @@ def failing_when_dead(replicas: Sequence[ReportedReplica], facts: Facts) -> list
             and one.server not in facts.in_maintenance else one for one in replicas]
 
 
+def with_duplicates(replicas: Sequence[ReportedReplica], leader: bytes,
+                    machines: Machines[bytes]) -> list[ReportedReplica]:
+    """Return the replicas, with the duplicates marked (E5).
+
+    A voter is no duplicate of a non-voter, and a non-voter is none of the replica that it is to replace.
+    """
+    if not machines.names:
+        return list(replicas)
+    marked: dict[bytes, ReportedReplica] = {}
+    for one in sorted(replicas, key=lambda one: (not one.votes, _badness(one), one.server != leader)):
+        better = marked if one.votes else staying(list(marked.values()))
+        marked[one.server] = one._replace(is_duplicate=machines.neighbor(one.server, better) is not None)
+    return [marked[one.server] for one in replicas]
+
+
+def staying(replicas: Sequence[ReportedReplica], in_maintenance: Collection[bytes] = ()) -> list[bytes]:
+    """Return the servers that have or will have a voter. One in maintenance mode is expected to come back."""
+    return [one.server for one in replicas if (not one.replace if one.votes else one.promote) and not one.is_duplicate
+            and (one.health not in _FAILED or one.server in in_maintenance)]
+
+
 def needs_another(replicas: Sequence[ReportedReplica], factor: int, facts: Facts) -> bool:
-    """Return whether to add a replica. One on a server in maintenance mode is expected to come back."""
-    staying = sum((not one.replace if one.votes else one.promote)
-                  and (one.health not in _FAILED or one.server in facts.in_maintenance) for one in replicas)
-    return staying < factor and _can_commit(replicas)
+    """Return whether to add a replica."""
+    return len(staying(replicas, facts.in_maintenance)) < factor and _can_commit(replicas)
 
 
 def to_evict(replicas: Sequence[ReportedReplica], leader: bytes, factor: int, facts: Facts) -> bytes | None:
@@ -109,7 +136,9 @@ def to_evict(replicas: Sequence[ReportedReplica], leader: bytes, factor: int, fa
 
 def leader_must_step_down(replicas: Sequence[ReportedReplica], leader: bytes, factor: int) -> bool:
     """Return whether only its leadership keeps a replica that is marked for replacement from being evicted (E3)."""
-    return any(one.server == leader and one.replace for one in replicas) and _good_count(replicas) >= factor
+    rest = [one for one in replicas if one.server != leader]
+    return any(one.server == leader and one.replace and
+               (_successor_count(one, rest) if one.is_duplicate else _good_count(rest)) >= factor for one in replicas)
 
 
 def _learner_may_go(learner: ReportedReplica, rest: list[ReportedReplica], factor: int, _: Facts) -> bool:
@@ -121,7 +150,7 @@ def _voter_may_go(voter: ReportedReplica, rest: list[ReportedReplica], factor: i
     if len(voters) >= factor:       # E1
         if voter.health in _FAILED:
             return True
-        return (sum(one.health == Health.HEALTHY for one in voters) if voter.replace else _good_count(rest)) >= factor
+        return (_successor_count(voter, rest) if voter.is_leaving else _good_count(rest)) >= factor
     is_coming = any(not one.votes and one.promote and one.health not in _FAILED for one in rest)
     will_be_replaced = _can_commit([voter, *rest]) and \
         (is_coming or (facts.has_spare and voter.server not in facts.in_maintenance))
@@ -131,11 +160,18 @@ def _voter_may_go(voter: ReportedReplica, rest: list[ReportedReplica], factor: i
 
 
 def _badness(one: ReportedReplica) -> tuple[bool, ...]:
-    return one.health == Health.FAILED_UNRECOVERABLE, one.health in _FAILED, one.replace, one.health != Health.HEALTHY
+    return (one.health == Health.FAILED_UNRECOVERABLE, one.health in _FAILED, one.is_duplicate, one.replace,
+            one.health != Health.HEALTHY)
+
+
+def _successor_count(leaving: ReportedReplica, rest: Sequence[ReportedReplica]) -> int:
+    """Count the healthy voters that can do without this one. A duplicate does not make up for a lost machine (E5)."""
+    return sum(one.votes and one.health == Health.HEALTHY and (leaving.is_duplicate or not one.is_duplicate)
+               for one in rest)
 
 
 def _good_count(replicas: Sequence[ReportedReplica]) -> int:
-    return sum(one.votes and one.health == Health.HEALTHY and not one.replace for one in replicas)
+    return sum(one.votes and one.health == Health.HEALTHY and not one.is_leaving for one in replicas)
 
 
 def _can_commit(replicas: Sequence[ReportedReplica]) -> bool:

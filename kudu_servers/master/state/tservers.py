@@ -14,6 +14,7 @@ import logging
 import re
 import subprocess
 import time
+from collections.abc import Iterable
 from enum import Enum
 from typing import Final
 
@@ -26,6 +27,7 @@ from kudu_servers.base.server import ServerBase
 from kudu_servers.master.rules.entries import copy_of
 from kudu_servers.master.rules.placement import Candidate
 from kudu_servers.master.rules.refusals import MasterRefusal, quoted
+from kudu_storage.admin.rebalancing.machines import Machines, machine_of
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
@@ -59,6 +61,7 @@ class TServer:
     def __init__(self, instance: pb.NodeInstancePB, registration: pb.ServerRegistrationPB, location: str) -> None:
         self.uuid: bytes = instance.permanent_uuid
         self.instance, self.registration, self.location = copy_of(instance), copy_of(registration), location
+        self.machine = machine_of(registration)
         self.addresses = [(address.host, address.port) for address in registration.rpc_addresses]
         self.info = pb.TSInfoPB(
             permanent_uuid=self.uuid, rpc_addresses=registration.rpc_addresses, location=location or None)
@@ -147,8 +150,12 @@ class TServers:
 
     def candidates(self) -> list[Candidate]:
         """Return the servers that are not presumed dead."""
-        return [Candidate(server.uuid, server.location, server.is_last_resort) for server in self.by_uuid.values()
-                if not self.is_dead(server)]
+        return [Candidate(server.uuid, server.location, server.is_last_resort, server.machine)
+                for server in self.by_uuid.values() if not self.is_dead(server)]
+
+    def machines(self, uuids: Iterable[bytes]) -> Machines[bytes]:
+        """Return the machines of these servers, as far as they have registered."""
+        return Machines({uuid: self.by_uuid[uuid].machine for uuid in uuids if uuid in self.by_uuid})
 
     async def register(self, instance: pb.NodeInstancePB, registration: pb.ServerRegistrationPB, *,
                        follows_addresses: bool, led_term: int | None) -> TServer:

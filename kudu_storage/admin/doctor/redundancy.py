@@ -1,5 +1,5 @@
 """The doctor's findings about replicas that run but are of no use: they fail a probe, are cut off, or share a
-location. Pure."""
+machine or a location. Pure."""
 from __future__ import annotations
 
 from collections import Counter, defaultdict
@@ -40,6 +40,8 @@ def redundancy_findings(evidence: Evidence, check_locations: bool) -> Iterator[F
     yield from _cut_off(evidence, broken)
     yield from _masters(evidence, broken)
     yield from _failed_probes(evidence, broken)
+    yield from _shared_machines(evidence)
+    yield from _unnamed_machines(evidence)
     yield from (finding._replace(is_warning=not check_locations) for finding in _locations(evidence))
 
 
@@ -101,17 +103,53 @@ def _failed_probe(evidence: Evidence, uuid: str, kind: Probe, failed: Sequence[F
                    [one.tablet for one in failed])
 
 
+def _usable(evidence: Evidence) -> list[str]:
+    survey = evidence.report.survey
+    return [uuid for uuid, one in survey.tablet_servers.items() if one.trouble is None and uuid not in survey.states]
+
+
+def _settled(evidence: Evidence) -> list[TabletReport]:
+    """Any other number of voters than the replication factor is a move or a re-replication in progress."""
+    return [tablet for tablet in evidence.report.tablets
+            if len(tablet.master_members.voters) == evidence.tables[tablet.table_id].num_replicas]
+
+
+def _shared_machines(evidence: Evidence) -> Iterator[Finding]:
+    machines, usable = evidence.report.survey.machines(), _usable(evidence)
+    crowded: dict[tuple[str, bool], list[TabletReport]] = defaultdict(list)
+    for tablet in _settled(evidence):
+        voters = tablet.master_members.voters
+        for name in {machines.names[uuid] for uuid in voters if machines.neighbor(uuid, voters)}:
+            crowded[name, machines.count([*usable, *voters]) >= len(voters)].append(tablet)
+    for (name, is_avoidable), tablets in sorted(crowded.items()):
+        step = Step("Our masters move such replicas by themselves. Kudu's masters, and ours before version 0.4.0, do "
+                    "not know machines. With those, run:", [Command("cluster rebalance", [evidence.masters])]) \
+            if is_avoidable else Step("Too few machines have a tablet server that is running and not in maintenance "
+                                      "mode. Add one for each replica that lacks a machine of its own, or lower the "
+                                      "replication factor.")
+        yield Finding(f"Tablets have more than one voter on the machine {name}, and would lose them together.", [step],
+                      tablets)
+
+
+def _unnamed_machines(evidence: Evidence) -> Iterator[Finding]:
+    """A server that ran on its machine before the others came is easily left without the flag."""
+    servers = [(one.address.rpartition(":")[0], one) for one in evidence.report.survey.tablet_servers.values()]
+    names = {host: server.machine for host, server in servers if server.machine}
+    for host, server in servers:
+        if host in names and not server.machine and server.trouble is None:
+            yield Finding(f"{evidence.named(server.uuid)} has no --machine_name, although other tablet servers on its "
+                          "host do. It can get replicas of the same tablets as they.",
+                          [Step(f"Restart it with --machine_name={names[host]}.")], is_warning=True)
+
+
 def _locations(evidence: Evidence) -> Iterator[Finding]:
     survey = evidence.report.survey
     locations = {uuid: server.location for uuid, server in survey.tablet_servers.items()}
-    usable = [server.location for uuid, server in survey.tablet_servers.items()
-              if server.trouble is None and uuid not in survey.states]
+    usable = [locations[uuid] for uuid in survey.machines().one_of_each(_usable(evidence))]
     crowded: dict[tuple[str, bool], list[TabletReport]] = defaultdict(list)
-    for tablet in evidence.report.tablets:
+    for tablet in _settled(evidence):
         voters = tablet.master_members.voters
-        # Any other number of voters is a move or a re-replication in progress.
-        if len(voters) == evidence.tables[tablet.table_id].num_replicas and \
-                (location := crowded_location(voters, locations)) is not None:
+        if (location := crowded_location(voters, locations)) is not None:
             crowded[location, can_spread(len(voters), usable)].append(tablet)
     for (location, is_avoidable), tablets in sorted(crowded.items()):
         step = Step("Spread their replicas over the locations:", [Command("cluster rebalance", [evidence.masters])]) \

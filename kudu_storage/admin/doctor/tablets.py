@@ -75,6 +75,7 @@ class _Doctor:
         self._evidence, self._masters = evidence, evidence.masters
         self._servers, self._in_maintenance = survey.tablet_servers, survey.states.keys()
         self._live = {uuid for uuid, server in self._servers.items() if server.trouble is None}
+        self._machines = survey.machines()
         self._full = {uuid for uuid, health in evidence.health.items() if health.space_shortage}
         self._addresses = {replica.uuid: str(replica.address) for table in tables for tablet in table.tablets
                            for replica in tablet.replicas} | {uuid: one.address for uuid, one in self._servers.items()}
@@ -144,7 +145,7 @@ class _Doctor:
         healing_count, blocking, cramped = 0, set[str](), set[str]()
         for tablet in tablets:
             holders = {replica.uuid for replica in tablet.replicas if replica.is_voter}
-            spares = self._live - self._full - holders
+            spares = self._machines.spares(self._live - self._full, holders, holders & self._live)
             if spares - self._in_maintenance:
                 healing_count += 1
             elif spares:
@@ -157,9 +158,12 @@ class _Doctor:
             yield Step("The only servers that could take new replicas are in maintenance mode. End it:",
                        [self._exit_maintenance(uuid) for uuid in sorted(blocking)])
         if cramped:
-            factor = len(self._live) - 1 + len(self._live) % 2      # the largest odd number that fits
-            yield Step("No other tablet server can take a new replica. Start another one, and the master re-replicates "
-                       f"to it {when}.")
+            machine_count = self._machines.count(self._live)
+            factor = machine_count - 1 + machine_count % 2      # the largest odd number that fits
+            lack = "No other tablet server can take a new replica. Start another one" \
+                if machine_count == len(self._live) else \
+                "Each machine that could take a new replica already has one. Start a tablet server on another machine"
+            yield Step(f"{lack}, and the master re-replicates to it {when}.")
             names = [table.name for table in map(self._evidence.tables.__getitem__, cramped)
                      if factor < table.num_replicas and not table.is_soft_deleted]      # those cannot be altered
             if names:

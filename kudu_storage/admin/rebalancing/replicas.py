@@ -1,8 +1,9 @@
 """Plans the replica moves that balance a cluster. Pure.
 
-The goals are those of Kudu's rebalancer, in this order of priority:
+No move gives a machine a second replica of a tablet. Within that rule, the goals are those of Kudu's rebalancer, in
+this order of priority:
 
- 1. The servers that are being drained have no replicas.
+ 1. The servers that are being drained have no replicas, and no machine has two of one tablet.
  2. No location has so many replicas of a tablet that the rest are no majority.
  3. The locations have about the same number of a table's replicas per server, and of each of its ranges.
  4. Within a location, the servers' replica counts differ by at most one: for each range, each table, and in total.
@@ -20,6 +21,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from kudu_storage.admin.rebalancing.layout import Group, TabletLayout, replicas_by_location, replicas_per_location_max
+from kudu_storage.admin.rebalancing.machines import Machines
 
 
 class Move(NamedTuple):
@@ -48,18 +50,20 @@ class Goals:
     load_imbalance_threshold: float = 1.0
 
 
-def plan_moves(tablets: Iterable[TabletLayout], locations: Mapping[str, str], goals: Goals) -> list[Move]:
+def plan_moves(tablets: Iterable[TabletLayout], locations: Mapping[str, str], goals: Goals,
+               machines: Machines[str] | None = None) -> list[Move]:
     """Return the moves that reach the goals as far as possible. `locations` has the location of each server.
 
     The moves may run in any order, but only one at a time for each tablet.
     """
-    return _Planner(tablets, locations, goals).plan()
+    return _Planner(tablets, locations, goals, machines or Machines({})).plan()
 
 
 class _Layout:
     """The layout after the steps so far, with the replica counts of each group."""
 
-    def __init__(self, tablets: Iterable[TabletLayout]) -> None:
+    def __init__(self, tablets: Iterable[TabletLayout], machines: Machines[str]) -> None:
+        self.machines = machines
         self.first = {tablet.id: tablet for tablet in sorted(tablets)}
         self.servers = {tablet.id: list(tablet.servers) for tablet in self.first.values()}
         self.counts: defaultdict[Group, Counter[str]] = defaultdict(Counter)
@@ -82,6 +86,11 @@ class _Layout:
         self.moved[tablet.id] = None
         self.step_count += 1
 
+    def can_move(self, tablet_id: str, source: str, target: str) -> bool:
+        servers = self.servers[tablet_id]
+        return target not in servers and self.machines.neighbor(
+            target, (server for server in servers if server != source)) is None
+
     def cheapest(self, group: Group, source: str, target: str,
                  is_allowed: Callable[[Move], bool] = lambda move: True) -> Move | None:
         """Return a move of one of the group's replicas that leaves none of its subgroups less even, or None."""
@@ -95,7 +104,7 @@ class _Layout:
                 yield from self._first_moves(subgroup, source, target, is_allowed)
         for tablet_ids in self._movable.get((group, source), ()):
             for tablet_id in tablet_ids:
-                if target not in self.servers[tablet_id] and is_allowed(move := Move(tablet_id, source, target)):
+                if self.can_move(tablet_id, source, target) and is_allowed(move := Move(tablet_id, source, target)):
                     yield move
                     return
 
@@ -120,8 +129,9 @@ def _mean(counts: Counter[str], servers: Sequence[str]) -> float:
 
 
 class _Planner:
-    def __init__(self, tablets: Iterable[TabletLayout], locations: Mapping[str, str], goals: Goals) -> None:
-        self._layout, self._goals = _Layout(tablets), goals
+    def __init__(self, tablets: Iterable[TabletLayout], locations: Mapping[str, str], goals: Goals,
+                 machines: Machines[str]) -> None:
+        self._layout, self._goals, self._machines = _Layout(tablets, machines), goals, machines
         self._locations = {server: location for server, location in locations.items() if server not in goals.drained}
         self._targets = sorted(server for server in self._locations if server not in goals.ignored)
         self._by_location: dict[str, list[str]] = {}
@@ -143,15 +153,19 @@ class _Planner:
                 while move := self._move_across_locations(group):
                     layout.step(move)
         for servers in self._by_location.values() if goals.balances_within_locations else ():
-            self._balance((), servers, ())
+            step_count = None
+            while step_count != layout.step_count:      # a step can free a machine for a move that was not possible
+                step_count = layout.step_count
+                self._balance((), servers, ())
         return [move for tablet_id in layout.moved for move in self._difference(tablet_id)]
 
     def _difference(self, tablet_id: str) -> Iterator[Move]:
-        """B2. Pairing servers of one location keeps the tablet's placement valid between two of its moves."""
+        """B2. Pairing servers of one machine or location keeps the tablet's placement valid between its moves."""
         first, last = self._layout.first[tablet_id].servers, self._layout.servers[tablet_id]
         pairs = [(source, target) for source in first if source not in last for target in last if target not in first]
         paired: set[str] = set()
-        for pair in sorted(pairs, key=lambda pair: self._locations.get(pair[0]) != self._locations[pair[1]]):
+        for pair in sorted(pairs, key=lambda pair: (self._machines.count(pair),
+                                                    self._locations.get(pair[0]) != self._locations[pair[1]])):
             if paired.isdisjoint(pair):
                 paired.update(pair)
                 yield Move(tablet_id, *pair)
@@ -161,8 +175,13 @@ class _Planner:
 
     # -- goals 1 and 2 -------------------------------------------------------------------------------------------------
     def _drain(self, tablet: TabletLayout) -> None:
+        goals, servers = self._goals, self._layout.servers[tablet.id]
         for source in tablet.servers:
-            if source in self._goals.drained and (target := self._best_target(tablet)):
+            if source in goals.drained and (target := self._best_target(tablet, source)):
+                self._layout.step(Move(tablet.id, source, target))
+        for source in sorted(servers, key=lambda server: _cost(tablet, server)) if goals.fixes_placement else ():
+            if self._machines.neighbor(source, servers) and source not in goals.ignored and \
+                    (target := self._best_target(tablet, source)):
                 self._layout.step(Move(tablet.id, source, target))
 
     def _fix_placement(self, tablet: TabletLayout) -> None:
@@ -171,18 +190,20 @@ class _Planner:
             present = replicas_by_location(servers, self._locations)
             crowded = [server for server in servers if server in self._locations and server not in self._goals.ignored
                        and present[self._locations[server]] > allowed]
-            if not crowded or (target := self._best_target(tablet)) is None:
+            if not crowded:
                 return
             source = max(crowded, key=lambda server: (present[self._locations[server]],
                                                       self._load(tablet.group, server), -_cost(tablet, server)))
-            if present[self._locations[source]] - present[self._locations[target]] < 2:
+            target = self._best_target(tablet, source)
+            if target is None or present[self._locations[source]] - present[self._locations[target]] < 2:
                 return
             self._layout.step(Move(tablet.id, source, target))
 
-    def _best_target(self, tablet: TabletLayout) -> str | None:
+    def _best_target(self, tablet: TabletLayout, source: str) -> str | None:
         servers = self._layout.servers[tablet.id]
         present, allowed = replicas_by_location(servers, self._locations), replicas_per_location_max(len(servers))
-        return min((server for server in self._targets if server not in servers), default=None, key=lambda server: (
+        targets = (server for server in self._targets if self._layout.can_move(tablet.id, source, server))
+        return min(targets, default=None, key=lambda server: (
             max(present[self._locations[server]] + 1, allowed), self._load(tablet.group, server)))
 
     # -- goal 3 --------------------------------------------------------------------------------------------------------
@@ -245,7 +266,8 @@ class _Planner:
             expected.subtract(self._nearest_even(subgroup, servers))
             self._balance(subgroup, servers, (expected, *tie_breakers))
             expected.update(self._layout.counts[subgroup])
-        while move := self._move_within_location(group, servers, tie_breakers):
+        blocked: set[tuple[str, str]] = set()
+        while move := self._move_within_location(group, servers, tie_breakers, blocked):
             self._layout.step(move)
 
     def _nearest_even(self, group: Group, servers: Sequence[str]) -> dict[str, int]:
@@ -254,8 +276,9 @@ class _Planner:
         least, remainder = divmod(sum(counts.get(server, 0) for server in servers), len(servers))
         return {server: least + (remainder > 0 and counts.get(server, 0) > least) for server in servers}
 
-    def _move_within_location(self, group: Group, servers: Sequence[str],
-                              tie_breakers: Sequence[Counter[str]]) -> Move | None:
+    def _move_within_location(self, group: Group, servers: Sequence[str], tie_breakers: Sequence[Counter[str]],
+                              blocked: set[tuple[str, str]]) -> Move | None:
+        """`blocked` collects the pairs without a move, which would otherwise be searched again at each step."""
         counts = {server: self._layout.counts[group].get(server, 0) for server in servers}
         if max(counts.values()) - min(counts.values()) < 2:
             return None
@@ -264,6 +287,7 @@ class _Planner:
             for target in ranked:
                 if counts[source] - counts[target] < 2:
                     break
-                if move := self._layout.cheapest(group, source, target):
+                if (source, target) not in blocked and (move := self._layout.cheapest(group, source, target)):
                     return move
+                blocked.add((source, target))
         return None

@@ -68,7 +68,8 @@ def _progress(after_interrupt: str) -> Iterator[_MoveProgress]:
 @click.option("--move_single_replicas", type=click.Choice(["auto", "enabled", "disabled"], case_sensitive=False),
               default="auto", show_default=True, help="Whether to move the replicas of tables with one replica.")
 @click.option("--disable_policy_fixer", is_flag=True,
-              help="Do not move replicas out of a location that has a majority of their tablet.")
+              help="Do not move replicas out of a location that has a majority of their tablet, or off a machine that "
+                   "has two.")
 @click.option("--disable_cross_location_rebalancing", is_flag=True, help="Do not even out the load of the locations.")
 @click.option("--disable_intra_location_rebalancing", is_flag=True,
               help="In a cluster with several locations, do not even out the servers within each.")

@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
+from kudu_storage.admin.rebalancing.machines import machine_of
 from kudu_storage.client.cluster import statuses
 from kudu_storage.protos import enum_name, pb
 
@@ -42,6 +43,7 @@ _OF_BOTH: Final[dict[str, Callable[[Any], str]]] = {
 TABLET_SERVER_COLUMNS: Final = _OF_BOTH | {
     "heartbeat": lambda server: f"{server.millis_since_heartbeat}ms",
     "location": lambda server: server.location or "<none>",
+    "machine": lambda server: machine_of(server.registration) or "<none>",
     "state": lambda server: enum_name("kudu.master.TServerStatePB", server.state),
 }
 MASTER_COLUMNS: Final = _OF_BOTH | {

@@ -191,7 +191,7 @@ def quiescing_status(server: Address, connection: Connection, form: str) -> None
 @with_masters
 @click.option("--columns", default="uuid,rpc-addresses", show_default=True, metavar="NAMES",
               help="Comma-separated fields to print: uuid, seqno, rpc-addresses, http-addresses, version, heartbeat, "
-                   "start_time, state, location.")
+                   "start_time, state, location, machine.")
 @_FORMAT
 @with_connection
 def list_tablet_servers(masters: tuple[Address, ...], connection: Connection, columns: str, form: str) -> None:

@@ -194,6 +194,35 @@ def test_a_majority_in_one_location_is_an_error_unless_it_is_accepted():
     assert [one.is_warning for one in diagnose(Evidence(judge(made.survey)), check_locations=False)] == [True]
 
 
+def on_machines(names, locations=None):
+    made = located(locations or "x" * len(names))
+    for one, name in zip(made.servers.values(), names, strict=True):
+        one.machine = name.strip()
+    return made
+
+
+def test_two_voters_on_one_machine_are_an_error():
+    assert on_machines("pqrp").findings() == on_machines("  pp").findings() == []
+    made = on_machines("ppqr")
+    assert "on the machine p" in made.said() and "not healthy" in made.said()
+    assert made.commands() == ["cluster rebalance m:1"]
+    assert "Too few machines" in on_machines("ppqq").said() and on_machines("ppqq").commands() == []
+
+
+def test_a_location_with_one_machine_counts_for_one_replica():
+    made = located("xxxyyzz", "abcdf")
+    assert made.commands() == ["cluster rebalance m:1"]
+    for one, name in zip(made.servers.values(), "pqrsstt", strict=True):
+        one.machine = name
+    assert "with the location /x" in made.said() and made.commands() == []
+
+
+def test_a_server_without_a_machine_name_beside_one_that_has_it_gets_a_warning():
+    made = on_machines("pqr ")
+    made.servers["d"].address = "a:2"
+    assert "--machine_name=p" in made.said() and [one.is_warning for one in made.findings()] == [True]
+
+
 @pytest.mark.parametrize(("locations", "ignored", "count"), [
     ("xyzx", "", 1), ("xyzz", "", 0), ("xyzw", "", 0), ("xyzz", "d", 1), ("xxxx", "", 0)])
 def test_a_decommission_knows_beforehand_that_it_will_crowd_a_location(locations, ignored, count):

@@ -28,15 +28,16 @@ async def test_a_full_server_gets_new_replicas_only_when_it_has_space_again(tmp_
         await until(lambda: full.manager.replicas)
 
 
+@pytest.mark.parametrize("machine", ["", "shared"])
 @in_loop
-async def test_a_replica_that_a_full_server_rejects_is_re_replicated_elsewhere(tmp_path: Path) -> None:
+async def test_a_replica_that_a_full_server_rejects_is_re_replicated_elsewhere(tmp_path: Path, machine: str) -> None:
     async with Stage(tmp_path) as stage:
         master = await stage.master()
-        await stage.tserver("full", fs_wal_dir_reserved_bytes=1 << 62)
+        await stage.tserver("full", fs_wal_dir_reserved_bytes=1 << 62, machine_name=machine)
         for name in "ab":
             await stage.tserver(name)
         await stage.caller(master).create("t")
-        spare = await stage.tserver("spare")
+        spare = await stage.tserver("spare", machine_name=machine)
         await until(lambda: any(spare.uuid in tablet.status().committed_config.voters
                                 for tablet in spare.manager.tablets()))
 

@@ -19,10 +19,13 @@ from kudu_servers.master.rules.replication import (
     is_fully_replicated,
     leader_must_step_down,
     needs_another,
+    staying,
     to_evict,
+    with_duplicates,
 )
 from kudu_servers.master.rules.reports import Known
 from kudu_servers.master.rules.schemas import Limits
+from kudu_storage.admin.rebalancing.machines import Machines
 from kudu_storage.protos import message_class
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.schema.schema import Schema
@@ -84,6 +87,50 @@ def test_each_group_with_a_majority_is_repaired_without_early_eviction(factor: i
         assert is_fully_replicated(replicas, factor) and replicas[0].server == b"A", others
 
 
+def on_machines(text: str, names: str) -> list[ReportedReplica]:
+    replicas = group(text)
+    return with_duplicates(replicas, b"A", Machines({one.server: name for one, name in zip(replicas, names,
+                                                                                           strict=True)}))
+
+
+@pytest.mark.parametrize(("text", "names", "expected"), [
+    ("A+ B+ C+", "xyz", ""), ("A+ B+ C+", "xxy", "add"), ("A+ B+ C+ d+", "xxyz", ""), ("A+ B+ C+ D+", "xyzx", "D"),
+    ("A+ B+ C- d?", "xyzz", ""), ("A+ B+ C+ d?", "xyzz", "d"), ("A+ B+ C? D+", "xyzz", "C"),
+    ("A+ B? C+ D+", "xyzz", ""), ("A+ B+r C+ d+", "xyzy", ""), ("A+ B+r C+ d+", "xyzz", "add"),
+    ("A+ B+r C+ D+", "xyzz", "D"), ("A+ B+r C+r D+", "xyzz", "C"), ("A+r B+r C+ D+", "xyzx", "add")])
+def test_a_second_replica_on_a_machine_is_replaced_and_evicted_first(text: str, names: str, expected: str) -> None:
+    assert decision(on_machines(text, names), 3, Facts()) == expected
+
+
+@pytest.mark.parametrize(("names", "expected"), [("xyzx", True), ("xyzw", False), ("xyzz", False)])
+def test_a_leader_steps_down_for_its_successor_on_its_machine_while_another_move_is_stuck(names: str,
+                                                                                          expected: bool) -> None:
+    assert leader_must_step_down(on_machines("A+r B+r C+ D+", names), b"A", 3) == expected
+
+
+def test_each_group_ends_with_one_replica_on_each_of_three_machines() -> None:
+    kinds = [(group(word)[0], name) for word in ("B+", "B+r", "B-", "Bx", "b+", "b-") for name in "xyz"]
+    uuids = (b"%d" % number for number in itertools.count())
+    for others in (others for size in range(4) for others in itertools.combinations_with_replacement(kinds, size)):
+        replicas = [*group("A+"), *(one._replace(server=next(uuids)) for one, _ in others)]
+        names = dict(zip((one.server for one in replicas), ["x", *(name for _, name in others)], strict=True))
+        if 2 * sum(one.votes and one.health == Health.HEALTHY for one in replicas) <= sum(o.votes for o in replicas):
+            continue
+        for _ in range(15):
+            marked = with_duplicates(replicas, b"A", Machines(names))
+            if is_fully_replicated(marked, 3):
+                break
+            verdict = decision(marked, 3, Facts())
+            if verdict == "add":
+                names[uuid := next(uuids)] = min(set("xyz") - {names[one] for one in staying(marked)})
+                replicas.append(ReportedReplica(uuid, votes=False, promote=True))
+            elif verdict:
+                replicas = [one for one in replicas if one.server != verdict.encode()]
+            else:
+                replicas = [one._replace(votes=one.votes or one.health == Health.HEALTHY) for one in replicas]
+        assert is_fully_replicated(replicas, 3) and sorted(names[one.server] for one in replicas) == [*"xyz"], others
+
+
 # -- placement ---------------------------------------------------------------------------------------------------------
 def test_ranges_tables_and_first_leaders_are_spread_evenly_whatever_servers_hold() -> None:
     placer = Placer([Candidate(b"%d" % number) for number in range(6)], {"all": {b"0": 500}}, Random(1))
@@ -102,6 +149,17 @@ def test_no_location_gets_more_of_a_tablet_than_it_must(racks: str, count: int, 
     for _ in range(20):
         assert max(Counter(server[0] for server in placer.place(["all"], count)).values()) == most
     assert not placer.place(["all"], 1, locations="ac")[0].startswith(b"a")
+
+
+def test_no_machine_gets_two_replicas_whatever_the_locations_and_loads() -> None:
+    servers = {b"a1": "/1", b"a2": "/1", b"a3": "/1", b"b1": "/1", b"b2": "/1", b"c1": "/2", b"c2": "/2"}
+    candidates = [Candidate(uuid, rack, uuid.startswith(b"b"), uuid[:1].decode()) for uuid, rack in servers.items()]
+    placer = Placer(candidates, {}, Random(1))
+    placed = [placer.place(["all"], 3) for _ in range(12)]
+    assert all(sorted(uuid[:1] for uuid in uuids) == [b"a", b"b", b"c"] for uuids in placed)
+    assert [sum(uuid in uuids for uuids in placed) for uuid in servers] == [4, 4, 4, 6, 6, 6, 6]
+    assert placer.place(["all"], 5) == placer.place(["all"], 1, machines="abc") == []
+    assert placer.place(["all"], 1, members=[b"b1"], machines="ac", locations=["/1", "/2"]) == [b"b2"]
 
 
 def test_doubtful_and_shunned_servers_are_the_last_choice() -> None:

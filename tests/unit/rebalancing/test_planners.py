@@ -10,6 +10,7 @@ from support.effort import EFFORT
 
 from kudu_storage.admin.rebalancing.layout import TabletLayout, replicas_by_location
 from kudu_storage.admin.rebalancing.leaders import plan_transfers
+from kudu_storage.admin.rebalancing.machines import Machines
 from kudu_storage.admin.rebalancing.replicas import Goals, Move, plan_moves
 from kudu_storage.admin.rebalancing.schedule import Schedule
 
@@ -143,6 +144,45 @@ def test_draining_moves_only_the_replicas_of_the_drained_server_and_keeps_their_
     tablets = [TabletLayout(str(number), ("t",), ("a0", "b0", "c0")) for number in range(4)]
     moves = plan_moves(tablets, locations, Goals((), {"a0"}, False, False, False))
     assert moves == [Move(str(number), "a0", "a1") for number in range(4)]
+
+
+def draw_machines(rng, locations):
+    """Up to three machines in each location. Some servers have no name."""
+    return {server: rng.choice(("", *(location + name for name in "xxyyz"))) for server, location in locations.items()}
+
+
+def machine_count(tablet, names):
+    return len({names[server] or server for server in tablet.servers})
+
+
+def test_a_plan_separates_replicas_that_share_a_machine_and_no_order_of_moves_joins_any():
+    for seed in SEEDS:
+        rng = random.Random(seed)
+        locations = draw_locations(rng, rng.randint(1, 4))
+        names, tablets = draw_machines(rng, locations), draw_tablets(rng, list(locations), by_range=rng.random() < 0.5)
+        machines, drained = Machines(names), set(rng.sample(sorted(locations), rng.randint(0, 1)))
+        goals = Goals(drained, drained, load_imbalance_threshold=rng.choice((0.0, 1.0)))
+        moves = plan_moves(tablets, locations, goals, machines)
+        assert plan_moves(after(tablets, moves), locations, goals, machines) == [], seed
+        available = len({name or server for server, name in names.items() if server not in drained})
+        for tablet in tablets:
+            own, factor = [move for move in moves if move.tablet_id == tablet.id], len(tablet.servers)
+            [last] = after([tablet], own)
+            assert machine_count(last, names) >= min(factor, available), seed
+            assert available < factor or drained.isdisjoint(last.servers), seed
+            if machine_count(tablet, names) == factor:
+                [between] = after([tablet], rng.sample(own, rng.randint(0, len(own))))
+                assert machine_count(between, names) == factor, seed
+
+
+@pytest.mark.parametrize(("sizes", "expected"), [
+    ((4, 4, 4), (30, 30, 30)), ((4, 2, 1), (30, 60, 120)), ((3, 3, 3, 3), (30, 30, 30, 30))])
+def test_new_servers_get_as_much_as_their_machines_can_have(sizes, expected):
+    names = {f"{name}{number}": name for name, size in zip("abcd", sizes, strict=False) for number in range(size)}
+    tablets = [TabletLayout(str(number), (str(number % 2),), ("a0", "b0", "c0")) for number in range(120)]
+    moves = plan_moves(tablets, dict.fromkeys(names, ""), Goals(), Machines(names))
+    counts = Counter(server for tablet in after(tablets, moves) for server in tablet.servers)
+    assert counts == {server: expected["abcd".index(name)] for server, name in names.items()}
 
 
 def led_after(tablets, transfers):

@@ -8,6 +8,8 @@ import pytest
 from support.servers.flagged_servers import tablet_server
 from support.waiting import in_loop, until
 
+from kudu_servers import TabletServer
+from kudu_servers.base import memory
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.security_flags import TLS_13_CIPHERS
 from kudu_servers.tserver.flags import FLAGS
@@ -39,6 +41,23 @@ def test_the_nearest_supported_number_is_used_with_a_warning(name: str, given: f
 def test_values_that_kudu_rejects_are_rejected(argument: str) -> None:
     with pytest.raises(InvalidArgument, match="takes an integer"):
         Flags(FLAGS, [argument])
+
+
+@pytest.mark.parametrize("name", ["a b", "a,b", "é", "a" * 256])
+def test_an_invalid_machine_name_is_rejected(tmp_path: Path, name: str) -> None:
+    with pytest.raises(InvalidArgument, match="--machine_name takes"):
+        TabletServer(fs_wal_dir=tmp_path, machine_name=name)
+
+
+@pytest.mark.parametrize(("name", "limit", "group_bytes", "warns"), [
+    ("a", 0, None, True), ("", 0, None, False), ("a", 1 << 30, None, False), ("a", 0, 1 << 30, False)])
+@in_loop
+async def test_a_server_that_shares_its_machine_warns_if_it_may_take_all_memory(
+        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, name: str, limit: int,
+        group_bytes: int | None, warns: bool) -> None:
+    monkeypatch.setattr(memory, "machine_bytes", lambda: group_bytes or memory.physical_bytes())
+    async with tablet_server(tmp_path, machine_name=name, memory_limit_hard_bytes=limit):
+        assert ("shares its machine" in caplog.text) == warns
 
 
 @in_loop

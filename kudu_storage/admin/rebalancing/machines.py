@@ -1,0 +1,58 @@
+"""The placement rule for tablet servers that share a machine: a tablet has at most one replica on each. Pure.
+
+A server names its machine with --machine_name. One without a name has a machine to itself, wherever it runs.
+"""
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import Final, Generic, TypeVar
+
+from kudu_storage.protos import pb
+
+MACHINE_NAME: Final = re.compile(r"[A-Za-z0-9_.:-]{0,255}")
+_Server = TypeVar("_Server", str, bytes)
+
+
+def put_machine(registration: pb.ServerRegistrationPB, name: str) -> None:
+    """Add the name of a server's machine to its registration, unless it is empty."""
+    if name:
+        registration.MergeFromString(pb.RegistrationExtrasPB(machine_name=name.encode()).SerializeToString())
+
+
+def machine_of(registration: pb.ServerRegistrationPB) -> str:
+    """Return what `put_machine` has added, or "" if there is nothing or it is not a valid name."""
+    name = pb.RegistrationExtrasPB.FromString(registration.SerializePartialToString()).machine_name.decode("latin-1")
+    return name if MACHINE_NAME.fullmatch(name) else ""
+
+
+class Machines(Generic[_Server]):
+    """The machines of a cluster's servers, from their names by server UUID. An unknown server has no name."""
+
+    def __init__(self, names: Mapping[_Server, str]) -> None:
+        self.names: Mapping[_Server, str] = {server: name for server, name in names.items() if name}
+
+    def count(self, servers: Iterable[_Server]) -> int:
+        """Return how many replicas of one tablet these servers can have."""
+        return len(self.one_of_each(servers))
+
+    def one_of_each(self, servers: Iterable[_Server]) -> list[_Server]:
+        """Return one of these servers from each of their machines."""
+        return list({self.names.get(server) or (server,): server for server in servers}.values())
+
+    def neighbor(self, server: _Server, others: Iterable[_Server]) -> _Server | None:
+        """Return another server on the same machine, from among `others`, or None."""
+        if name := self.names.get(server):
+            for other in others:
+                if other != server and self.names.get(other) == name:
+                    return other
+        return None
+
+    def spares(self, servers: Iterable[_Server], members: Iterable[_Server],
+               staying: Iterable[_Server]) -> set[_Server]:
+        """Return the servers that may get a replica of a tablet. `staying` are the members that will keep theirs.
+
+        The machine of a member that leaves is free, so a replica can move between the servers of one machine.
+        """
+        taken = {self.names[server] for server in staying if server in self.names}
+        return {server for server in servers if self.names.get(server) not in taken}.difference(members)
