@@ -26,10 +26,11 @@ class Server:
         process: The current or last process.
         should_run: If true, a process that exits by itself is started again.
         flags: Its own flags, which override the cluster's at the next start.
+        machine: Its --machine_name. Servers with the same one still fail independently.
     """
 
-    def __init__(self, cluster: Cluster, kind: str, host: Host) -> None:
-        self._cluster, self.kind, self.host = cluster, kind, host
+    def __init__(self, cluster: Cluster, kind: str, host: Host, machine: str = "") -> None:
+        self._cluster, self.kind, self.host, self.machine = cluster, kind, host, machine
         self.port = _PORTS[kind]
         self.wal_disk = host.add_disk("wal")
         self.data_disks = [host.add_disk(f"data{number}") for number in range(cluster.settings.data_disk_count)]
@@ -56,7 +57,8 @@ class Server:
 
     def start(self) -> None:
         """Returns once the process exists, long before it listens."""
-        flags = {**self._cluster.flags_for(self.kind), **self.flags}
+        flags = {**self._cluster.flags_for(self.kind), **({"machine_name": self.machine} if self.machine else {}),
+                 **self.flags}
         arguments = [self.kind, "run", *self.directory_flags(), f"--rpc_advertised_addresses={self.address}",
                      f"--rpc_bind_addresses=0.0.0.0:{self.port}",
                      *(f"--{name}={value}" for name, value in flags.items())]
@@ -134,7 +136,9 @@ class Cluster:
     def new_server(self, kind: str) -> Server:
         """A server on a new host. It is not started, and in none of the lists."""
         self._counts[kind] += 1
-        return Server(self, kind, self.world.add_host(f"{kind}{self._counts[kind]}"))
+        number, machine_count = self._counts[kind], self.settings.machine_count if kind == "tserver" else 0
+        return Server(self, kind, self.world.add_host(f"{kind}{number}"),
+                      f"machine{number % machine_count}" if machine_count else "")
 
     @property
     def servers(self) -> list[Server]:

@@ -10,6 +10,7 @@ from sim.cluster.plan import Plan, Step
 from sim.cluster.settings import draw_dense_settings, draw_settings
 
 _DENSE_SHARE = 0.6
+_MACHINES_SHARE = 0.25
 _CRASHES = ("kill", "cut_power", "cut_power", "crash_repeatedly")
 _ACROSS_RESTARTS = ("alter_columns", "alter_ranges", "follow_changes", "retry_late")     # Their state outlives log GC.
 
@@ -27,6 +28,8 @@ def draw_plan(seed: int, only: Collection[str] = ()) -> Plan:
         steps = draw_steps(rng, duration_s, only)
     for step in steps:
         settings = replace(settings, **registry.ACTIONS[step.action].needs)
+    if rng.random() < _MACHINES_SHARE:
+        settings = replace(settings, machine_count=rng.randint(3, max(3, settings.tserver_count - 1)))
     return Plan(seed, duration_s, settings, steps)
 
 

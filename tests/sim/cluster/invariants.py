@@ -75,6 +75,7 @@ def install() -> None:
     after(ReplicaMaintenance, "run", _check_storage)
     after(KeptLog, "_oldest_for_peers", _check_retention)
     after(ReplicaTasks, "_next_change", _check_config_change)
+    after(ReplicaTasks, "create", _check_new_tablet)
 
 
 def _record_if_idle(_: None, driver: Driver) -> None:
@@ -123,6 +124,16 @@ def _check_retention(oldest_index: int, kept: KeptLog) -> None:
     assert oldest_index - 1 in {0, *(facts.last_index for facts in kept.log.segments())}, "peers lose a kept segment"
 
 
+def _machine(tasks: ReplicaTasks, uuid: bytes) -> str | bytes:
+    server = tasks._tservers.by_uuid.get(uuid)
+    return (server and server.machine) or uuid
+
+
+def _check_new_tablet(_: None, tasks: ReplicaTasks, tablet: Tablet) -> None:
+    members = tablet.known.members
+    assert len({_machine(tasks, uuid) for uuid in members}) == len(members), "new replicas share a machine"
+
+
 def _check_config_change(change: dict[str, Any] | None, tasks: ReplicaTasks, tablet: Tablet) -> None:
     """What any policy of re-replication must respect, given the leader's report."""
     if change is None:
@@ -133,12 +144,17 @@ def _check_config_change(change: dict[str, Any] | None, tasks: ReplicaTasks, tab
     assert 2 * len(healthy) > len(voters), "the healthy voters could not commit the change"
     if change["type"] == "ADD_PEER":
         assert uuid not in {*tablet.known.members, *tasks._catalog.in_maintenance}, "this server must get no replica"
-        assert sum(not one.replace for one in healthy) < factor, "a replica is added that the tablet does not need"
+        machines = {_machine(tasks, one.server) for one in healthy if not one.replace}
+        assert _machine(tasks, uuid) not in machines, "a machine gets a second replica"
+        assert len(machines) < factor, "a replica is added that the tablet does not need"
         return
     evicted = next(one for one in tablet.replicas if one.server == uuid)
     assert uuid != tablet.known.leader, "the leader is evicted"
     if evicted.votes and evicted.health != Health.FAILED_UNRECOVERABLE:
         assert len(voters) >= factor, "a voter is evicted before its replacement votes"
     if evicted.votes and evicted.health == Health.HEALTHY:
-        staying = [one for one in healthy if evicted.replace or not one.replace]
+        shares_machine = _machine(tasks, uuid) in {_machine(tasks, one.server) for one in voters}
+        staying = [one for one in healthy if evicted.replace or shares_machine or not one.replace]
+        assert shares_machine or len({_machine(tasks, one.server) for one in staying}) >= factor, \
+            "a healthy voter is evicted whose machine the tablet needs"
         assert len(staying) >= factor, "a healthy voter is evicted that the tablet needs"

@@ -87,7 +87,13 @@ class Census:
                 return f"does not run on {self.servers.get(uuid, uuid)}: {replica.text if replica else 'no replica'}"
         rafts = {uuid: self.replica(uuid, tablet_id).raft for uuid in tablet.members}
         config = leader.committed_config
-        has_spare = len(self._expected) - self._master_count > factor
+        machines = [server.machine for uuid in tablet.members if (server := self.servers[uuid]).machine]
+        if len(set(machines)) < len(machines):
+            return f"has replicas on the machines {sorted(machines)}"
+        members = {self.servers.get(peer.peer_id): peer for peer in config.peers}
+        taken = {server.machine for server, peer in members.items() if server and server.machine and not peer.replace}
+        has_spare = any(server.kind == "tserver" and server not in members and server.machine not in taken
+                        for server in self._expected)
         if leader.pending_config is not None or config.voters != tablet.members or len(config.peers) != factor \
                 or (has_spare and any(peer.replace for peer in config.peers)):
             return (f"needs {factor} voters and has {config}, with {leader.pending_config} pending; the master knows "

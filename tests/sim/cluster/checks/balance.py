@@ -60,11 +60,14 @@ def _groups(census: Census) -> Iterator[tuple[str, list[CatalogTablet]]]:
 
 
 def _uneven_replicas(census: Census) -> Iterator[str]:
-    for name, tablets in (*_groups(census), ("the cluster", _tablets(census).values())):
-        counts = {str(server): sum(uuid in tablet.members for tablet in tablets)
-                  for uuid, server in census.servers.items() if server.kind == "tserver"}
-        if max(counts.values(), default=0) - min(counts.values(), default=0) > 1:
-            yield f"{name} has these replicas: {counts}"
+    """Named machines may be unable to take each other's replicas, so only the servers of each must be even."""
+    tservers = {uuid: server for uuid, server in census.servers.items() if server.kind == "tserver"}
+    for machine in sorted({server.machine for server in tservers.values()}):
+        for name, tablets in (*_groups(census), ("the cluster", _tablets(census).values())):
+            counts = {str(server): sum(uuid in tablet.members for tablet in tablets)
+                      for uuid, server in tservers.items() if server.machine == machine}
+            if max(counts.values()) - min(counts.values()) > 1:
+                yield f"{name} has these replicas: {counts}"
 
 
 def _uneven_leaders(census: Census) -> Iterator[str]:

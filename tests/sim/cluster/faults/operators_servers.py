@@ -105,12 +105,14 @@ def _move_many(run: Run, rng: random.Random, *arguments: str) -> int:
 
 @fault()
 def replace_tserver(run: Run, rng: random.Random) -> None:
-    """A server is added, and another is decommissioned. That one may be stopped first."""
+    """A server is added, and another is decommissioned. That one may be stopped first. Each machine keeps a server."""
     add_tserver(run, rng)
     with holding_redundancy(run) as is_held, run.claim(rng, run.cluster.tservers) as servers:
         if not is_held or len(run.cluster.tservers) <= run.plan.settings.tserver_count:
             return
         for server in servers:
+            if server.machine and [one.machine for one in run.cluster.tservers].count(server.machine) == 1:
+                return
             if uuid := Census(run.cluster).uuid_of(server):
                 if rng.random() < 0.3:
                     note(f"stop {server}")
