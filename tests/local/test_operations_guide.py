@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 from support.commands import Ended, run_ours, succeeds
 from support.ports import reserve_address
-from support.servers.both_engines import ENGINES, create_events, new_cluster, wait_for_ksck
+from support.servers.both_engines import ENGINES, create_events, new_cluster, wait_for_ksck, write_events
 from support.servers.steady_writer import SteadyWriter
 from support.waiting import wait_until
 
@@ -35,6 +35,7 @@ def scripts_of(page: str) -> dict[str, str]:
 SCRIPTS = scripts_of(PAGE)
 BACKUP_SCRIPTS = scripts_of((Path(__file__).resolve().parents[2] / "docs/backup.md").read_text())
 UNIT = FILES["/etc/systemd/system/kudu-storage@.service"]
+TSERVER_UNIT = FILES["/etc/systemd/system/kudu-storage-tserver@.service"]
 PROGRAM = "/opt/kudu-storage/current/bin/kudu-storage"
 # A call is a line of quoted words. Its response is the exit code's digit, the standard output, and a NUL.
 PRELUDE = """set -e
@@ -116,8 +117,10 @@ def test_the_flags_that_the_text_names_exist():
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
-def test_systemd_accepts_the_unit(tmp_path):
-    (path := tmp_path / "kudu-storage@tserver.service").write_text(UNIT.replace(PROGRAM, sys.executable))
+@pytest.mark.parametrize(("name", "unit"), [("kudu-storage@tserver", UNIT), ("kudu-storage-tserver@01", TSERVER_UNIT)],
+                         ids=["one server", "several servers"])
+def test_systemd_accepts_the_unit(tmp_path, name, unit):
+    (path := tmp_path / f"{name}.service").write_text(unit.replace(PROGRAM, sys.executable))
     done = subprocess.run(["systemd-analyze", "verify", path], capture_output=True, text=True)
     assert done.returncode == 0 and path.name not in done.stderr, done.stderr       # a bad setting is only a warning
 
@@ -150,6 +153,64 @@ def test_the_unit_starts_servers_that_pass_the_health_checks_and_exit_as_the_pag
             log = server.communicate()[1]
             assert server.returncode == 0 and "the server has stopped" in log and "ignor" not in log, log
     assert run_ours("tserver", "status", tserver, "--timeout_ms=100").returncode == 1
+
+
+def test_the_template_runs_several_servers_on_a_machine_that_can_be_rebooted(tmp_path):
+    """Three machines are three values of %H, each with its own directory and ports."""
+    template = re.search(r"^ExecStart=(.*)", TSERVER_UNIT.replace("\\\n", " "), re.MULTILINE)[1]
+    commands, processes = {}, {}
+    with new_cluster("ours", 0) as cluster, ExitStack() as stack:
+        masters, flagfile = cluster.master_addresses, tmp_path / "tserver.gflagfile"
+        flagfile.write_text(FILES["/etc/kudu/tserver.gflagfile"].replace("m1:7051,m2:7051,m3:7051", masters))
+
+        def start(machine, number):
+            local = {"0.0.0.0:71%i": reserve_address(), "81%i": "0", "%i": number, "%H": machine,
+                     "/var/lib/kudu": str(tmp_path / machine), "/etc/kudu": str(tmp_path),
+                     PROGRAM: f"{shlex.quote(sys.executable)} -m kudu_storage"}
+            command = commands.setdefault((machine, number), shlex.split(
+                re.sub("|".join(map(re.escape, local)), lambda found: local[found[0]], template)))
+            (tmp_path / machine / number).mkdir(parents=True, exist_ok=True)        # StateDirectory
+            processes[machine, number] = stack.enter_context(subprocess.Popen(command))
+            stack.callback(processes[machine, number].kill)
+
+        def reboot():
+            assert sorted(listed(cluster, "tserver", "machine,state")) == [
+                *["a,MAINTENANCE_MODE"] * 4, "b,NONE", "c,NONE"]
+            for number in numbers:
+                processes["a", number].terminate()
+            assert [processes["a", number].wait() for number in numbers] == [0] * 4
+            write_events(cluster, range(10_000, 10_100))
+            for number in numbers:
+                start("a", number)
+
+        numbers = ("01", "02", "03", "04")
+        enable = " ".join(["enable --now", *(f"kudu-storage-tserver@{number}" for number in numbers)])
+        run_script(SCRIPTS["Several tablet servers on one machine"], {enable: lambda: [start("a", n) for n in numbers]})
+        for machine in "bc":
+            start(machine, "01")
+        wait_until(lambda: sorted(listed(cluster, "tserver", "machine")) == [*"aaaabc"], "the tablet servers")
+        create_events(cluster)
+        replicas = succeeds("table", "list", masters, "--list_tablets")
+        assert sorted(replicas.count(uuid) for uuid in listed(cluster, "tserver", "uuid")) == [1, 1, 1, 1, 4, 4]
+        run_script(SCRIPTS["Rebooting a machine"], {"--host=a reboot": reboot}, MASTERS=masters, MACHINE="a")
+        assert listed(cluster, "tserver", "state") == ["NONE"] * 6
+        wait_for_ksck(cluster, "--checksum_scan")
+
+
+@pytest.mark.interop
+def test_kudus_master_lists_machines_for_the_doctor_and_the_rebalancer(monkeypatch):
+    with new_cluster("real", 4) as cluster:
+        masters = cluster.master_addresses
+        create_events(cluster)
+        monkeypatch.setattr(cluster, "_engine", find_engine("ours"))
+        for server, machine in zip(cluster.tservers, "aabc", strict=True):
+            cluster.restart(server, flags={"machine_name": machine})
+        wait_for_ksck(cluster)
+        assert "more than one voter on the machine a" in run_ours("cluster", "doctor", masters).stdout
+        succeeds("cluster", "rebalance", masters)
+        replicas = succeeds("table", "list", masters, "--list_tablets")
+        assert [replicas.count(server.uuid) for server in cluster.tservers] == [2, 2, 4, 4]
+        wait_until(lambda: run_ours("cluster", "doctor", masters).returncode == 0, "the doctor")
 
 
 def test_a_rolling_restart_fails_no_write(cluster):
