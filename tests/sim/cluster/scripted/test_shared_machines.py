@@ -177,3 +177,14 @@ def test_a_new_master_waits_to_learn_the_machine_of_a_member(cluster, client):
     cluster.restart(master, wait=False)
     time.sleep(20)
     assert set(machines(cluster)) == {leader.uuid, neighbor.uuid} and "re-replicating" not in master.log()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cluster", [SimulatedCluster(6)], ids=["six servers"])
+def test_a_machine_is_retired(cluster):
+    name_machines(cluster, "aabbcd")
+    create_events(cluster)
+    for command in (("state", "enter_maintenance"), ("decommission",)):
+        for server in cluster.tservers[:2]:
+            succeeds("tserver", *command, cluster.master_addresses, server.uuid)
+    assert placements(cluster) == {"bcd"}
