@@ -20,6 +20,10 @@ S9  Each poll examines at most LOOK_COUNT tablets, plus the few that use the mos
     tablet is skipped until it reports its size, one of its stores is old enough to flush, or the rotation reaches it.
     So idle tablets cost the same however many there are.
 S10 Under memory pressure a flush does not wait for other actions. If they occupy all threads, one more thread flushes.
+S11 Writers never starve compactions. After FLUSHES_ALONE_S of flushes without a break, other actions are chosen first:
+    for as long as memory is short, since S10 then keeps flushes going, and otherwise one of them.
+S12 A running merge that could have waited (policies.P3) pauses during a burst of scans. It goes on as soon as anything
+    may be waiting for its locks, its memory or its thread.
 
 Lock order: `_choosing`, then that of `_condition`. Neither is held while an action runs. May not touch: files, or
 tablets except through Maintained. The memory budget, the records and their JSON are in scheduling/.
@@ -36,6 +40,7 @@ import threading
 import weakref
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from operator import attrgetter
 from typing import Any, Final, get_args
 
@@ -48,6 +53,7 @@ from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.machine_memory import machine_bytes
 from kudu_storage.process.tracebacks import drop_tracebacks
 from kudu_storage.process.weak_members import WeakMembers
+from kudu_storage.tablet.maintenance import cancellation
 from kudu_storage.tablet.maintenance.facts import MemoryFacts, TabletFacts
 from kudu_storage.tablet.maintenance.op_scores import Kind
 from kudu_storage.tablet.maintenance.policies import (
@@ -55,6 +61,7 @@ from kudu_storage.tablet.maintenance.policies import (
     Action,
     Policy,
     Withheld,
+    merges_can_wait,
     next_action,
     withheld_while_running,
 )
@@ -74,12 +81,15 @@ HISTORY_COUNT: Final = 8            # Kudu's --maintenance_manager_history_size
 LOOK_COUNT: Final = 32              # S9
 HEAVIEST_COUNT: Final = 4           # by memory, and as many by log
 REST_S: Final = 0.1                 # for each registered tablet
+FLUSHES_ALONE_S: Final = 10.0       # S11
+PAUSE_POLL_S: Final = 0.1           # S12
 RETRY_AFTER_S: Final = 1.0
 RETRY_AFTER_MAX_S: Final = 300.0
 RETRY_AFTER_SHORTAGE_MAX_S: Final = 10.0    # writers may be waiting for the flush once the shortage has passed
 _FORGET_AFTER_S: Final = 2 * RETRY_AFTER_MAX_S
 _WARN_EVERY_S: Final = 60.0
 _ALL_BUT_FLUSHES: Final = Withheld(frozenset(get_args(Kind)) - FLUSHES)
+_NO_FLUSHES: Final = Withheld(FLUSHES)
 
 _log = logging.getLogger(__name__)
 
@@ -132,6 +142,7 @@ class Scheduler:
         self._waiting_count = 0                 # writers
         self._warn_at = -math.inf
         self._scan_bursts = ScanBursts()
+        self._flushing_since = math.inf         # S11; under _choosing
 
     # -- tablets -------------------------------------------------------------------------------------------------------
     def register(self, tablet: Maintained) -> None:
@@ -214,7 +225,7 @@ class Scheduler:
             self.recount()
 
     def note_scan(self) -> None:
-        """Note that a large scan has read a batch and has more to read. Merges wait for a burst of those."""
+        """Note that a large scan has read a batch and has more to read. Merges wait for a burst of those (S12)."""
         self._scan_bursts.note_scan(self._clock.now())
 
     def recount(self) -> None:
@@ -238,7 +249,6 @@ class Scheduler:
         interval.
         """
         counted = self._used_bytes() if self._used_bytes else None
-        bounds = self.policy.maintenance
         with uninterrupted, self._condition:
             member = self._member_of(tablet)
             if member is None:
@@ -246,8 +256,13 @@ class Scheduler:
             self._record_size(member, memory_bytes, log_bytes)
             member.due, member.has_reported = min(member.due, self._clock.now()), True
             used = self._count_memory(counted)
-            if memory_bytes >= bounds.flush_bytes or log_bytes >= bounds.log_bytes_max or used.is_short:
+            if self._is_too_large(member) or used.is_short:
                 self._wake()
+
+    def _is_too_large(self, member: RegisteredTablet) -> bool:
+        """Return whether a tablet's memory or log calls for a flush."""
+        bounds = self.policy.maintenance
+        return member.memory_bytes >= bounds.flush_bytes or member.log_bytes >= bounds.log_bytes_max
 
     @property
     def share_bytes(self) -> int:
@@ -357,7 +372,7 @@ class Scheduler:
             del chosen
             outcome, error, lacked = "failed", "interrupted", False
             try:
-                with interruptible:
+                with cancellation.pausing(partial(self._pause, running)), interruptible:
                     running.plan = tablet.plan(running.action)
                     outcome, error = ("done", "") if tablet.run(running.action) else ("nothing", "")
             except TabletClosed:        # it is being closed or deleted, which cancels its actions
@@ -385,8 +400,15 @@ class Scheduler:
         counted = self._used_bytes() if self._used_bytes else None
         with self._condition:
             memory = self._count_memory(counted)
-        chosen = next_action(known, memory, self.policy, dice=self._dice, withheld=withheld,
-                             is_scanning=self._scan_bursts.is_going_on(now))
+        best = partial(next_action, known, memory, self.policy, dice=self._dice,
+                       is_scanning=self._scan_bursts.is_going_on(now))
+        chosen = None
+        if not unwanted.kinds and now - self._flushing_since >= FLUSHES_ALONE_S:        # S11
+            chosen = best(withheld={member: withheld[member].joined(_NO_FLUSHES) for member in known})
+        chosen = chosen or best(withheld=withheld)
+        if not unwanted.kinds:
+            self._note_choice(None if chosen is None else chosen[1].kind, memory, now)
+        can_pause = chosen is not None and chosen[1].kind == "merge" and merges_can_wait(known[chosen[0]])
         with self._condition:
             for member in tablets:
                 rests = chosen is None and not member.has_reported and not unwanted.kinds
@@ -394,9 +416,30 @@ class Scheduler:
             if chosen is None or self._stopped or not self._has(chosen[0]):
                 return None
             member, action = chosen
-            running = RunningAction(member, action, self._clock.now(), threading.get_ident())
+            running = RunningAction(member, action, self._clock.now(), threading.get_ident(), can_pause)
             self._running.append(running)
+            if self._is_flush_blocked():
+                self._wake()
             return tablets[member], running
+
+    def _note_choice(self, kind: Kind | None, memory: MemoryFacts, now: float) -> None:
+        """Keep track of how long flushes have gone on without a break (S11). The caller holds _choosing."""
+        if kind in FLUSHES:
+            self._flushing_since = min(self._flushing_since, now)
+        elif kind is None or (kind != "log_gc" and not memory.is_short):
+            self._flushing_since = math.inf
+
+    def _pause(self, running: RunningAction) -> bool:
+        """Wait for a moment if this thread's action is to pause, and return whether it was (S12)."""
+        if not running.can_pause or not self._scan_bursts.is_going_on(self._clock.now()):
+            return False
+        with uninterrupted, self._condition:
+            is_awaited = (self._stopped or not self._has(running.member) or (self.is_short and not self.is_flushing)
+                          or any(map(self._is_too_large, self._all()))
+                          or bool(cancellation.stepping_threads() - {other.thread for other in self._running}))
+            if not is_awaited:
+                self._clock.wait(self._condition, PAUSE_POLL_S)
+            return not is_awaited
 
     def _look(self, now: float, unwanted: Withheld
               ) -> tuple[dict[RegisteredTablet, Maintained], dict[RegisteredTablet, Withheld]]:

@@ -1,4 +1,4 @@
-"""Tracks the maintenance operations in progress on each thread, and cancels them.
+"""Tracks the maintenance operations in progress on each thread, and pauses or cancels them.
 
 An operation (a "step") calls check() between the chunks that it writes. An error raised there is rolled back like any
 other (tablet/maintenance/operations.F1).
@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from kudu_storage._native.base.uninterrupted import interruptible
 from kudu_storage.errors import TabletClosed
 
 _threads: list[int] = []        # once for each step
 _cancelled: set[int] = set()    # threads whose step is to end
+_pauses: dict[int, Callable[[], bool]] = {}     # by thread
 
 
 @contextlib.contextmanager
@@ -34,6 +35,22 @@ def is_in_step() -> bool:
     return threading.get_ident() in _threads
 
 
+def stepping_threads() -> set[int]:
+    """Return the ids of the threads that are inside an operation, or wait for its locks."""
+    return set(_threads)
+
+
+@contextlib.contextmanager
+def pausing(pause: Callable[[], bool]) -> Iterator[None]:
+    """Make this thread's check() call `pause` until that returns False. It may wait for a moment each time."""
+    me = threading.get_ident()
+    _pauses[me] = pause
+    try:
+        yield
+    finally:
+        _pauses.pop(me, None)
+
+
 def cancel(threads: list[int]) -> None:
     """Cancel these threads' operations at their next check()."""
     _cancelled.update(threads)
@@ -46,9 +63,12 @@ def withdraw_cancel(threads: list[int]) -> None:
 
 def check() -> None:
     """Raise any exception that a signal handler deferred since the last call, or TabletClosed if this thread is
-    cancelled.
+    cancelled. Waits while its operation is paused.
     """
     interruptible.check()
-    if _cancelled and threading.get_ident() in _cancelled:
+    me = threading.get_ident()
+    while me in _pauses and me not in _cancelled and _pauses[me]():
+        pass
+    if me in _cancelled:
         raise TabletClosed("the maintenance operation was cancelled because the tablet is closing",
                            advice="Tablet.open()")

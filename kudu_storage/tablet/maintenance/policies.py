@@ -236,8 +236,13 @@ def _merges_wait(facts: TabletFacts, is_scanning: bool) -> bool:
     """Return whether merges wait for the end of a bulk load or of a burst of scans (P3)."""
     is_loading = any(store.rowset_id is None and store.memory_bytes > LOADING_BYTES_PER_S * _age_s(facts, store)
                      for store in facts.stores)
+    return (is_loading or is_scanning) and merges_can_wait(facts)
+
+
+def merges_can_wait(facts: TabletFacts) -> bool:
+    """Return whether a tablet's rowsets are large and low enough for its merges to give way to other work (P3)."""
     are_large = sum(r.data_bytes for r in facts.rowsets) > SMALL_ROWSET_BYTES * len(facts.rowsets)
-    return (is_loading or is_scanning) and are_large and _height(facts.rowsets) <= BUSY_HEIGHT_MAX
+    return are_large and _height(facts.rowsets) <= BUSY_HEIGHT_MAX
 
 
 _height = lru_cache(_REMEMBERED_LAYOUTS)(average_height)

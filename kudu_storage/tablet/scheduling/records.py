@@ -20,6 +20,7 @@ class RunningAction:
     action: Action
     started: float
     thread: int
+    can_pause: bool = False         # scheduler.S12
     plan: Plan | None = None
 
 

@@ -6,7 +6,7 @@ import gc
 import json
 import os
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -24,6 +24,7 @@ from support.tablet.maintained import (
 import kudu_storage.tablet.scheduler as scheduler_module
 from kudu_storage.errors import DiskError, InvalidArgument, MemoryBackpressure, TabletClosed
 from kudu_storage.process import machine_memory
+from kudu_storage.tablet.maintenance import cancellation
 from kudu_storage.tablet.maintenance.facts import TabletFacts
 from kudu_storage.tablet.maintenance.policies import Action
 from kudu_storage.tablet.scheduler import RETRY_AFTER_MAX_S, Scheduler, default_budget_bytes, process_scheduler
@@ -97,6 +98,113 @@ def test_a_merge_waits_for_a_burst_of_scans_but_not_for_endless_ones(clock: Manu
         clock.time += 1
         seconds += 1
     assert 60 <= seconds < 70 and stacked.ran[0].kind == "merge"
+
+
+@pytest.mark.parametrize(("memory_mib", "log_mib", "flushes_between"), [(900, 1, 0), (1, 2000, 10)],
+                         ids=["memory pressure", "long log"])
+def test_writers_that_keep_flushes_urgent_do_not_starve_merges(clock: ManualClock, memory_mib: int, log_mib: int,
+                                                               flushes_between: int) -> None:
+    scheduler = manual(clock)
+    scheduler.register(loaded := FakeTablet(tablet(rows_in_memory(memory_mib * MIB, log_mib * MIB),
+                                                   rowsets=[rowset(number, 0, 99) for number in range(13)])))
+    for _ in range(12 + flushes_between):
+        scheduler.run_one()
+        clock.time += 1
+    flush, merge = ["flush_memrowset"], ["merge"]
+    assert [action.kind for action in loaded.ran] == 10 * flush + merge + flushes_between * flush + merge
+
+
+def test_flushes_go_on_beside_a_merge_that_has_overtaken_them(threaded: Scheduler, clock: ManualClock) -> None:
+    merging, flushed_meanwhile = threading.Event(), threading.Event()
+
+    def run(action: Action) -> bool:
+        clock.time += 1
+        if action.kind == "merge":
+            merging.set()
+            flushed_meanwhile.wait(WAIT_S)
+        elif merging.is_set():
+            loaded.current = IDLE
+            flushed_meanwhile.set()
+        return True
+
+    loaded = FakeTablet(tablet(rows_in_memory(900 * MIB), rowsets=[rowset(n, 0, 99) for n in range(13)]), run)
+    threaded.register(loaded)
+    assert flushed_meanwhile.wait(WAIT_S)
+
+
+class ScannedClock(ManualClock):
+    """Each wait takes a second, after which `on_second` is called with their number."""
+
+    on_second: Callable[[int], object]
+
+    def wait(self, condition: threading.Condition, seconds: float) -> None:
+        self.time, self.waits = self.time + 1, self.waits + 1
+        condition.release()
+        try:
+            self.on_second(self.waits)
+        finally:
+            condition.acquire()
+
+
+def paused_s(scans_s: int, event: Callable[[Scheduler, FakeTablet], object] = lambda *_: None, height: int = 2) -> int:
+    """How long a merge pauses for scans that begin while it runs. `event` happens after five seconds of that."""
+    def run(_: Action) -> bool:
+        scheduler.note_scan()
+        cancellation.check()
+        return True
+
+    def on_second(number: int) -> None:
+        if number <= scans_s:
+            scheduler.note_scan()
+        if number == 5:
+            event(scheduler, stacked)
+
+    scheduler = manual(clock := ScannedClock())
+    clock.on_second = on_second
+    scheduler.register(stacked := FakeTablet(tablet(rowsets=[rowset(n, 0, 99) for n in range(height)]), run))
+    scheduler.run_one()
+    assert [action.kind for action in stacked.ran] == ["merge"] and not scheduler.stats()["totals"]["merge"]["failed"]
+    return clock.waits
+
+
+def test_a_running_merge_pauses_for_a_burst_of_scans_but_not_for_endless_ones() -> None:
+    assert (paused_s(10), paused_s(1000)) == (13, 61)
+
+
+def test_a_merge_of_a_tablet_that_is_too_high_does_not_pause() -> None:
+    assert paused_s(1000, height=13) == 0
+
+
+@pytest.mark.parametrize("event", [
+    Scheduler.unregister, lambda scheduler, _: scheduler.stop(),
+    lambda scheduler, one: scheduler.report_usage(one, 900 * MIB, 0),
+    lambda scheduler, one: scheduler.report_usage(one, 0, 2000 * MIB),
+], ids=["unregistered", "stopped", "memory pressure", "long log"])
+def test_a_paused_merge_goes_on_when_the_scheduler_needs_it_to_end(event) -> None:
+    assert paused_s(1000, event) == 5
+
+
+def test_a_paused_merge_goes_on_when_another_operation_may_wait_for_its_locks() -> None:
+    began, done = threading.Event(), threading.Event()
+
+    def alter() -> None:
+        with cancellation.step():
+            began.set()
+            done.wait(WAIT_S)
+
+    thread = threading.Thread(target=alter)
+    try:
+        assert paused_s(1000, lambda *_: (thread.start(), began.wait(WAIT_S))) == 5
+    finally:
+        done.set()
+        thread.join()
+
+
+def test_a_paused_merge_can_be_cancelled() -> None:
+    try:
+        assert paused_s(1000, lambda *_: cancellation.cancel([threading.get_ident()])) == 5
+    finally:
+        cancellation.withdraw_cancel([threading.get_ident()])
 
 
 def test_memory_usage_may_come_from_an_external_tracker(clock: ManualClock) -> None:
