@@ -1,13 +1,13 @@
 """A table that is much larger than its server's memory limit: our tablet server beside Kudu's, in turn.
 
-    python bench cluster.dense [--seconds 90 | --rows 25] [--limit 512] [--rounds 3] [--table random|ordered|lineitem]
-                          [--replicas 1] [--cold] [--skip upserts reads restart] [--engines ours real]
-    python bench cluster.dense --growth 250 --engines ours --rounds 1
+    python bench cluster.dense [--rows 25] [--upserts 0.5] [--limit 512] [--rounds 3] [--table random|ordered|lineitem]
+                          [--replicas 1] [--cold] [--skip reads restart] [--engines ours real]
+    python bench cluster.dense --growth --rows 250 --engines ours --rounds 1
 
-One client inserts batches of 50,000 rows into eight hash partitions for a fixed time, and waits for each batch. Then
-come upserts, scans, reads by key, and a restart after SIGKILL, while the server goes on compacting. --cold evicts the
-servers' files from the page cache before each of these. --rows inserts so many million rows instead, so that both
-servers read the same table. --growth does too, and also reads the table when it has a tenth of them.
+One client inserts the same rows into eight hash partitions of each server, in batches of 50,000, and waits
+for each batch. Then come upserts of existing rows, scans, reads by key, and a restart after SIGKILL, with no pause
+between them, so that they meet the deltas and the compactions that the writes have left. --cold evicts the servers'
+files from the page cache before each of these. --growth also measures the table when it has a tenth of its rows.
 Needs numpy and pyarrow, and tpchgen-cli for lineitem.
 """
 from __future__ import annotations
@@ -35,7 +35,6 @@ from kudu_servers.local import LocalCluster
 BATCH_ROWS = 50_000
 TEXT_BYTES = 64
 TABLETS = 8
-UPSERT_BATCHES = 10
 KEY_COUNT = 1000
 TIMEOUT_S = 600
 
@@ -98,10 +97,14 @@ class Run:
                             kudu.Partitioning().add_hash_partitions(source.key[0], TABLETS), options.replicas)
         self.table = client.table("dense")
 
-    def insert(self, goes_on: Callable[[float], bool]) -> Figures:
-        """Insert while `goes_on(seconds since the start)`."""
+    def grow_to(self, millions: float) -> Figures:
+        """Insert until the table has so many rows, change some, and read it."""
+        figures = self.insert(millions * 1e6) | self.upsert()
+        return figures if "reads" in self.options.skip else figures | self.read()
+
+    def insert(self, row_count: float) -> Figures:
         began, cpu, ends = time.monotonic(), self._cpu(), [0.0]
-        while goes_on(ends[-1]):
+        while self.row_count < row_count:
             self.table.insert_arrow(self.source.rows(self.row_count), timeout=TIMEOUT_S)
             self.row_count += BATCH_ROWS
             ends.append(time.monotonic() - began)
@@ -115,18 +118,19 @@ class Run:
 
     def upsert(self) -> Figures:
         def work() -> None:
-            for batch in self.rng.integers(0, self.row_count // BATCH_ROWS, UPSERT_BATCHES):
+            for batch in self.rng.integers(0, self.row_count // BATCH_ROWS, batches):
                 self.table.upsert_arrow(self.source.rows(int(batch) * BATCH_ROWS), timeout=TIMEOUT_S)
 
-        return {"upserts, thousand rows a second": UPSERT_BATCHES * BATCH_ROWS / self._time(work) / 1e3}
+        batches = round(self.options.upserts * 1e6 / BATCH_ROWS)
+        return self._rate("upserts, thousand rows a second", work, batches * BATCH_ROWS, 1e3) if batches else {}
 
     def read(self) -> Figures:
-        def scan(scanner: kudu.Scanner, least: float, most: float) -> float:
+        def scan(name: str, scanner: kudu.Scanner, least: float, most: float) -> Figures:
             def work() -> None:
                 count = sum(map(len, pyarrow.RecordBatchReader.from_stream(scanner.set_timeout_ms(TIMEOUT_S * 1000))))
                 assert least * self.row_count <= count <= most * self.row_count, count
 
-            return self.row_count / self._time(work) / 1e6
+            return self._rate(name, work, self.row_count, 1e6)
 
         def by_key() -> None:
             for key in keys:
@@ -137,10 +141,10 @@ class Run:
         keys = [source.rows(int(number), 1).select(source.key).to_pylist()[0]
                 for number in self.rng.integers(0, self.row_count, KEY_COUNT)]
         rare = table.scanner().add_predicate(source.rare(table)).set_projected_column_names([source.projected])
-        return {"full scan, million rows a second": scan(table.scanner(), 1, 1),
-                "ordered scan": scan(table.scanner().set_fault_tolerant(), 1, 1),
-                "scan with a predicate that 0.1 % pass": scan(rare, 0.0005, 0.002),
-                "rows by key, one at a time, a second": KEY_COUNT / self._time(by_key)}
+        return (scan("full scan, million rows a second", table.scanner(), 1, 1)
+                | scan("ordered scan, million rows a second", table.scanner().set_fault_tolerant(), 1, 1)
+                | scan("filter that 0.1 % pass, million rows a second", rare, 0.0005, 0.002)
+                | self._rate("reads by key, one at a time, a second", by_key, KEY_COUNT, 1))
 
     def restart(self) -> Figures:
         def work() -> None:
@@ -163,6 +167,12 @@ class Run:
 
     def _cpu(self) -> float:
         return sum(process_cpu_seconds(server.pid) for server in self.cluster.tservers)
+
+    def _rate(self, name: str, work: Callable[[], None], row_count: int, unit: float) -> Figures:
+        """The rate in units of so many rows, and the CPU time, which includes the maintenance that ran meanwhile."""
+        cpu = self._cpu()
+        rate, short_name = row_count / self._time(work) / unit, name.partition(",")[0]
+        return {name: rate, f"... {short_name}: servers' CPU, s": self._cpu() - cpu}
 
     def _time(self, work: Callable[[], None]) -> float:
         if self.options.cold:
@@ -189,28 +199,25 @@ def measure(engine: str, source: Generated | LineItems, options: argparse.Namesp
             cluster.connect() as client:
         run, figures = Run(cluster, client, source, options), {}
         if options.growth:
-            early = run.insert(lambda _: run.row_count < options.growth * 1e5) | run.read() | run.usage()
+            early = run.grow_to(options.rows / 10) | run.usage()
             figures = {f"a tenth: {name}": value for name, value in early.items()}
-        millions = options.growth or options.rows
-        figures |= run.insert(lambda s: run.row_count < millions * 1e6 if millions else s < options.seconds)
-        for name, step in ("upserts", run.upsert), ("reads", run.read), ("restart", run.restart):
-            if name not in options.skip:
-                figures |= step()
+        figures |= run.grow_to(options.rows)
+        if "restart" not in options.skip:
+            figures |= run.restart()
         return figures | run.usage()
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    size = parser.add_mutually_exclusive_group()
-    size.add_argument("--seconds", type=float, default=90)
-    size.add_argument("--rows", type=float, metavar="MILLION_ROWS")
-    size.add_argument("--growth", type=float, metavar="MILLION_ROWS")
+    parser.add_argument("--rows", type=float, default=25, metavar="MILLIONS")
+    parser.add_argument("--upserts", type=float, default=0.5, metavar="MILLIONS")
+    parser.add_argument("--growth", action="store_true")
     parser.add_argument("--limit", type=int, default=512, metavar="MIB")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--table", choices=["random", "ordered", "lineitem"], default="random")
     parser.add_argument("--replicas", type=int, default=1)
     parser.add_argument("--cold", action="store_true")
-    parser.add_argument("--skip", nargs="+", choices=["upserts", "reads", "restart"], default=[])
+    parser.add_argument("--skip", nargs="+", choices=["reads", "restart"], default=[])
     parser.add_argument("--engines", nargs="+", choices=["ours", "real"], default=["ours", "real"])
     options = parser.parse_args()
     if "real" in options.engines:
