@@ -19,6 +19,7 @@ F4  A tablet with blocks in a failed data directory fails entirely. A tablet wit
 F5  Each step is one `uninterrupted` block. A signal handler's exception is raised from a wait for a lock, or between
     two chunks of output that no superblock lists yet. F1 then holds, as for any error. Recording is atomic.
 F6  A reentrant call from within a step of the same thread raises CalledWithin instead of waiting for that step.
+F7  A step adds nothing to the block cache. It reads its inputs once, and would evict what others need.
 
 May not touch: the log, except through its LogOwner.
 """
@@ -34,6 +35,7 @@ from typing import Any, Final
 from kudu_storage._native.base.step_lock import StepCondition, StepLock
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.cfile.reader import set_thread_caching
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rewrites.memrowset_flush import MissedChanges
 from kudu_storage._native.rows.layout import RowLayout
@@ -559,8 +561,10 @@ class Maintenance:
                 self._running.append(me)
             try:
                 self.require_usable()
+                set_thread_caching(False)       # F7
                 yield
             finally:
+                set_thread_caching(True)
                 with self._idle:
                     self._running.remove(me)
                     self._idle.notify_all()

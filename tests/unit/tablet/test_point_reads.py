@@ -205,6 +205,19 @@ def test_decoded_blocks_count_against_the_block_cache(tmp_path: Path) -> None:
         assert scanned < stats["blocks"] and stats["bytes"] <= stats["capacity_bytes"] == 1 << 20
 
 
+def test_a_merge_evicts_nothing_from_the_block_cache(tmp_path: Path) -> None:
+    with Tablet.create(tmp_path / "t", numbers(), durability="os", maintenance="manual",
+                       block_cache_size="24KiB") as tablet:
+        for first in range(4):
+            write(tablet, "insert", [row(key) for key in range(first, 4000, 4)])
+            tablet.flush()
+        before = tablet.stats()["block_cache"]
+        assert [done.kind for done in tablet.compact()] == ["merge"]
+        after = tablet.stats()["block_cache"]
+        assert (after["blocks"], after["evicted"]) == (before["blocks"], before["evicted"])
+        assert tablet.get(1) == row(1) and tablet.stats()["block_cache"]["misses"] > after["misses"]
+
+
 # -- threads -----------------------------------------------------------------------------------------------------------
 @pytest.mark.real_time
 def test_get_is_correct_during_writes_flushes_and_compactions(tablet: Tablet) -> None:
