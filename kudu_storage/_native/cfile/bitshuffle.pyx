@@ -168,6 +168,24 @@ cdef void mark_at_least(const uint8_t* rows, size_t stride, uint32_t bit_count, 
         rows += stride
 
 
+cdef void mark_equal(const uint8_t* rows, size_t stride, uint32_t bit_count, uint64_t value, uint8_t* marks) noexcept nogil:
+    """Set bit i of `marks` if element i equals `value`. It takes the eight rows of a byte in one pass."""
+    cdef uint8_t[8] flips
+    cdef uint32_t byte, bit
+    cdef size_t i
+    cdef uint8_t differs
+    memset(marks, 0xFF, stride)
+    for byte in range(bit_count // 8):
+        for bit in range(8):
+            flips[bit] = 0xFF if (value >> (8 * byte + bit)) & 1 else 0
+        for i in range(stride):
+            differs = 0
+            for bit in range(8):
+                differs |= rows[bit * stride + i] ^ flips[bit]
+            marks[i] &= ~differs
+        rows += 8 * stride
+
+
 cdef void keep_marked(const uint8_t* marks, uint64_t first, uint64_t count, uint8_t* picked) noexcept nogil:
     """Clear picked[i] unless bit first + i of `marks` is set."""
     cdef uint64_t end = first + count, flags
@@ -352,10 +370,13 @@ cdef int shuffled_keep_range(ShuffledBlock* block, uint64_t first, uint64_t coun
         if memchr(picked, 1, taken) != NULL:
             if hold_rows(block, piece):
                 return -1
-            mark_at_least(held_rows(block), stride, 8 * block.width, <uint64_t> low, 0, marks)
-            mark_at_least(held_rows(block), stride, 8 * block.width, ~<uint64_t> high, 0xFF, at_most)
-            for i in range(stride):
-                marks[i] &= at_most[i]
+            if low == high:
+                mark_equal(held_rows(block), stride, 8 * block.width, <uint64_t> low, marks)
+            else:
+                mark_at_least(held_rows(block), stride, 8 * block.width, <uint64_t> low, 0, marks)
+                mark_at_least(held_rows(block), stride, 8 * block.width, ~<uint64_t> high, 0xFF, at_most)
+                for i in range(stride):
+                    marks[i] &= at_most[i]
             keep_marked(marks, inside, taken, picked)
         picked += taken
         first += taken

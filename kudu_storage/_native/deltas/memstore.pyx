@@ -4,6 +4,7 @@ Invariants:
  T1  A chain is ordered by timestamp; among equal ones the later arrival is newer.
  T2  What a reader once saw it sees for ever; changes that arrive later have timestamps that its snapshot lacks.
  T3  lowest_log_index never goes up.
+ T4  Behind its heads, a page has a bit for each row. It is set once the row has a change, so that scans pass the others.
 """
 from libc.stdint cimport INT64_MAX
 from libc.stdlib cimport calloc, free
@@ -28,7 +29,12 @@ from kudu_storage.errors import InvalidArgument
 
 _ROW_COUNT_MAX = 2**32 - 1              # ordinals are 32-bit
 
+cdef extern from * nogil:
+    int lowest_bit "__builtin_ctz"(unsigned int bits)
+
 cdef enum:
+    WORD_BITS = 32
+    PAGE_WORDS = PAGE_ROWS + PAGE_ROWS // WORD_BITS     # T4
     SHORT_CHAIN = 64                    # a read takes so many changes of a row without looking at them
     COLUMN_IDS_NOTED = 1024             # a change of a column with a higher id is always taken
 
@@ -45,6 +51,11 @@ cdef inline const uint8_t* _change(const ChangeNode* node) noexcept nogil:
 
 cdef inline uint32_t* _page_of(DeltaMemStore store, uint64_t row) noexcept nogil:
     return <uint32_t*> load_pointer(<void**> &store.pages[row >> PAGE_SHIFT])
+
+
+cdef inline uint32_t* _bits_of(uint32_t* page, uint64_t row) noexcept nogil:
+    """The word that has the row's bit (T4)."""
+    return page + PAGE_ROWS + (row & (PAGE_ROWS - 1)) // WORD_BITS
 
 
 cdef uint32_t* _link_for(DeltaMemStore store, uint32_t* head, uint64_t timestamp) noexcept nogil:
@@ -66,10 +77,10 @@ cdef int _put_locked(DeltaMemStore store, uint64_t row, uint64_t timestamp, cons
     cdef uint32_t ref
     cdef ChangeNode* node
     if page == NULL:
-        page = <uint32_t*> calloc(PAGE_ROWS, sizeof(uint32_t))
+        page = <uint32_t*> calloc(PAGE_WORDS, sizeof(uint32_t))
         if page == NULL:
             return PUT_NO_MEMORY
-        store.page_bytes += PAGE_ROWS * sizeof(uint32_t)
+        store.page_bytes += PAGE_WORDS * sizeof(uint32_t)
         store_pointer(<void**> &store.pages[row >> PAGE_SHIFT], page)
     ref = arena_alloc(&store.arena, sizeof(ChangeNode) + <size_t> size)
     if ref == 0:
@@ -81,6 +92,7 @@ cdef int _put_locked(DeltaMemStore store, uint64_t row, uint64_t timestamp, cons
     node.change_bytes = size
     memcpy(<uint8_t*> node + sizeof(ChangeNode), change, size)
     store_release(link, ref)
+    store_release(_bits_of(page, row), _bits_of(page, row)[0] | <uint32_t> 1 << (row % WORD_BITS))
     store.changes += 1
     store.deletes += change[0] == CHANGE_DELETE
     store.lowest = min(store.lowest, timestamp)
@@ -258,12 +270,19 @@ cdef inline size_t _find_chains(DeltaMemStore store, uint32_t* page, uint64_t fi
 
     Changes lie in the order of their arrival, so those of all rows are prefetched before the first is read.
     """
-    cdef uint64_t row
+    cdef uint64_t word_first = first - first % WORD_BITS, row
+    cdef uint32_t bits
     cdef size_t count = 0, i
-    for row in range(first, end):       # without a branch, which could not be predicted
-        refs[count], rows[count] = load_acquire(&page[row & (PAGE_ROWS - 1)]), row
-        count += refs[count] != 0
+    while word_first < end:
+        bits = load_acquire(_bits_of(page, word_first))
+        while bits:
+            row = word_first + <uint64_t> lowest_bit(bits)
+            rows[count] = row
+            count += first <= row < end
+            bits &= bits - 1
+        word_first += WORD_BITS
     for i in range(count):
+        refs[i] = load_acquire(&page[rows[i] & (PAGE_ROWS - 1)])
         prefetch(arena_at(&store.arena, refs[i]))
         prefetch(arena_at(&store.arena, refs[i]) + CACHE_LINE_BYTES)
     return count
@@ -309,6 +328,8 @@ cdef int _collect(DeltaMemStore store, uint64_t first, uint64_t end, Sieve* siev
     end = min(end, <uint64_t> store.row_count)
     while first < end:
         page, page_end = _page_of(store, first), min(end, ((first >> PAGE_SHIFT) + 1) << PAGE_SHIFT)
+        if page_end < end and _page_of(store, page_end) != NULL:
+            prefetch(_bits_of(_page_of(store, page_end), page_end))
         if page != NULL:
             for i in range(_find_chains(store, page, first, page_end, refs, rows)):
                 _collect_chain(store, rows[i], refs[i], sieve, deltas)

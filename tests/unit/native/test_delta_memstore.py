@@ -18,8 +18,8 @@ from kudu_storage.errors import BadFormat, InvalidArgument
 
 ROWS = 700      # three pages
 CHANGE = st.one_of(st.just(("DELETE", {})), st.binary(max_size=9).map(lambda b: ("UPDATE", {2: b})))
-CHANGES = st.lists(st.tuples(st.sampled_from([0, 1, 255, 256, 511, 699]), st.integers(0, 5) | st.just(2**64 - 1),
-                             CHANGE))
+CHANGES = st.lists(st.tuples(st.sampled_from([0, 1, 31, 32, 255, 256, 511, 699]),
+                             st.integers(0, 5) | st.just(2**64 - 1), CHANGE))
 
 
 def drained(store: DeltaMemStore, bytes_max: int) -> list[twin.Change]:
