@@ -137,9 +137,7 @@ cdef class KeyedStores:
     cdef StoredRows _rows_at(self, Py_ssize_t place, bint waits):
         found = self.places[place]
         if not isinstance(found, StoredRows):
-            if not waits:
-                raise BlockingIOError()
-            found = self.places[place] = found.stored_rows(self.layout)
+            found = self.places[place] = found.stored_rows(self.layout, waits=waits)
         return found
 
 

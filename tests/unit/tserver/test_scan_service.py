@@ -255,6 +255,23 @@ def test_lists_become_keys_only_within_bounds_and_the_keys_are_charged(
         assert NewScan(scan, EmbeddedReadable(tablet), False).values_bytes > (key_count or 0) * VALUE_BYTES
 
 
+def test_the_loop_goes_on_reading_by_key_after_a_flush_of_other_rows(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with serving(tablet) as (served, caller):
+            request = scan_of(tablet, where=equal_to(0))
+            assert (await caller.scan(request)).rows == [ALL[0]]        # a worker opens the files
+            write(tablet, "insert", [ALL[1]])
+            tablet.flush()
+            assert (await caller.scan(request)).rows == [ALL[0]]
+            assert len(served.service.finished_scans()) == 1
+
+    with Tablet.create(tmp_path / "fs", schema_of({"id": "int64 key", "text": "string"}), durability="os",
+                       maintenance="manual") as tablet:
+        write(tablet, "insert", [ALL[0]])
+        tablet.flush()
+        asyncio.run(main())
+
+
 def test_a_short_range_in_many_rowsets_is_left_to_a_worker(tmp_path: Path) -> None:
     async def main() -> None:
         async with serving(queue) as (served, caller):
