@@ -6,7 +6,7 @@ cost reads nothing.
 """
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
@@ -118,7 +118,7 @@ def is_dead_and_ancient(rowset: RowSetDeltas, history_mark: int) -> bool:
     return rowset.live_row_count == 0 and _has_only_ancient_changes(rowset, history_mark)
 
 
-def garbage_bytes(rowset: RowSetDeltas, history_mark: int, column_ids: Container[int] | None) -> int:
+def garbage_bytes(rowset: RowSetDeltas, history_mark: int, column_ids: Set[int] | None) -> int:
     """Estimate the base data that a rewrite would free. Returns 0 if that is too little to be worth one.
 
     It counts rows deleted and cells overwritten before the mark, and columns that are not in `column_ids` (None means
@@ -126,6 +126,9 @@ def garbage_bytes(rowset: RowSetDeltas, history_mark: int, column_ids: Container
     """
     if not rowset.row_count or not rowset.live_row_count:
         return 0
+    if (not rowset.redos and rowset.live_row_count == rowset.row_count
+            and (column_ids is None or rowset.column_bytes.keys() <= column_ids)):
+        return 0        # as in most rowsets of a large tablet, each of which is examined at every poll
     ancient = [file for file in rowset.redos if file.max_timestamp < history_mark]
     if _has_only_ancient_changes(rowset, history_mark):
         dead_count = rowset.row_count - rowset.live_row_count

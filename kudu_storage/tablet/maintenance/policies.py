@@ -212,11 +212,12 @@ def _age_s(facts: TabletFacts, store: StoreInMemory) -> float:
 def _compactions(facts: TabletFacts, policy: Policy, withheld: Withheld, is_scanning: bool) -> Iterator[Option]:
     if facts.compaction_disabled:
         return
-    minor = worst_deltas((d for d in facts.deltas if withheld.takes("minor_delta", d.rowset_id)), "minor")
+    changed = [deltas for deltas in facts.deltas if deltas.redos]
+    minor = worst_deltas((d for d in changed if withheld.takes("minor_delta", d.rowset_id)), "minor")
     if minor is not None:
         yield _option(facts, "minor_delta", rowsets_text([minor.rowset_id]), rowset_ids=[minor.rowset_id],
                       block_ids=minor.block_ids, gain=minor.score)
-    major = worst_deltas((d for d in facts.deltas if withheld.takes("major_delta", d.rowset_id)), "major")
+    major = worst_deltas((d for d in changed if withheld.takes("major_delta", d.rowset_id)), "major")
     if major is not None:
         yield _option(facts, "major_delta", rowsets_text([major.rowset_id]), rowset_ids=[major.rowset_id],
                       block_ids=major.block_ids, column_ids=major.column_ids, gain=major.score)
@@ -268,16 +269,15 @@ def _ancient_share(facts: TabletFacts, rowset_ids: Sequence[int]) -> float:
 
 # -- what can go -------------------------------------------------------------------------------------------------------
 def _collections(facts: TabletFacts, withheld: Withheld) -> Iterator[Option]:
-    ancient = [(d, ancient_undos(d, facts.history_mark)) for d in facts.deltas
-               if withheld.takes("undo_gc", d.rowset_id)]
-    ancient = [(deltas, files) for deltas, files in ancient if files]
+    ancient = [(d, ancient_undos(d, facts.history_mark)) for d in facts.deltas]
+    ancient = [(deltas, files) for deltas, files in ancient if files and withheld.takes("undo_gc", deltas.rowset_id)]
     if ancient:
         ids = [deltas.rowset_id for deltas, _ in ancient]
         yield _option(facts, "undo_gc", rowsets_text(ids), rowset_ids=ids,
                       block_ids=[file.block_id for _, files in ancient for file in files],
                       disk_bytes=sum(file.file_bytes for _, files in ancient for file in files))
-    dead = [deltas.rowset_id for deltas in facts.deltas if withheld.takes("rowset_gc", deltas.rowset_id)
-            and is_dead_and_ancient(deltas, facts.history_mark)]
+    dead = [deltas.rowset_id for deltas in facts.deltas if is_dead_and_ancient(deltas, facts.history_mark)
+            and withheld.takes("rowset_gc", deltas.rowset_id)]
     if dead:
         yield _option(facts, "rowset_gc", rowsets_text(dead), rowset_ids=dead,
                       disk_bytes=sum(disk_bytes_of(facts, rowset_id) for rowset_id in dead))

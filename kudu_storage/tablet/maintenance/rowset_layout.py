@@ -45,17 +45,16 @@ class Layout:
     average_height: float
 
 
-def share_of(rowset: RowSetFacts, low: bytes, high: bytes) -> float:
-    """Return the fraction of the rowset's data in [low, high], both within its bounds; 0 if its keys are
-    indistinguishable.
+def _extent(rowset: RowSetFacts) -> tuple[int, int]:
+    """Return the length of the prefix that the rowset's keys share, and the distance of its bounds behind that, which
+    is 0 if they are indistinguishable.
     """
     common = 0
     for one, other in zip(rowset.min_key, rowset.max_key, strict=False):
         if one != other:
             break
         common += 1
-    first, last = _tail(rowset.min_key, common), _tail(rowset.max_key, common)
-    return (_tail(high, common) - _tail(low, common)) / (last - first) if last > first else 0.0
+    return common, _tail(rowset.max_key, common) - _tail(rowset.min_key, common)
 
 
 def _tail(key: bytes, start: int) -> int:
@@ -66,15 +65,17 @@ def stretches(rowsets: Iterable[RowSetFacts], cuts: Iterable[bytes] = ()) -> Ite
     """Yield each interval between adjacent rowset bounds or cuts: both keys, the bytes between them, and the height."""
     ordered = sorted(rowsets, key=lambda r: r.min_key)
     ends = sorted({key for r in ordered for key in (r.min_key, r.max_key)}.union(cuts))
-    active: list[RowSetFacts] = []
+    active: list[tuple[RowSetFacts, int, int]] = []     # with their extents
     upcoming = iter(ordered)
     following = next(upcoming, None)
     for low, high in pairwise(ends):
         while following is not None and following.min_key <= low:
-            active.append(following)
+            active.append((following, *_extent(following)))
             following = next(upcoming, None)
-        active = [r for r in active if r.max_key > low]
-        yield low, high, sum(r.data_bytes * share_of(r, low, high) for r in active), len(active)
+        active = [entry for entry in active if entry[0].max_key > low]
+        gaps = {common: _tail(high, common) - _tail(low, common) for common in {entry[1] for entry in active}}
+        size = sum([r.data_bytes * (gaps[common] / span) for r, common, span in active if span > 0])
+        yield low, high, size, len(active)
 
 
 def lay_out(rowsets: Iterable[RowSetFacts]) -> Layout:

@@ -19,7 +19,7 @@ from kudu_storage.tablet.maintenance.compaction_policy import (
     CompactionPolicy,
     pick_rowsets,
 )
-from kudu_storage.tablet.maintenance.rowset_layout import RowSetFacts, average_height, lay_out, share_of
+from kudu_storage.tablet.maintenance.rowset_layout import RowSetFacts, average_height, lay_out, stretches
 
 MIB = 1 << 20
 
@@ -117,9 +117,9 @@ def test_rowset_positions_are_fractions_of_the_data(rowsets: list[RowSetFacts]) 
 
 def test_key_fractions_are_computed_after_the_common_prefix() -> None:
     facts = RowSetFacts(1, b"user00000000", b"user99999999", 100, 100)
-    assert share_of(facts, b"user00000000", b"user50000000") == pytest.approx(0.55, abs=0.06)
-    assert share_of(facts, facts.min_key, facts.max_key) == 1
-    assert share_of(RowSetFacts(1, b"x", b"x", 100, 100), b"x", b"x") == 0
+    assert [size for _, _, size, _ in stretches([facts], [b"user50000000"])] == pytest.approx([55, 45], abs=6)
+    assert [size for _, _, size, _ in stretches([facts])] == [100]
+    assert [size for _, _, size, _ in stretches([RowSetFacts(1, b"x", b"x\0", 100, 100)])] == [0]
 
 
 @pytest.mark.parametrize("wrong", [{"budget_bytes": 0}, {"target_rowset_bytes": -1}, {"unit_bytes": 0}])
