@@ -47,7 +47,8 @@ class Rows:
         first, last = (bytes([0x80, 0, 0, number]) for number in (0, ROWS - 1))
         layout = RowLayout(SCHEMA)
         stored = StoredRows(layout, KeyFinder(keys, None, first, last), [keys, cells], [deltas], DeltaMemStore(ROWS))
-        rowset = SimpleNamespace(id=1, row_count=ROWS, min_key=first, max_key=last, stored_rows=lambda layout: stored)
+        rowset = SimpleNamespace(id=1, row_count=ROWS, min_key=first, max_key=last,
+                                 stored_rows=lambda layout, waits: stored)
         self._reader, self._stores = PointReader(layout, Row), KeyedStores([], [rowset], layout)
 
     def get(self, key: int) -> Any:
