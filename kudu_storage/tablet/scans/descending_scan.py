@@ -11,6 +11,7 @@ Does blocking I/O. May not touch: the log, or files except through rowsets.
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
+from functools import cached_property
 from typing import Final
 
 from kudu_storage._native.cfile.cursor import ColumnCursor
@@ -40,7 +41,11 @@ class DescendingScan:
     def __init__(self, plan: ScanPlan, *, limit: int | None = None, batch_rows: int | None = None) -> None:
         lower, upper = key_range(plan.schema, plan.predicates).within(plan.lower, plan.upper)
         self._plan, self._limit, self._batch_rows = plan._replace(lower=lower, upper=upper), limit, batch_rows
-        self.schema = plan.shown
+
+    @cached_property
+    def schema(self) -> Schema:
+        """The columns that it returns. Raises InvalidArgument."""
+        return self._plan.shown
 
     def open_files(self) -> None:
         """Open all the scan's files now, so that it can continue after their blocks are deleted."""

@@ -3,7 +3,7 @@
 K1  A ranking in key order is an ordered scan with a limit, in either direction.
 K2  Any other reads store by store and drops each row that enough earlier ones precede. The last of those becomes a
     predicate for the rest of the scan, so that stores need not return, or even read, what cannot precede it.
-K3  No predicate selects NaN, so a floating-point column that descends gets none.
+K3  No predicate selects NaN, so a floating-point column that descends gets one only in rowsets that cannot hold NaN.
 K4  Many columns grow with time and with the key. So a descending ranking begins with the last rows of the newest store,
     and an ascending one with the first rows of the oldest.
 
@@ -16,20 +16,26 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from kudu_storage._native.cfile.zone_map import ZONE_MAP_KEY
 from kudu_storage._native.columns.best_rows import BestRows
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate, PredicateKind
 from kudu_storage.table.rankings import Ranking, key_direction
 from kudu_storage.tablet.scans.descending_scan import DescendingScan
 from kudu_storage.tablet.scans.scan_plan import ScanPlan
-from kudu_storage.tablet.stores.disk_rowset import PULSE
+from kudu_storage.tablet.stores.disk_rowset import PULSE, DiskRowSet
 
 # A store's scan is planned again, with a stricter predicate, after it has returned so many rows or blocks.
 _REPLAN_ROWS = 2048
 _REPLAN_BLOCKS: Final = 2
 _REAL_LAYOUTS: Final = {"FLOAT": "<f", "DOUBLE": "<d"}
+# Of a zone map's entry in a column file's footer; see docs/formats/cfile.md.
+_ZONE_MAP_VERSION: Final = 1
+_ZONE_FLAGS_OFFSET: Final = 17
+_ZONE_HAS_NAN: Final = 4
 
 
 class RankedScan:
@@ -38,11 +44,12 @@ class RankedScan:
     def __init__(self, plan: ScanPlan, rankings: Sequence[Ranking]) -> None:
         self._plan, self._rankings = plan, rankings
         self.schema = plan.shown
-        self._with_keys = list(dict.fromkeys([*self.schema.names, *plan.schema.primary_keys()]))
+        self._keyed = plan._replace(columns=list(dict.fromkeys([*self.schema.names, *plan.schema.primary_keys()])))
+        self._keyed_schema = self._keyed.shown
 
     def open_files(self) -> None:
         """Open all the scan's files now, so that it can continue after their blocks are deleted."""
-        self._plan._replace(columns=self._with_keys).scan().open_files()
+        self._keyed.scan().open_files()
 
     def blocks(self) -> Iterator[ColumnBlock]:
         plan = self._plan
@@ -58,19 +65,22 @@ class RankedScan:
     __iter__ = blocks
 
     def _best(self, ranking: Ranking) -> Iterator[ColumnBlock]:
-        first = ranking.order[0]
-        column = self.schema.columns[self.schema.names.index(first.name)]
-        is_bounded = not (first.descending and column.type.name in _REAL_LAYOUTS)       # K3
-        plan = self._plan._replace(columns=self._with_keys) if is_bounded else self._plan
-        read = plan.shown
+        first, plan, read = ranking.order[0], self._plan, self.schema
+        column = read.columns[read.names.index(first.name)]
+        is_nan_first = first.descending and column.type.name in _REAL_LAYOUTS
+        bounded_ids = {one.id for one in plan.rowsets
+                       if not (is_nan_first and _may_hold_nan(one, column, plan.snapshot))}       # K3
+        if bounded_ids or not is_nan_first:
+            plan, read = self._keyed, self._keyed_schema
         best = BestRows(read, self.schema, [(read.names.index(name), down) for name, down in ranking.order],
                         ranking.limit)
         stores = [*(plan._replace(rowsets=[one], memory=()) for one in sorted(plan.rowsets, key=lambda one: one.id)),
-                  *(plan._replace(rowsets=(), memory=[one]) for one in plan.memory)]
+                  *(plan._replace(rowsets=(), memory=[one]) for one in plan.memory if one.row_count)]
         if not first.descending:        # K4
             stores.reverse()
         while stores:
             store, work = stores.pop(), 0
+            is_bounded = store.rowsets[0].id in bounded_ids if store.rowsets else not is_nan_first
             bound = _bound(column, ranking, best) if is_bounded else ()
             is_filling = is_bounded and best.last_cells() is None
             is_from_end = is_filling and first.descending       # K4
@@ -92,6 +102,17 @@ class RankedScan:
                     break
             if plan.holdings is not None:
                 plan.holdings.clear()
+
+
+def _may_hold_nan(rowset: DiskRowSet, column: ColumnSchema, snapshot: Snapshot) -> bool:
+    """False only if the column's zone map has no NaN, and no delta may set the column."""
+    file = rowset.column(column.id)
+    footer = b"" if file is None else file.metadata.get(ZONE_MAP_KEY, b"")
+    return (len(footer) <= _ZONE_FLAGS_OFFSET or footer[0] != _ZONE_MAP_VERSION
+            or bool(footer[_ZONE_FLAGS_OFFSET] & _ZONE_HAS_NAN)
+            or any(store is not None and store.change_count for store in (rowset.memory, rowset.flushing))
+            or any(one.matters(snapshot) and one.may_set(column.id)
+                   for one in (*rowset.undo_files, *rowset.redo_files)))
 
 
 def _last_key(schema: Schema, block: ColumnBlock) -> bytes:

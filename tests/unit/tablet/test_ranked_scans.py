@@ -1,6 +1,7 @@
 """A ranked scan returns the first rows of its sort order, whatever stores, deltas and batches they are in."""
 from __future__ import annotations
 
+import math
 import random
 from operator import itemgetter
 from pathlib import Path
@@ -13,6 +14,7 @@ from support.tablet.scanned_table import every_type, fill
 
 from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
+from kudu_storage._native.scans.candidates import skipped_rows
 from kudu_storage.table.rankings import Ranking, SortColumn
 from kudu_storage.tablet.scans import ranked_scan, tablet_scan
 
@@ -63,3 +65,42 @@ def test_stores_return_only_rows_that_can_still_be_among_the_first(tmp_path: Pat
             assert [row for block in found for row in block.to_tuples()][-1] == (expected,)
             assert sum(counts) <= 2049
             counts.clear()
+
+
+def greatest(tablet: Tablet, column: str, at: int | None = None) -> float:
+    scanner = tablet.scanner().set_projected_column_names([column])
+    opened = (scanner if at is None else scanner.set_snapshot(at))._opened()
+    blocks = opened.ranked([Ranking((SortColumn(column, True),), 1)])
+    return [value for block in blocks for value, in block.to_tuples()][-1]
+
+
+@pytest.mark.parametrize("kind", ["int64", "float", "double"])
+def test_zones_that_cannot_be_among_the_first_are_not_read(tmp_path: Path, kind: str) -> None:
+    with Tablet.create(tmp_path / "t", schema_of({"id": "int64 key", "load": kind})) as tablet:
+        loads = [500 if number == 9000 else number % 100 for number in range(20_000)]
+        tablet.insert_arrow(pyarrow.table({"id": range(20_000), "load": loads}))
+        tablet.flush()
+        before = skipped_rows()
+        assert greatest(tablet, "load") == 500
+        assert skipped_rows() - before > 17_000
+
+
+def test_nan_comes_first_in_a_descending_order_wherever_it_is_stored(tmp_path: Path) -> None:
+    def set_load(load: float) -> None:
+        tablet.upsert_arrow(pyarrow.table({"id": [1500], "load": [load]}))
+
+    schema = schema_of({"id": "int64 key", "load": "double"})
+    with Tablet.create(tmp_path / "t", schema, durability="os", maintenance="manual") as tablet:
+        for ids in (range(3000), range(3000, 6000)):
+            tablet.insert_arrow(pyarrow.table({"id": ids, "load": list(map(float, ids))}))
+            tablet.flush()
+        set_load(math.nan)
+        with_nan = tablet.now()
+        for step in (tablet.flush, tablet.compact, lambda: set_load(1.0)):
+            assert math.isnan(greatest(tablet, "load"))
+            step()
+        for step in (tablet.flush, tablet.compact, tablet.flush):
+            step()
+            assert greatest(tablet, "load") == 5999 and math.isnan(greatest(tablet, "load", with_nan))
+        tablet.insert_arrow(pyarrow.table({"id": [-2, -1], "load": [0.0, math.nan]}))
+        assert math.isnan(greatest(tablet, "load"))
