@@ -18,7 +18,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Self, cast
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakKeyDictionary
 
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
@@ -50,29 +50,31 @@ _FRAMES: Final = {("pandas", "DataFrame"), ("polars", "DataFrame"), ("pyarrow", 
 _NAME_PART: Final = re.compile(r'"(?:[^"]|"")*"|[^.]+')
 # Matches the shape of a statement that pairs or numbers rows in the order in which they are scanned.
 _BY_POSITION: Final = re.compile(r"\bpositional join |\brow_number (?:\( \) )?over \( \) ")
+_KEEP_FOREVER: Final = ctypes.PYFUNCTYPE(None, ctypes.py_object)(("Py_IncRef", ctypes.pythonapi))
 
 
 class Database:
     """A DuckDB database in memory. Starting one takes many times as long as connecting to it."""
 
+    _pid: int | None = None     # of the process that started it
+
     def __init__(self) -> None:
         # Python's variables are not tables here: DuckDB would look for them in this module's frames.
         self.root = import_duckdb().connect(config={"python_enable_replacements": False})
+        self._pid = os.getpid()
         self.stored_names: dict[str, str] = {}      # see TableNames
         self.schemas = set(OWN_SCHEMAS)             # see writes.Scope
         self.definitions = Definitions(self.root)
         self.spare_cursors = SpareCursors()
-        _databases.add(self)
 
+    def __del__(self, getpid: Callable[[], int] = os.getpid,
+                keep_forever: Callable[[object], object] = _KEEP_FOREVER) -> None:
+        """Keep a forked child from freeing its parent's database: DuckDB would join threads that the child lacks.
 
-def _abandon_databases() -> None:
-    """Keep a forked child from ever freeing its parent's databases: DuckDB would join threads that it lacks."""
-    for database in _databases:
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(database.root))
-
-
-_databases: WeakSet[Database] = WeakSet()
-os.register_at_fork(after_in_child=_abandon_databases)
+        A fork hook would miss a child of uWSGI. The defaults outlive this module's names at the end of the interpreter.
+        """
+        if self._pid not in (None, getpid()):
+            keep_forever(self.root)
 
 
 def connect(catalog: Catalog, at: int | None = None) -> SqlConnection:

@@ -3,7 +3,10 @@ from __future__ import annotations
 
 import copy
 import gc
+import subprocess
+import sys
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 
 import pyarrow
 import pytest
@@ -88,3 +91,54 @@ def test_a_kept_connection_does_not_keep_its_table_alive(tmp_path):
     del tablet
     gc.collect()
     assert watched() is None
+
+
+@pytest.mark.real_time
+def test_threads_that_share_the_connections_each_get_their_own_time_and_columns(tablet, views_made):
+    moments = []
+    for key in range(3, 11):
+        tablet.insert_arrow(pyarrow.table({"id": [key], "name": [f"n{key}"]}))
+        moments.append((key, tablet.now()))
+
+    def ask(number):
+        (key, at), as_binary = moments[number % len(moments)], number % 23 == 0
+        name = f"n{key}".encode() if as_binary else f"n{key}"
+        query, expected = [("from t order by id desc limit 1", (key, name)), (SUM, (key * (key + 1) // 2,)),
+                           ("select max(id), count(*) from t", (key, key))][number % 3]
+        assert tablet.sql(query, at=at, strings_as_binary=as_binary).fetchall() == [expected]
+
+    interval_s = sys.getswitchinterval()
+    sys.setswitchinterval(1e-5)
+    try:
+        with ThreadPoolExecutor(6) as threads:
+            list(threads.map(ask, range(400)))
+    finally:
+        sys.setswitchinterval(interval_s)
+    assert len(views_made) < 100
+
+
+FORKING = """
+import ctypes, os, sys
+from kudu_storage.directories import Directories
+
+def total():
+    return tables.sql("select sum(id) from t").fetchall()
+
+tables = Directories(sys.argv[1])
+tables.sql("set threads = 4")
+assert total() == total() == [(3,)]
+unread, connection = tables.sql("from t"), tables.duckdb()
+for fork in (os.fork, ctypes.PyDLL(None).fork):     # the second runs none of Python's hooks, as uWSGI's
+    for query_count in (0, 2):
+        if not (pid := fork()):
+            assert all(total() == [(3,)] for _ in range(query_count))
+            del unread, connection, tables
+            sys.exit()
+        assert os.waitpid(pid, 0)[1] == 0 and total() == [(3,)]
+"""
+
+
+@pytest.mark.real_time
+def test_a_forked_child_has_its_own_connections_and_ends_without_those_of_its_parent(tmp_path):
+    open_tablet(tmp_path).close()
+    subprocess.run([sys.executable, "-c", FORKING, tmp_path], check=True, timeout=60)
