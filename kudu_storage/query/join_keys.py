@@ -1,7 +1,7 @@
 """Finds the queries that list the keys with which a table is joined. Pure.
 
 DuckDB does not give a Python source the keys of a join's other side. So that side is read once more beforehand, and its
-keys become an IN list.
+keys become an IN list or a range.
 
 J1  A key query reads one input of the join, with the conditions on that input alone. So it returns every key that can
     match, and perhaps others.
@@ -28,7 +28,7 @@ from kudu_storage.query.syntax import (
     nodes_in,
 )
 
-# A server looks up so many keys one by one, and its test of a longer list costs about as much as sending the row.
+# A server looks up so many keys one by one.
 JOIN_KEYS_MAX: Final = 4096
 _FUNCTIONS: Final = SCALAR_FUNCTIONS | {"unnest", "range", "generate_series", "min", "max", "count", "count_star"}
 _CLASSES: Final = SCALAR_CLASSES | {"STAR", "SUBQUERY"}

@@ -9,16 +9,19 @@ P4  A key query that fails must leave no trace. It would abort a transaction, so
 """
 from __future__ import annotations
 
+import datetime
 import functools
 import json
+import math
 import re
+import time
 from collections.abc import Collection, Mapping, Sequence
 from itertools import islice
 from typing import Any, Final
 
 from kudu_storage.common.limits import KIB
 from kudu_storage.process.extras import import_duckdb
-from kudu_storage.query.conditions import Test, is_real, push_down
+from kudu_storage.query.conditions import And, Condition, Test, is_real, push_down
 from kudu_storage.query.join_keys import JOIN_KEYS_MAX, JoinKeys, KeyQuery
 from kudu_storage.query.needed_rows import needed_rows
 from kudu_storage.query.snapshots import Snapshots
@@ -36,8 +39,19 @@ _TEXT_LENGTH_MAX: Final = 32 * KIB
 _DESERIALIZE: Final = "SELECT system.main.json_deserialize_sql(?)"
 _QUERIES_KEPT: Final = 128
 _KEY_QUERIES_MAX: Final = 8
-# A table with fewer rows is read in the time of a key query.
-_JOINED_ROWS_MIN = 20_000
+# Costs, as the number of rows that a plain scan gives to DuckDB in the same time: of a key query, and of each key that
+# it fetches from one of Kudu's tables.
+_KEY_QUERY_ROWS = 50_000
+_FETCHED_KEY_ROWS = 50
+# Of each key in an IN list: on a whole primary key, which is looked up, and on its first column, where the rows of a
+# zone are tested. On another column all rows may be tested, which takes longer than reading them unless it is short.
+_LOOKED_UP_KEY_ROWS: Final = 1000
+_PREFIX_KEY_ROWS: Final = 8000
+_SHORT_LIST_MAX = 8
+# A range that most rows pass costs a tenth more than none. It is likely to be narrow if it has few values for each key.
+_RANGE_VALUES_PER_KEY_MAX: Final = 16
+# How long a key query on Kudu's tables is not run again after it gave no predicate.
+_FRUITLESS_S = 60.0
 _KEY_TYPES: Final = re.compile("U?(?:TINYINT|SMALLINT|INTEGER|BIGINT)|VARCHAR|BLOB|DATE")
 _FILTERING_OPERATORS: Final = frozenset({"FILTER", "COLUMN_DATA_SCAN", "CHUNK_GET"})     # a long IN list becomes a join
 _MEANING_SETTINGS: Final = frozenset({
@@ -53,8 +67,17 @@ class Definitions:
         self.opaque_names = {"query", "query_table"}        # P1; a name stays after DROP
         self.has_other_meaning = False                      # P2
         self.may_have_collations = False                    # P3
+        self._fruitless: dict[int, float] = {}              # by the hash of a key query: when it may run again
         self.text_of = functools.lru_cache(_QUERIES_KEPT)(functools.partial(_text_of, root))
         self.query_of = functools.lru_cache(_QUERIES_KEPT)(functools.partial(_parsed, root))
+
+    def was_fruitless(self, key_query: int) -> bool:
+        return time.monotonic() < self._fruitless.get(key_query, -math.inf)
+
+    def note_fruitless(self, key_query: int) -> None:
+        if len(self._fruitless) >= _QUERIES_KEPT * _KEY_QUERIES_MAX:
+            self._fruitless.clear()
+        self._fruitless[key_query] = time.monotonic() + _FRUITLESS_S
 
     def note(self, tokens: Sequence[Token]) -> None:
         """Take note of statements that are about to run."""
@@ -143,18 +166,29 @@ class Planner:
         return needs
 
     def _listed(self, keys: KeyQuery, tables: Mapping[str, Source], parameters: Parameters) -> tuple[Predicate, ...]:
-        """Run a key query. Returns its IN list, unless it has too many keys or ones of another type (P3)."""
+        """Run a key query. Returns the predicates that are worth pushing down."""
         placeholders, text = placeholders_in(keys.select), self._definitions.text_of(json.dumps(keys.select))
         if text is None or not placeholders <= parameters.keys():
             return ()
+        values = {name: parameters[name] for name in sorted(placeholders)}
+        identity = hash((keys.table.table_id, keys.column, text, repr(values))) if keys.reads else None
+        if identity is not None and self._definitions.was_fruitless(identity):
+            return ()
         needs = _proven(needed_rows(Query(keys.select), tables, parameters)) if keys.reads else {}
-        types, rows = self._result(text, {name: parameters[name] for name in placeholders}, needs)
+        found = self._keys(*self._result(text, values, needs))
+        condition = None if found is None else _condition_of(keys, found)
+        if condition is None and identity is not None:
+            self._definitions.note_fruitless(identity)
+        return push_down(keys.table.schema, condition, nan_is_greatest=True).predicates
+
+    def _keys(self, types: Sequence[str], rows: Sequence[Any]) -> list[Any] | None:
+        """Return the distinct keys in the result of a key query, unless there are too many or of another type (P3)."""
         if (len(types) != 1 or not _KEY_TYPES.fullmatch(types[0]) or len(rows) > JOIN_KEYS_MAX
                 or (types[0] == "VARCHAR" and self._definitions.may_have_collations)):
-            return ()
-        values = [value for value, in set(rows) if value is not None]
-        return push_down(keys.table.schema, Test(keys.column, "eq" if len(values) == 1 else "in", values),
-                         nan_is_greatest=True).predicates
+            return None
+        keys = [key for key, in set(rows) if key is not None]
+        # DuckDB returns a date as a string if Python's dates cannot hold it.
+        return None if types[0] == "DATE" and any(isinstance(key, str) for key in keys) else keys
 
     def _applies_no_filter(self, text: str, values: object) -> bool:
         """Whether DuckDB's plan leaves all filters to the scans (needed_rows.N2)."""
@@ -182,12 +216,34 @@ def _is_worthwhile(keys: KeyQuery) -> bool:
     """Whether a key query is likely to save more than it costs. An estimate of 0 may be that of a new table."""
     row_count, schema = keys.table.estimate_rows(), keys.table.schema
     read_counts = [table.estimate_rows() for table in keys.reads]
-    if is_real(schema, keys.column) or 0 < (row_count or 0) < _JOINED_ROWS_MIN or None in read_counts:
+    if is_real(schema, keys.column) or None in read_counts:
         return False
     read_count = sum(filter(None, read_counts))
     if keys.is_whole_table and (read_count > JOIN_KEYS_MAX or keys.column not in schema.primary_keys()):
         return False        # most likely every row has a match
-    return not keys.reads or 2 * read_count < (row_count or 0)
+    if not row_count:
+        return not keys.reads
+    return 2 * (_KEY_QUERY_ROWS + read_count + _FETCHED_KEY_ROWS * min(read_count, JOIN_KEYS_MAX)) < row_count
+
+
+def _condition_of(keys: KeyQuery, values: Sequence[Any]) -> Condition:
+    """Return the list of the keys, or else their range, if testing it is likely to cost less than it saves."""
+    key_columns, listed_max = keys.table.schema.primary_keys(), _SHORT_LIST_MAX
+    if is_prefix := keys.column == key_columns[0]:
+        key_rows = _LOOKED_UP_KEY_ROWS if len(key_columns) == 1 else _PREFIX_KEY_ROWS
+        listed_max = max(listed_max, (keys.table.estimate_rows() or 0) // key_rows)
+    if len(values) <= listed_max:
+        return Test(keys.column, "eq" if len(values) == 1 else "in", values)
+    least, greatest = min(values), max(values)
+    if is_prefix or _distance(least, greatest) < _RANGE_VALUES_PER_KEY_MAX * len(values):
+        return And([Test(keys.column, "ge", [least]), Test(keys.column, "le", [greatest])])
+    return None
+
+
+def _distance(least: Any, greatest: Any) -> float:
+    if isinstance(least, datetime.date):
+        return float((greatest - least).days)
+    return greatest - least if isinstance(least, int) else math.inf
 
 
 def _by_name(values: object) -> Parameters:

@@ -114,7 +114,8 @@ class OneTable:
 @pytest.mark.frames
 def test_limits_extremes_prefixes_and_joins_return_what_they_do_on_a_table_of_duckdb(
         table: Any, duckdb: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(planner, "_JOINED_ROWS_MIN", 0)
+    monkeypatch.setattr(planner, "_KEY_QUERY_ROWS", 0)
+    monkeypatch.setattr(planner, "_FETCHED_KEY_ROWS", 0)
     with duckdb.connect() as native, connect(OneTable(table)) as pushed:
         native.from_arrow(frame_for(table)).create("t")
         for connection in (native, pushed):

@@ -30,12 +30,14 @@ START = datetime.datetime(2024, 1, 1, tzinfo=datetime.UTC)
 
 @pytest.fixture(autouse=True)
 def small_tables_get_join_keys(monkeypatch):
-    monkeypatch.setattr(planner, "_JOINED_ROWS_MIN", 0)
+    monkeypatch.setattr(planner, "_KEY_QUERY_ROWS", 0)
+    monkeypatch.setattr(planner, "_FETCHED_KEY_ROWS", 0)
 
 
 @pytest.mark.parametrize("kind", ["tablet", "empty", "directory", "guest"])
 def test_random_queries_return_what_they_do_on_a_table_of_duckdb(kind, tmp_path, duckdb, monkeypatch):
     monkeypatch.setattr(ranked_scan, "_REPLAN_ROWS", 1)
+    monkeypatch.setattr(planner, "_SHORT_LIST_MAX", 2)
     with ExitStack() as stack:
         tablet = stack.enter_context(Tablet.open(tmp_path, create=schema_of(TYPES), table_name="t",
                                                  shared=kind == "guest", **OPTIONS))
@@ -117,6 +119,10 @@ def scanned(monkeypatch):
     ("with a as (select 3 h), b as (from a) select load from m, b, range(1) r(t) where b.h = host and time = r.t",
      None, 1),
     ("select count(*) from m semi join range(0) r(k) on r.k = m.load", None, 0),
+    ("select count(*) from m join range(100, 500, 50) r(k) on k = load", None, 8),
+    ("select count(*) from m join range(100, 501, 50) r(k) on k = load", None, ROW_COUNT),
+    ("select count(*) from m join range(100, 201, 10) r(k) on k = load", None, 101),
+    ("select count(*) from m join (select unnest([3, 4, 5, 6, 7, 8, 9, 500, 900]) k) on k = host", None, 700),
     ("select count(*) from m left join range(3) r(k) on k = load", None, ROW_COUNT),
     ("select count(*) from m join range(5000) r(k) on k = load", None, ROW_COUNT),
     ("select count(*) from m join (select (random() / 9)::int as k) on k = load", None, ROW_COUNT),
@@ -168,17 +174,15 @@ def test_settings_macros_and_views_that_change_a_query_keep_its_rows(tablet, nat
         assert sql.execute(setup).execute(query).fetchall() == native.execute(setup).execute(query).fetchall()
 
 
+class Tables:
+    def __init__(self, **tablets):
+        self.names, self.open = lambda: list(tablets), lambda name: tablets[name]._scan_source()
+
+
 def test_the_keys_of_frames_temporary_tables_and_small_tables_are_pushed_down(tablet, scanned, tmp_path):
-    class TwoTables:
-        def names(self):
-            return ["m", "hosts"]
-
-        def open(self, name):
-            return (tablet if name == "m" else hosts)._scan_source()
-
     frame = pyarrow.table({"host": [1, 2, 3], "city": ["Oslo", "Rome", "Oslo"]})
     with Tablet.open(tmp_path, create=schema_of({"host": "int8 key", "city": "string"})) as hosts, \
-            connect(TwoTables()) as sql:
+            connect(Tables(m=tablet, hosts=hosts)) as sql:
         hosts.insert_arrow(frame)
         sql.register("frame", frame).register("once", frame.to_reader()).execute("create temp table kept as from frame")
         for name, row_count in (("frame", 200), ("kept", 200), ("hosts", 204), ("once", ROW_COUNT)):
@@ -186,6 +190,28 @@ def test_the_keys_of_frames_temporary_tables_and_small_tables_are_pushed_down(ta
             assert (sql.execute(query).fetchall(), scanned()) == ([(200,)], row_count)
         sql.execute("create temp table names (name varchar collate nocase); insert into names values ('N5')")
         assert sql.execute("select load from m join names using (name)").fetchall() == [(35,)]
+
+
+def test_a_key_query_that_gave_no_predicate_is_left_out_for_a_while(tablet, scanned, tmp_path, monkeypatch):
+    query = "select count(*) from m join picks on pick = load where pick < ?"
+    with Tablet.open(tmp_path, create=schema_of({"pick": "int64 key"})) as picks, \
+            connect(Tables(m=tablet, picks=picks)) as sql:
+        picks.insert_arrow(pyarrow.table({"pick": range(0, 1000, 50)}))
+        for valid_s, below, reads, row_count in ((0, 1000, 2, ROW_COUNT), (3600, 1000, 2, ROW_COUNT),
+                                                 (3600, 1000, 1, ROW_COUNT), (3600, 100, 2, 2)):
+            monkeypatch.setattr(planner, "_FRUITLESS_S", valid_s)
+            assert sql.execute(query, [below]).fetchall() == [(below // 50,)]
+            assert scanned() == reads * below // 50 + row_count
+
+
+@pytest.mark.parametrize(("further", "row_count"), [("null", 10), ("'infinity'", 100), ("'20000-01-01'", 100)])
+def test_many_dates_become_a_range(tmp_path, scanned, further, row_count):
+    with Tablet.open(tmp_path, create=schema_of({"id": "int64 key", "day": "date"}), table_name="t") as tablet:
+        days = [START.date() + datetime.timedelta(days=number) for number in range(100)]
+        tablet.insert_arrow(pyarrow.table({"id": range(100), "day": days}))
+        query = (f"select count(*) from t where day in (select date '2024-02-01' + k::int from range(10) r(k) "
+                 f"union all select {further}::date)")
+        assert (tablet.sql(query).fetchall(), scanned()) == ([(10,)], row_count)
 
 
 def test_a_key_query_that_fails_changes_neither_the_result_nor_a_transaction(tablet):
