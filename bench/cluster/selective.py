@@ -2,13 +2,14 @@
 
     pip install duckdb pyarrow
     python bench cluster.selective [--rows 20000000] [--rounds 5] [--engines ours real] [--only queries calls]
+                                   [--dir DIR]
 
     queries    six queries through client.sql(), each of which needs few of the rows
     calls      get() and upserts of single flushed rows. They come last, because they change the table.
 
 The key is (host, time), and rows arrive in order of time. Each engine has one tablet server and four tablets, and is
-measured once its flushes and compactions have ended. DuckDB's table is sorted by the key. Exits with 1 if a result
-differs from DuckDB's.
+measured once its flushes and compactions have ended. DuckDB's table is sorted by the key. With --dir, the tables are
+kept for the next run of the queries. Exits with 1 if a result differs from DuckDB's.
 """
 from __future__ import annotations
 
@@ -20,12 +21,11 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
 import duckdb
-import pyarrow
 
 import kudu_storage.client as kudu
 from bench.cluster.tpch import Run, wait_until_at_rest
@@ -55,32 +55,32 @@ def queries(row_count: int) -> dict[str, str]:
     }
 
 
-def frames(row_count: int) -> Iterator[pyarrow.Table]:
-    """Yield the table's rows, the same ones each time."""
-    for first in range(0, row_count, FRAME_ROWS):
-        numbers, rng = range(first, min(row_count, first + FRAME_ROWS)), random.Random(first)
-        yield pyarrow.table({
-            "host": pyarrow.array([number % HOSTS for number in numbers], pyarrow.int32()),
-            "time": [number // HOSTS for number in numbers], "sequence": numbers,
-            "load": [9999 if number % OUTLIER_INTERVAL == 17 else int(1000 * rng.random()) for number in numbers]})
+def rows_query(first: int, end: int) -> str:
+    """Return the query that makes these rows of the table, the same ones each time."""
+    return (f"SELECT (number % {HOSTS})::INTEGER AS host, number // {HOSTS} AS time, number AS sequence, "
+            f"if(number % {OUTLIER_INTERVAL} = 17, 9999, hash(number) % 1000)::BIGINT AS load "
+            f"FROM range({first}, {end}) AS numbers(number)")
 
 
 def on_duckdb(connection: duckdb.DuckDBPyConnection, row_count: int) -> Run:
-    connection.from_arrow(pyarrow.concat_tables(frames(row_count))).order("host, time").create("m")
-    connection.execute("CHECKPOINT")
+    connection.execute(f"CREATE TABLE IF NOT EXISTS m AS {rows_query(0, row_count)} ORDER BY host, time; CHECKPOINT")
     return lambda text: connection.sql(text).fetchall()
 
 
 class Side:
-    """One cluster with the table."""
+    """One cluster with the table. A load that was interrupted goes on."""
 
     def __init__(self, cluster: LocalCluster, client: kudu.Client, row_count: int) -> None:
         self.client, self.pid, self.row_count = client, cluster.tservers[0].pid, row_count
-        client.create_table("m", kudu.schema_builder_from(next(frames(1)), ["host", "time"]).build(),
-                            kudu.Partitioning().add_hash_partitions("host", TABLETS), n_replicas=1)
+        if not client.table_exists("m"):
+            columns = duckdb.sql(rows_query(0, 0)).to_arrow_table()
+            client.create_table("m", kudu.schema_builder_from(columns, ["host", "time"]).build(),
+                                kudu.Partitioning().add_hash_partitions("host", TABLETS), n_replicas=1)
         self.table = client.table("m")
-        for frame in frames(row_count):
-            self.table.insert_arrow(frame, timeout=300)
+        [(loaded_count,)] = self.run("SELECT count(*) FROM m")
+        for first in range(max(0, loaded_count // FRAME_ROWS - 1) * FRAME_ROWS, row_count, FRAME_ROWS):
+            frame = duckdb.sql(rows_query(first, min(row_count, first + FRAME_ROWS))).to_arrow_table()
+            self.table.apply_arrow(frame, "insert_ignore", timeout=300)
         wait_until_at_rest(self.pid)
 
     def run(self, text: str) -> list[Any]:
@@ -142,17 +142,22 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--engines", nargs="+", choices=("ours", "real"), default=("ours", "real"))
     parser.add_argument("--only", nargs="+", choices=parts, default=parts)
+    parser.add_argument("--dir", type=Path)
     options = parser.parse_args()
+    if options.dir and "calls" in options.only:
+        parser.error("--dir needs --only queries, because the calls change the table")
     if "real" in options.engines:
         os.environ["KUDU_BIN_DIR"] = str(programs().home)
     different: list[str] = []
     with contextlib.ExitStack() as running:
+        directory = (options.dir or Path(running.enter_context(tempfile.TemporaryDirectory()))) / str(options.rows)
+        directory.mkdir(parents=True, exist_ok=True)
         sides = {}
         for engine in options.engines:
-            cluster = running.enter_context(LocalCluster(1, engine=engine, tserver_flags=FLUSH_SOON, timeout=600))
+            cluster = running.enter_context(LocalCluster(1, engine=engine, folder=directory / engine,
+                                                         tserver_flags=FLUSH_SOON, timeout=600))
             sides[engine] = Side(cluster, running.enter_context(cluster.connect()), options.rows)
         if "queries" in options.only:
-            directory = Path(running.enter_context(tempfile.TemporaryDirectory()))
             runs: dict[str, Run] = {engine: side.run for engine, side in sides.items()}
             runs[DUCKDB] = on_duckdb(running.enter_context(duckdb.connect(directory / "m.duckdb")), options.rows)
             rounds, different = measure_queries(runs, queries(options.rows), options.rounds)
