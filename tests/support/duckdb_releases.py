@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from kudu_storage.query import duckdb_protocol
+from kudu_storage.query.spare_cursors import SpareCursors
 
 
 @pytest.fixture(params=["installed", pytest.param("later", marks=pytest.mark.slow)])
@@ -16,6 +17,7 @@ def duckdb(request: pytest.FixtureRequest) -> Iterator[Any]:
     with pytest.MonkeyPatch.context() as patch:
         if request.param == "later":
             patch.setattr(module._sources.ArrowScanSource, "is_sorted", False, raising=False)
+            patch.setattr(SpareCursors, "take", lambda *_: None)        # they have the views of the installed release
         duckdb_protocol._is_as_expected.cache_clear()
         assert (duckdb_protocol.scan_base() is None) == (request.param == "later")
         yield module
