@@ -34,6 +34,7 @@ _BATCH_BYTES: Final = 4 * MIB
 # How long a table's row count from the master is used. It only guides the order of joins.
 _ESTIMATE_VALID_S: Final = 10.0
 _ESTIMATE_TIMEOUT_S: Final = 2.0
+_PROBE: Final = ScanSpec(Schema(()), read_mode=AT_SNAPSHOT, limit=1)
 
 
 class TableSource:
@@ -77,11 +78,11 @@ class TableSource:
         with at.lock:
             first, asked = None, []
             while at.timestamp is None and (asked := self._tablets(spec, is_current=False) or self._tablets(spec)):
-                # The first server chooses the snapshot. Other tablets wait for that, so it is asked for very little.
-                first = self._pass(spec if len(asked) == 1 else ScanSpec(Schema(()), read_mode=AT_SNAPSHOT, limit=1),
-                                   asked[:1])
+                # The first server chooses the snapshot. Other tablets wait for that, so a long scan gets a probe.
+                is_probe = not _may_begin_alone(spec, asked)
+                first = self._pass(_PROBE, asked[:1]) if is_probe else self._pass(spec, asked)
                 try:
-                    first.open(is_read_whole=len(asked) == 1)
+                    first.open(is_read_whole=not is_probe)
                     at.timestamp = first.scan.snapshot
                     break
                 except KuduNotFound:
@@ -94,7 +95,7 @@ class TableSource:
         # Only now, so that every range with rows in the snapshot is among them.
         tablets = asked if _leave_no_room(asked) else self._tablets(spec)
         if first is not None:
-            if len(asked) == 1 and [tablet.id for tablet in tablets] == [asked[0].id]:
+            if not is_probe and [tablet.id for tablet in tablets] == [tablet.id for tablet in asked]:
                 return first
             first.close()
         return self._pass(replace(spec, snapshot=at.timestamp), tablets)
@@ -132,6 +133,13 @@ async def _current_tablets(cluster: Cluster, table: TableInfo, spec: ScanSpec) -
         return tablets
     await cluster.locations.map_of(table, Deadline(spec.timeout_s), newer_than=now)
     return await tablets_with_matches(cluster, table, spec)
+
+
+def _may_begin_alone(spec: ScanSpec, tablets: Sequence[Tablet]) -> bool:
+    """Whether no tablet would be read beside the first, or its response is likely to come as soon as a probe's."""
+    if spec.rankings or spec.limits_each_tablet:
+        return len(tablets) == 1 or not spec.predicates
+    return len(tablets) == 1 or spec.limit is not None or spec.by_key
 
 
 def _leave_no_room(tablets: Sequence[Tablet]) -> bool:
