@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Self, cast
 from weakref import WeakKeyDictionary
 
+from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
 from kudu_storage.query.binary_strings import BinaryStrings
@@ -67,6 +68,7 @@ class Database:
         self.definitions = Definitions(self.root)
         self.spare_cursors = SpareCursors()
 
+    @finalizer
     def __del__(self, getpid: Callable[[], int] = os.getpid,
                 keep_forever: Callable[[object], object] = _KEEP_FOREVER) -> None:
         """Keep a forked child from freeing its parent's database: DuckDB would join threads that the child lacks.
