@@ -130,6 +130,20 @@ def test_each_tablet_sends_only_its_first_rows_or_all_if_its_server_ignores_rank
 
 
 @pytest.mark.frames
+@pytest.mark.parametrize(("query", "tablet_count", "probe_count"), [
+    ("select sum(id) from items", 3, 1), ("select max(name) from items where id > 5", 3, 1),
+    ("select max(name) from items", 3, 0), ("from items order by id limit 1", 3, 0),
+    ("from items limit 999", 3, 0), ("from items where id = 1", 1, 0)])
+def test_all_tablets_are_read_at_the_snapshot_of_the_first_scan_which_is_a_probe_only_for_long_ones(
+        client: kudu.Client, monkeypatch: pytest.MonkeyPatch, query: str, tablet_count: int, probe_count: int) -> None:
+    pytest.importorskip("duckdb")
+    scans, start = [], TabletScan.start
+    monkeypatch.setattr(TabletScan, "start", lambda scan: (scans.append(scan), start(scan)))
+    client.sql(query).fetchall()
+    assert (len(scans), len({scan.snapshot for scan in scans})) == (tablet_count + probe_count, 1)
+
+
+@pytest.mark.frames
 def test_a_lazy_frame_pushes_down_lists_ranges_and_prefixes(client: kudu.Client, traffic: Traffic) -> None:
     column = pytest.importorskip("polars").col
     for condition, count in ((column("id").is_in([5, 777]), 2), (column("id").is_between(3, 6), 4),
