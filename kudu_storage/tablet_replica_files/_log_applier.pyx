@@ -14,6 +14,9 @@ cdef enum:
     # A batch up to this size is applied in less time than it takes to wake another thread and hear from it.
     SHORT_BYTES_MAX = 8 << 10
 
+# Such a batch looks for its keys in so many bytes of blocks, which the block cache or the kernel must have.
+RESIDENT_BYTES_MAX = 512 << 10
+
 
 cdef class LogApplierBase:
     cdef readonly int64_t applied_bytes
@@ -28,14 +31,11 @@ cdef class LogApplierBase:
         self.writer.cached(0)       # the cache keeps little until a reader has asked
 
     def apply_short(self, last):
-        if not self._rows.is_one_memrowset:
-            return None
         part = self.writer.cached(self._rows.applied_index + 1, unwritten=True)
         if part is None or _size_bytes(part) > SHORT_BYTES_MAX or not self.applying.acquire(False):
             return None
         try:
-            # A flush may have begun before the lock was taken.
-            return self._apply(part, last, self._rows.applied_timestamp) if self._rows.is_one_memrowset else None
+            return self._apply(part, last, self._rows.applied_timestamp, RESIDENT_BYTES_MAX)
         finally:
             self.applying.release()
 
@@ -56,12 +56,14 @@ cdef class LogApplierBase:
         part = self.writer.cached(first, unwritten=True)
         return self._read(first, last, TURN_BYTES) if part is None else [part]
 
-    def _apply(self, part, last, newest):
+    def _apply(self, part, last, newest, allowance_bytes=0):
         rows = self._rows
         if rows.closed or rows.failure is not None:     # behind a fork the log has refused already
             rows.require_usable()
         try:
-            applied = self._follower.apply(part, rows.applied_index + 1, last, newest)
+            applied = self._follower.apply(part, rows.applied_index + 1, last, newest, allowance_bytes)
+            if applied is None:
+                return None
             if applied.commits:
                 self._commit(applied.commits)
         except Exception as error:

@@ -43,6 +43,11 @@ cdef enum:
     APPLY_NO_OUTPUT = -6        # a row's second place was not found: a bug
     APPLY_RAISED = -9
 
+# As `first_ahead`: the thread has an allowance and may not wait for the disk. apply_write() then raises BlockingIOError,
+# before it has changed anything, unless it has few keys to find and finds them at once.
+cdef enum:
+    FIND_AT_ONCE = -2
+
 cdef struct WriteOperation:
     int64_t index
     uint64_t timestamp

@@ -249,7 +249,9 @@ cdef int _apply_open(Applier self, const WriteOperation* write) except APPLY_RAI
     cdef int64_t inserted_before = self.totals.inserted
     cdef uint64_t indirect_bytes
     cdef int status
-    if first_ahead < 0 and self.seeks_ahead and self.stores.count and write.rows.size >= SEEK_AHEAD_BYTES_MIN:
+    if first_ahead == FIND_AT_ONCE:
+        first_ahead = _find_at_once(self, write)
+    elif first_ahead < 0 and self.seeks_ahead and self.stores.count and write.rows.size >= SEEK_AHEAD_BYTES_MIN:
         first_ahead = _seek_ahead(self, write)
     self.sought = 0
     memset(&self.metrics, 0, sizeof(WriteMetrics))
@@ -273,7 +275,7 @@ cdef int _apply_open(Applier self, const WriteOperation* write) except APPLY_RAI
             self.scratch.row.indirect_bytes = indirect_bytes
     self.auto_counter = max(self.auto_counter, counter)
     self.seeks_ahead = self.sought * 4 > number
-    if first_ahead != write.first_ahead:
+    if first_ahead >= 0 and write.first_ahead < 0:
         self.ahead.clear()
     _add_write(&self.operations, &self.metrics, self.totals.inserted - inserted_before)
     return APPLIED
@@ -310,6 +312,31 @@ cdef int64_t _seek_ahead(Applier self, const WriteOperation* write) except APPLY
     self.rows.expect_many(self.ahead.count())
     if self.frozen is not None:
         self.frozen.expect_many(self.ahead.count())
+    return 0
+
+
+cdef int64_t _find_at_once(Applier self, const WriteOperation* write) except APPLY_RAISED nogil:
+    """As _seek_ahead(), key by key, so that applying the rows reads no file. Returns -1 if the tablet has none."""
+    cdef const DecodedRow* row = &self.scratch.row
+    cdef Cursor rows = cursor_of(write.rows.data, write.rows.size)
+    cdef int64_t counter = write.auto_counter
+    cdef KeyPlace* place
+    if not self.stores.count and self.frozen_outputs is None:
+        return -1
+    if write.rows.size >= SEEK_AHEAD_BYTES_MIN or write.may_be_flushed or self.frozen_outputs is not None \
+            or self.outputs.count:
+        with gil:
+            raise BlockingIOError()
+    self.ahead.clear()
+    self.scratch.row.indirect_bytes = 0
+    while decode_row(&rows, write.indirect, write.projection, self.info, &self.scratch.row, &counter) == DECODE_OK:
+        self.ahead.add_none()
+        if self.ahead.places.failed:
+            with gil:
+                raise MemoryError()
+        if row.fault == ROW_VALID and self.stores.spans(row.key, row.key_size):
+            place = <KeyPlace*> self.ahead.place(self.ahead.count() - 1)
+            self.stores.find(row.key, row.key_size, city_hash64(row.key, row.key_size), True, &place.store, &place.row)
     return 0
 
 

@@ -5,6 +5,8 @@ F2  Each operation that was applied has its COMMIT in what is returned, whatever
 F3  A schema change is not applied here, nor anything behind it.
 F4  Nor is a late write, unless the caller allows it: one whose timestamp is not above all that was applied. A Kudu leader
     gives a COMMIT_WAIT write a timestamp of the future, and the next writes earlier ones.
+F5  A thread that may not wait finds all keys of a write before it changes a row, within its allowance
+    (set_thread_allowance()). The first write for which that fails is left for another thread, with all behind it.
 May not touch: the log. One thread at a time.
 """
 from libc.stdint cimport int64_t, uint64_t
@@ -26,6 +28,7 @@ cdef struct Run:
     uint64_t ordered            # the same, of operations that no later one can be below
     uint64_t newest             # F4: the highest one of the tablet; 0: late writes are applied too
     bint stopped                # before a schema change or a late write
+    bint waits                  # for the disk; else F5
     ByteBuffer commits
     ByteBuffer replies          # for each operation a ReplyHeader, then its WriteResponsePB
 
@@ -34,4 +37,4 @@ cdef class LogFollower:
     cdef WriteResults results
     # Applies what is left of `run`. Both return as LoggedWrites.apply().
     cdef int _apply(self, Run* run) except APPLY_RAISED nogil
-    cdef int _apply_operation(self, const LogEntry* entry) except APPLY_RAISED nogil
+    cdef int _apply_operation(self, const LogEntry* entry, bint waits) except APPLY_RAISED nogil

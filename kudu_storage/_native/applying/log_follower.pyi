@@ -1,4 +1,4 @@
-from typing import NamedTuple
+from typing import NamedTuple, overload
 
 from typing_extensions import Buffer
 
@@ -18,9 +18,15 @@ class LogFollower:
     """Applies a log's operations through `writes`, under one schema. `results` tracks the responses."""
 
     def __init__(self, writes: LoggedWrites, results: WriteResults | None = None) -> None: ...
+    @overload
     def apply(self, entries: Buffer, first: int, last: int, newest: int = 0) -> Applied:
         """Apply the operations from `first` to `last` of a LogEntryBatchPB; COMMITs in there are passed over. Stops
         before a schema change, which is for the caller, and before a write at or below the timestamp `newest`.
 
         Raises as LoggedWrites.apply_request(): some operations may be applied then.
+        """
+    @overload
+    def apply(self, entries: Buffer, first: int, last: int, newest: int, allowance_bytes: int) -> Applied | None:
+        """With an allowance, it also stops before a write that would wait for the disk, or look for keys in more bytes
+        of blocks than that. Returns None if that is the first operation.
         """

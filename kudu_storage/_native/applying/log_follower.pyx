@@ -4,7 +4,7 @@ from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
-from kudu_storage._native.applying.applier cimport APPLIED, APPLY_MALFORMED, APPLY_MEMORY, WriteOperation
+from kudu_storage._native.applying.applier cimport APPLIED, APPLY_MALFORMED, APPLY_MEMORY, FIND_AT_ONCE, WriteOperation
 from kudu_storage._native.applying.logged_writes cimport APPLY_NEEDS_SCHEMA, APPLY_TRANSACTION, is_in_timestamp_order
 from kudu_storage._native.applying.write_results cimport put_response, request_id_of
 from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free
@@ -13,7 +13,10 @@ from kudu_storage._native.wal.entry cimport (
     ENTRY_REPLICATE, OP_ALTER_SCHEMA, OP_PARTICIPANT, OP_WRITE, next_entry,
 )
 
+cdef object set_thread_allowance
 from collections import namedtuple
+
+from kudu_storage._native.cfile.reader import set_thread_allowance
 
 Applied = namedtuple("Applied", "last timestamp commits ordered stopped replies")
 cdef object new_tuple = getattr(tuple, "__new__")       # a named tuple's own is Python
@@ -33,25 +36,36 @@ cdef class LogFollower:
         self.writes = writes
         self.results = WriteResults() if results is None else results
 
-    def apply(self, entries, int64_t first, int64_t last, uint64_t newest=0):
+    def apply(self, entries, int64_t first, int64_t last, uint64_t newest=0, uint64_t allowance_bytes=0):
         cdef Py_buffer view
         cdef Run run
         cdef int status = APPLY_NEEDS_SCHEMA
         memset(&run, 0, sizeof(Run))
-        run.next, run.last, run.newest = first, last, newest
+        run.next, run.last, run.newest, run.waits = first, last, newest, not allowance_bytes
         PyObject_GetBuffer(entries, &view, PyBUF_SIMPLE)
         try:
             run.entries = cursor_of(<const uint8_t*> view.buf, <size_t> view.len)
-            while status == APPLY_NEEDS_SCHEMA:
-                with nogil:
-                    status = self._apply(&run)
-                if status == APPLY_NEEDS_SCHEMA:
-                    self.writes.add_wanted()
+            if allowance_bytes:
+                set_thread_allowance(allowance_bytes)
+            try:
+                while status == APPLY_NEEDS_SCHEMA:
+                    with nogil:
+                        status = self._apply(&run)
+                    if status == APPLY_NEEDS_SCHEMA:
+                        self.writes.add_wanted()
+            except BlockingIOError:
+                if run.waits:
+                    raise
+                if run.next == first:
+                    return None
+                status = APPLIED
             self.writes.raise_trouble(status, run.term, run.next)
             commits = PyBytes_FromStringAndSize(<const char*> run.commits.data, <Py_ssize_t> run.commits.size)
             return new_tuple(Applied, (run.next - 1, run.timestamp, commits, run.ordered, run.stopped,
                                        _replies(self.results, &run.replies, first)))
         finally:
+            if allowance_bytes:
+                set_thread_allowance(0)
             PyBuffer_Release(&view)
             buffer_free(&run.commits)
             buffer_free(&run.replies)
@@ -77,7 +91,7 @@ cdef class LogFollower:
                         entry.op_type == OP_WRITE and run.newest and entry.timestamp <= run.newest):
                     run.stopped = True
                     return APPLIED
-                status = self._apply_operation(&entry)
+                status = self._apply_operation(&entry, run.waits)
                 if status != APPLIED:
                     return status
                 self.writes.applier.commit.put_entry(&run.commits, entry.op_type, entry.term, entry.index)
@@ -88,14 +102,14 @@ cdef class LogFollower:
             run.entries = behind
         return APPLIED
 
-    cdef int _apply_operation(self, const LogEntry* entry) except APPLY_RAISED nogil:
+    cdef int _apply_operation(self, const LogEntry* entry, bint waits) except APPLY_RAISED nogil:
         cdef WriteOperation write
         if entry.op_type == OP_PARTICIPANT:
             return APPLY_TRANSACTION
         if entry.op_type != OP_WRITE:
             return APPLIED
         memset(&write, 0, sizeof(WriteOperation))
-        write.index, write.timestamp, write.first_ahead = entry.index, entry.timestamp, -1
+        write.index, write.timestamp, write.first_ahead = entry.index, entry.timestamp, -1 if waits else FIND_AT_ONCE
         write.may_be_flushed = entry.index <= self.writes.found_until
         return self.writes.apply(entry.request, &write)
 

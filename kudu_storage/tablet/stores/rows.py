@@ -277,7 +277,6 @@ class TabletRows:
             return Snapshot(self.applied_timestamp + 1)
 
     def _place(self, view: View) -> None:
-        self.is_one_memrowset = not view.flushed and len(view.memory) == 1      # so a write reads no file
         if self._writes is None:
             return
         frozen = view.memory[0] if len(view.memory) > 1 else None

@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from kudu_servers.base import lifecycle, memory
 from kudu_storage.cli.plugged import ENTRY_POINTS
 from kudu_storage.tablet.scans import served_scan
+from kudu_storage.tablet_replica_files import _log_applier
 
 _CPUS = {0, 1}
 _EXPONENT = 65537
@@ -44,6 +45,7 @@ def install() -> None:
     memory.default_budget_bytes = memory.machine_bytes = lambda: 1 << 30
     lifecycle.ProcessMemory = lambda: None
     served_scan.RESIDENT_BYTES_MAX = 0      # what the kernel has cached
+    _log_applier.RESIDENT_BYTES_MAX = 1     # likewise
     os.statvfs = _statvfs
     platform.node = socket.gethostname
     # Each command looks its entry point up, which reads a file of every package that is installed.

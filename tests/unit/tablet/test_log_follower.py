@@ -14,6 +14,7 @@ from kudu_storage import Tablet
 from kudu_storage._native.applying.applier import Applier
 from kudu_storage._native.applying.log_follower import LogFollower
 from kudu_storage._native.applying.logged_writes import LoggedWrites
+from kudu_storage._native.cfile.reader import thread_has_allowance
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.wal.named_stores import NamedStores
@@ -36,8 +37,8 @@ def batch_of(log: CraftedLog) -> bytes:
 class Follower:
     """A tablet without writers of its own."""
 
-    def __init__(self, tablet: Tablet) -> None:
-        self.tablet = tablet
+    def __init__(self, tablet: Tablet, allowance_bytes: int) -> None:
+        self.tablet, self.allowance_bytes = tablet, allowance_bytes
         self.done = 1           # its first NO_OP is the other log's, too
         self.commits: dict[int, bytes] = {}
 
@@ -46,21 +47,24 @@ class Follower:
         follower = LogFollower(LoggedWrites(rows.applier))
         while self.done < last:
             for part in leader.log.read_batches(self.done + 1, last, 5000):
-                applied = follower.apply(part, self.done + 1, last)
-                assert applied.last > self.done
+                applied = follower.apply(part, self.done + 1, last, 0, self.allowance_bytes) \
+                    or follower.apply(part, self.done + 1, last)
+                assert applied.last > self.done and not thread_has_allowance()
                 for entry in entries_of(applied.commits):
                     self.commits[entry.commit.commited_op_id.index] = entry.commit.SerializeToString()
                 self.done = applied.last
                 rows.note_applied(applied.timestamp, applied.last)
+                if self.allowance_bytes:        # it may have stopped within this part
+                    break
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_a_follower_has_the_leaders_rows_and_commits(seed: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("seed", "allowance_bytes"), [(0, 0), (1, 0), (2, 1), (3, 1 << 20)])
+def test_a_follower_has_the_leaders_rows_and_commits(seed: int, allowance_bytes: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     schema, truth = model.model_schema(), model.Model()
     with Tablet.create(tmp_path / "leader", schema, maintenance="manual") as leader, \
             Tablet.create(tmp_path / "follower", schema, maintenance="manual") as copy:
-        follower = Follower(copy)
+        follower = Follower(copy, allowance_bytes)
         for step in range(30):
             model.write_batch(leader, truth, [model.random_operation(rng) for _ in range(rng.choice([1, 5, 60]))])
             if step % 7 == 3:           # stores get the same ids where they are flushed at the same operation
@@ -74,6 +78,29 @@ def test_a_follower_has_the_leaders_rows_and_commits(seed: int, tmp_path: Path) 
     reported = {entry.commit.commited_op_id.index: entry.commit.SerializeToString()
                 for segment in open_log(leader.log.path) for entry in segment_entries(segment) if entry.type == COMMIT}
     assert follower.commits == {index: commit for index, commit in reported.items() if index > 1}
+
+
+def test_a_thread_that_may_not_wait_stops_before_the_first_write_whose_keys_it_cannot_find(tmp_path: Path) -> None:
+    log = CraftedLog()
+    log.operation(1)
+    log.write([(RowOp.INSERT, {0: int64(100), 1: b"beyond the rowset"})])
+    log.write([(RowOp.INSERT, {0: int64(101), 1: b"likewise"}), (RowOp.UPSERT, {0: int64(5), 1: b"flushed"})])
+    log.write([(RowOp.UPSERT, {0: int64(key), 1: b"many"}) for key in range(200, 300)])
+    with Tablet.create(tmp_path / "fs", KEY_AND_TEXT, maintenance="manual") as tablet:
+        with tablet.new_session() as session:
+            for key in range(10):
+                session.apply(tablet.new_insert((key, "old")))
+        tablet.flush()
+        applier, batch = tablet._rows.applier, batch_of(log)
+        follower = LogFollower(LoggedWrites(applier))
+        assert follower.apply(batch, 1, 4, 0, 1).last == 2
+        assert follower.apply(batch, 3, 4, 0, 1) is None
+        assert (applier.counts["inserted"], applier.counts["updated"]) == (11, 0)
+        tablet.get(5)       # caches its blocks
+        assert follower.apply(batch, 3, 4, 0, 1 << 20).last == 3
+        assert (applier.counts["inserted"], applier.counts["updated"]) == (12, 1)
+        assert follower.apply(batch, 4, 4, 0, 1 << 20) is None
+        assert follower.apply(batch, 4, 4).last == 4
 
 
 def follower_of(schema: Any = KEY_AND_TEXT) -> tuple[LogFollower, Applier]:
