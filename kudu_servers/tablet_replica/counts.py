@@ -15,6 +15,13 @@ class ScanCounts:
     returned_bytes: int = 0
     read_bytes: int = 0         # of blocks, from files or from the block cache
 
+    def add(self, row_count: int, column_count: int, returned_bytes: int, read_bytes: int) -> None:
+        """Count one batch of a scan."""
+        self.rows += row_count
+        self.cells += row_count * column_count
+        self.returned_bytes += returned_bytes
+        self.read_bytes += read_bytes
+
 
 class MemoryRejections(NamedTuple):
     """How often a replica has pushed back for lack of memory."""

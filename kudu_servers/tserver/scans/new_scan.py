@@ -4,24 +4,39 @@ The checks are in Kudu's order (tserver/tablet_service.cc), so a request with tw
 """
 from __future__ import annotations
 
-from typing import Final
+import threading
+from typing import Final, NamedTuple
+
+from google.protobuf.message import DecodeError
+from google.protobuf.unknown_fields import UnknownFieldSet
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from kudu_servers.tserver.scans._short_scans import ShortPlan
 from kudu_servers.tserver.scans.ports import Readable
-from kudu_servers.tserver.scans.projections import asked_columns
+from kudu_servers.tserver.scans.projections import AskedColumns, asked_columns
 from kudu_servers.tserver.scans.refusals import bad_spec, invalid
 from kudu_servers.tserver.scans.selections import VALUE_BYTES, selection_of
+from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
 from kudu_storage.common.limits import KIB
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
-from kudu_storage.tablet.scans.served_scan import Batch, Form, ReadPoint, Selection, ServedScan, only_batch
+from kudu_storage.tablet.scans.served_scan import (
+    Batch,
+    Form,
+    ReadPoint,
+    Selection,
+    ServedScan,
+    only_batch,
+    short_reader,
+)
 from kudu_storage.tablet.scans.tablet_scan import max_height
 
 READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = 1, 2, 3       # kudu.ReadMode
 UNORDERED, ORDERED = 1, 2                                       # kudu.OrderMode
 PADDED, COLUMNAR = 1, 2                                         # kudu.tserver.RowFormatFlags
 _ANCIENT: Final = "is earlier than the ancient history mark"    # backup tools look for these words
+_SETTINGS: Final = {"projected_columns", "read_mode", "order_mode", "cache_blocks", "row_format_flags", "authz_token"}
 # For the estimate: what a scan holds of each column of a rowset, and of all columns in a batch.
 _DECODER_BYTES: Final = 24 * KIB
 _BLOCK_BYTES: Final = 64 * KIB
@@ -135,6 +150,37 @@ class NewScan:
             return ReadPoint.of(self.tablet.rows, at, self._since)
         except InvalidArgument as error:
             raise invalid(TabletError.INVALID_SNAPSHOT, f"the snapshot {_ANCIENT}: {error.detail}") from None
+
+
+class ScanSettings(NamedTuple):
+    """What the short scans of a client have in common (_short_scans.pyx). They are unordered and READ_LATEST."""
+
+    columns: AskedColumns
+    form: Form
+    cache_blocks: bool
+
+
+def settings_of(fields: bytes) -> ScanSettings | None:
+    """Validate some fields of a NewScanRequestPB. Returns None if they ask for anything else, or are invalid."""
+    try:
+        message = pb.NewScanRequestPB.FromString(fields)
+        if len(UnknownFieldSet(message)) or not _SETTINGS.issuperset(field.name for field, _ in message.ListFields()):
+            return None
+        message.tablet_id = b""     # it is required
+        if message.read_mode != READ_LATEST or message.order_mode != UNORDERED or not message.IsInitialized():
+            return None
+        return ScanSettings(asked_columns(message.projected_columns), _form_of(message.row_format_flags),
+                            message.cache_blocks)
+    except (DecodeError, TabletRefusal):
+        return None
+
+
+def plan_of(settings: ScanSettings, layout: RowLayout) -> ShortPlan | None:
+    """Return the calling thread's plan, or None if there are virtual columns. Raises TabletRefusal."""
+    projection = settings.columns.projection(layout, ordered=False, is_diff=False)
+    reader = short_reader(layout, projection, settings.form, False, threading.get_ident())
+    return reader and ShortPlan(layout, reader, len(projection.places), is_columnar=settings.form == "columnar",
+                                reads_resident=settings.cache_blocks)
 
 
 def must_catch_up(message: pb.NewScanRequestPB, tablet: Readable) -> bool:

@@ -3,7 +3,8 @@
  C1  The RPCs of one scanner run one at a time. One that fails, is cancelled or is out of sequence ends the scanner, so
      no client skips rows that it never received.
  C2  The event loop itself reads only a few rows from memory, which takes less time than a thread switch. A scan that
-     needs no more than that gets its response at once, without a task or a scanner.
+     needs no more than that gets its response at once, without a task or a scanner. _short_scans.pyx serves the
+     most common of these natively.
  C3  While a response is being sent, a worker prepares the next one, of the same size.
 """
 from __future__ import annotations
@@ -13,7 +14,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from google.protobuf.message import Message
@@ -21,8 +22,9 @@ from google.protobuf.message import Message
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tablet_replica.counts import ScanCounts
 from kudu_servers.tablet_replica.memory_gate import MemoryGate
+from kudu_servers.tserver.scans._short_scans import SMALL_REQUEST_BYTES, ShortScans
 from kudu_servers.tserver.scans.key_ranges import split_key_range
-from kudu_servers.tserver.scans.new_scan import NewScan, must_catch_up
+from kudu_servers.tserver.scans.new_scan import NewScan, must_catch_up, plan_of, settings_of
 from kudu_servers.tserver.scans.options import ScanOptions
 from kudu_servers.tserver.scans.ports import Readable
 from kudu_servers.tserver.scans.refusals import READ_ERRORS, busy, invalid, refusing
@@ -36,8 +38,8 @@ from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Res
 from kudu_storage.tablet.scans.served_scan import Batch
 from kudu_storage.tablet.scans.wire_blocks import RowwiseResponse, Sidecar
 
-# A larger request is checked by a worker: its lists may have a million values.
-_SMALL_REQUEST_BYTES: Final = 8 * KIB
+# Of short scans: so many settings are remembered, and as many plans.
+_REMEMBERED_MAX: Final = 1024
 # A client that asks for smaller batches is in no hurry, and may ask for another size next time.
 _AHEAD_BYTES_MIN: Final = 64 * KIB
 # A connection with this many bytes of unsent responses gets no more rows.
@@ -86,7 +88,11 @@ class ScanService:
         self._scanners.set_options(options)
 
     def handlers(self) -> dict[str, Handler]:
-        return {"Scan": _handler("Scan", self._scan, self._scan_at_once),
+        remember = lru_cache(_REMEMBERED_MAX)
+        short = ShortScans(self, self._running, self._clock, remember(settings_of), remember(plan_of),
+                           general=_handler("Scan", self._scan, self._scan_at_once),
+                           in_worker=_handler("Scan", self._scan))
+        return {"Scan": short.scan,
                 "ScannerKeepAlive": _handler("ScannerKeepAlive", self._keep_alive),
                 "Checksum": _handler("Checksum", self._checksum),
                 "SplitKeyRange": _handler("SplitKeyRange", self._split)}
@@ -125,13 +131,19 @@ class ScanService:
     async def close(self) -> None:
         await self._scanners.close()
 
+    def bytes_at_once(self, call: Request, asked_bytes: int | None) -> int:
+        """Return the size limit of a response that the event loop itself may give now (C2), or 0 for none."""
+        if (self.quiescing or call.peer.unsent_bytes > UNSENT_BYTES_MAX
+                or self._options.scanner_inject_latency_on_each_batch_ms):
+            return 0
+        return self._batch_bytes(asked_bytes)
+
     # -- the calls: each fills its response, and gives the sidecars ----------------------------------------------------
     def _scan_at_once(self, call: Request, request: pb.ScanRequestPB, response: pb.ScanResponsePB) -> _Attempt:
         """Serve a short scan in the event loop (C2). Any other RPC, and any error, is left to _scan()."""
-        size_bytes = self._batch_bytes(request)
-        if (len(call.message) > _SMALL_REQUEST_BYTES or request.call_seq_id or request.HasField("scanner_id")
-                or self.quiescing or call.peer.unsent_bytes > UNSENT_BYTES_MAX or not size_bytes
-                or self._options.scanner_inject_latency_on_each_batch_ms):
+        size_bytes = self.bytes_at_once(call, _asked_bytes(request))
+        if (len(call.message) > SMALL_REQUEST_BYTES or request.call_seq_id or request.HasField("scanner_id")
+                or not size_bytes):
             return _NOT_ATTEMPTED
         received_ns, asked = time.monotonic_ns(), request.new_scan_request
         try:
@@ -152,7 +164,7 @@ class ScanService:
         return _Attempt(self._fill_response(batch, received_ns, response), None)
 
     async def _scan(self, call: Request, request: pb.ScanRequestPB, response: pb.ScanResponsePB,
-                    new: NewScan | None) -> Sequence[Sidecar]:
+                    new: NewScan | None = None) -> Sequence[Sidecar]:
         received_ns = time.monotonic_ns()
         if call.peer.unsent_bytes > UNSENT_BYTES_MAX:
             raise busy(f"more than {UNSENT_BYTES_MAX // MIB} MiB of responses are waiting for the client to read them "
@@ -220,7 +232,7 @@ class ScanService:
         if self.quiescing:
             raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.SERVICE_UNAVAILABLE,
                                 "Tablet server is quiescing")
-        scanner, size_bytes = self._new_scanner(call, asked.tablet_id), self._batch_bytes(request)
+        scanner, size_bytes = self._new_scanner(call, asked.tablet_id), self._batch_bytes(_asked_bytes(request))
         scanner.is_checksum, scanner.column_count = is_checksum, len(asked.projected_columns)
         try:
             self._scanners.charge(scanner, size_bytes)
@@ -243,7 +255,7 @@ class ScanService:
     async def _open(self, scanner: ServerScanner, asked: pb.NewScanRequestPB, call: Request,
                     new: NewScan | None, size_bytes: int) -> int | None:
         """Open the scanner's scan. Returns the snapshot's timestamp, or None for the latest rows."""
-        tablet, is_small = scanner.tablet, len(call.message) <= _SMALL_REQUEST_BYTES
+        tablet, is_small = scanner.tablet, len(call.message) <= SMALL_REQUEST_BYTES
         if must_catch_up(asked, tablet):
             await tablet.until_caught_up(max(0.0, min(self._waits_s(call.deadline))))
         if new is None or new.tablet is not tablet:
@@ -286,7 +298,7 @@ class ScanService:
     # -- batches -------------------------------------------------------------------------------------------------------
     async def _continue(self, call: Request, request: pb.ScanRequestPB | pb.ChecksumRequestPB, scanner_id: bytes, *,
                         is_checksum: bool) -> Batch:
-        size_bytes = self._batch_bytes(request)
+        size_bytes = self._batch_bytes(_asked_bytes(request))
         only_closes = request.close_scanner and not size_bytes
         scanner = self._scanners.find(scanner_id, call.peer)
         if scanner is not None and scanner.call_seq_id:     # no client knows it before its first response
@@ -347,10 +359,10 @@ class ScanService:
         rows_min = self._options.scanner_batch_size_rows if rows_min is None else rows_min
         return partial(scanner.scan.next, size_bytes, rows_min, self._options.scanner_time_budget_ms / 1000)
 
-    def _batch_bytes(self, request: pb.ScanRequestPB | pb.ChecksumRequestPB) -> int:
-        if not request.HasField("batch_size_bytes"):
+    def _batch_bytes(self, asked_bytes: int | None) -> int:
+        if asked_bytes is None:
             return self._scanners.batch_bytes(self._options.scanner_default_batch_size_bytes)
-        return self._scanners.batch_bytes(min(request.batch_size_bytes, self._options.scanner_max_batch_size_bytes))
+        return self._scanners.batch_bytes(min(asked_bytes, self._options.scanner_max_batch_size_bytes))
 
 
 def _handler(name: str, serve: Callable[..., Awaitable[Sequence[Sidecar]]],
@@ -377,6 +389,10 @@ def _handler(name: str, serve: Callable[..., Awaitable[Sequence[Sidecar]]],
     return handle
 
 
+def _asked_bytes(request: pb.ScanRequestPB | pb.ChecksumRequestPB) -> int | None:
+    return request.batch_size_bytes if request.HasField("batch_size_bytes") else None
+
+
 def _is_first_of(request: Message, first: str, second: str) -> bool:
     """Return True if the request has field `first`, False if `second`. Raises CallRefused for both or neither."""
     has_first: bool = request.HasField(first)
@@ -395,13 +411,9 @@ def _short_batch(scanner: ServerScanner, size_bytes: int) -> Batch | None:
 
 def _count(counts: ScanCounts, batch: Batch, column_count: int) -> int:
     """Add a batch to its tablet's counts, and return the number of rows that it has or has checksummed."""
-    row_count = batch.row_count
-    if batch.rows is not None:
-        row_count = batch.rows.row_count
-        counts.returned_bytes += batch.rows.size_bytes
-    counts.rows += row_count
-    counts.cells += row_count * column_count
-    counts.read_bytes += batch.cache_hit_bytes + batch.cache_miss_bytes
+    rows = batch.rows
+    row_count, returned_bytes = (batch.row_count, 0) if rows is None else (rows.row_count, rows.size_bytes)
+    counts.add(row_count, column_count, returned_bytes, batch.cache_hit_bytes + batch.cache_miss_bytes)
     return row_count
 
 

@@ -17,7 +17,7 @@ import time
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import chain
 from typing import Any, Final, Literal, NamedTuple
 
@@ -39,7 +39,7 @@ from kudu_storage.tablet.scans.cache_budget import CacheBudget
 from kudu_storage.tablet.scans.descending_scan import DescendingScan
 from kudu_storage.tablet.scans.ranked_scan import RankedScan
 from kudu_storage.tablet.scans.scan_plan import ScanPlan
-from kudu_storage.tablet.scans.short_range import ROWS_MAX, ShortRange
+from kudu_storage.tablet.scans.short_range import ROWS_MAX, ShortRange, short_range
 from kudu_storage.tablet.scans.tablet_scan import TabletScan, open_rowset_files
 from kudu_storage.tablet.scans.wire_blocks import (
     Blocks,
@@ -143,17 +143,57 @@ def _reader(layout: RowLayout, projection: Projection, waits: bool) -> BlockRead
     return BlockReader(layout, projection.names, waits=waits) if projection.schema is layout.schema else None
 
 
-@lru_cache(_READERS_MAX)
-def _encoder(reader: BlockReader, projection: Projection, form: Form, thread: int) -> RowwiseEncoder | ColumnarEncoder:
-    """Return a response encoder. `thread` is part of the cache key, so that each thread has its own."""
-    if form == "columnar":
-        return ColumnarEncoder(reader.schema, places=projection.places)
-    return RowwiseEncoder(reader.schema, places=projection.places, pad_unixtime=form == "padded")
+class ShortReader:
+    """Reads and encodes a few rows of one projection, without a plan (V4). Created by short_reader() for one thread."""
+
+    def __init__(self, reader: BlockReader, places: Sequence[int], form: Form, waits: bool) -> None:
+        self._reader, self._waits = reader, waits
+        self._row_bytes_max = len(places) * _CELL_BYTES_MAX
+        self._encoder = (ColumnarEncoder(reader.schema, places=places) if form == "columnar"
+                         else RowwiseEncoder(reader.schema, places=places, pad_unixtime=form == "padded"))
+
+    @cached_property
+    def _columns(self) -> RowLayout:
+        return RowLayout(self._reader.schema)
+
+    def read(self, view: View, snapshot: Snapshot, wanted: list[bytes] | ShortRange,
+             reads_resident: bool) -> list[ColumnBlock] | None:
+        """Return the rows with these keys or in this range, or None if a planned scan or a worker must read them."""
+        try:
+            if not isinstance(wanted, list):
+                if reads_resident:      # it gets less, because its blocks are also unpacked
+                    set_thread_allowance(RESIDENT_BYTES_MAX // 4)
+                return wanted.read(view, snapshot, self._reader, self._columns, waits=self._waits)
+            if len(wanted) > ROWS_MAX:
+                return None
+            if reads_resident and len(wanted) <= _RESIDENT_KEYS_MAX:
+                set_thread_allowance(RESIDENT_BYTES_MAX)
+            block, end = self._reader.find(view.keyed, snapshot, wanted)
+        except BlockingIOError:
+            return None
+        finally:
+            set_thread_allowance(0)
+        return [block] if end == len(wanted) else None
+
+    def encode(self, blocks: list[ColumnBlock], size_bytes: int) -> tuple[Any, ...] | None:
+        """Return the fields of a RowwiseResponse or a ColumnarResponse, or None if it would exceed `size_bytes`."""
+        room_bytes = 0      # an encoder takes room for all that it may be given
+        for block in blocks:
+            room_bytes += block.cell_bytes + len(block) * self._row_bytes_max
+        try:
+            for block in blocks:
+                if self._encoder.add(block, 0, min(size_bytes, room_bytes)) < len(block):
+                    return None
+        finally:
+            encoded = self._encoder.take()
+        return encoded
 
 
 @lru_cache(_READERS_MAX)
-def _layout(reader: BlockReader) -> RowLayout:
-    return RowLayout(reader.schema)
+def short_reader(layout: RowLayout, projection: Projection, form: Form, waits: bool, thread: int) -> ShortReader | None:
+    """Return the reader of the thread with this identifier, or None if the projection has virtual columns."""
+    reader = _reader(layout, projection, waits)
+    return None if reader is None else ShortReader(reader, projection.places, form, waits)
 
 
 def _short_range(point: ReadPoint, projection: Projection, selection: Selection) -> ShortRange | None:
@@ -166,30 +206,7 @@ def _short_range(point: ReadPoint, projection: Projection, selection: Selection)
         if keys.rest:
             return None
         lower, upper = keys.within(lower, upper)
-    if (lower is None or upper is None) and (selection.limit is None or selection.limit > ROWS_MAX):
-        return None
-    return ShortRange(lower, upper, selection.limit)
-
-
-def _few_rows(point: ReadPoint, projection: Projection, selection: Selection, reader: BlockReader,
-              waits: bool, reads_resident: bool) -> list[ColumnBlock] | None:
-    try:
-        if (keys := selection.keys) is None:
-            if (short := _short_range(point, projection, selection)) is None:
-                return None
-            if reads_resident:      # it gets less, because its blocks are also unpacked
-                set_thread_allowance(RESIDENT_BYTES_MAX // 4)
-            return short.read(point.view, point.snapshot, reader, _layout(reader), waits=waits)
-        if len(keys) > ROWS_MAX:
-            return None
-        if reads_resident and len(keys) <= _RESIDENT_KEYS_MAX:
-            set_thread_allowance(RESIDENT_BYTES_MAX)
-        block, end = reader.find(point.view.keyed, point.snapshot, keys)
-    except BlockingIOError:
-        return None
-    finally:
-        set_thread_allowance(0)
-    return [block] if end == len(keys) else None
+    return short_range(lower, upper, selection.limit)
 
 
 def only_batch(point: ReadPoint, projection: Projection, selection: Selection, form: Form, size_bytes: int, *,
@@ -199,20 +216,17 @@ def only_batch(point: ReadPoint, projection: Projection, selection: Selection, f
     Without `waits`, it reads only MemRowSets and cached blocks, and with `reads_resident` also a few blocks that are
     in the kernel's page cache. Raises as ServedScan.next() does.
     """
-    reader, reads = _reader(point.view.layout, projection, waits), thread_reads()
-    if reader is None or (blocks := _few_rows(point, projection, selection, reader, waits, reads_resident)) is None:
+    wanted = _short_range(point, projection, selection) if selection.keys is None else selection.keys
+    if wanted is None or not (reader := short_reader(point.view.layout, projection, form, waits,
+                                                     threading.get_ident())):
         return None
-    encoder, row_count = _encoder(reader, projection, form, threading.get_ident()), sum(map(len, blocks))
-    # An encoder takes room for all that it may be given.
-    room_bytes = sum([block.cell_bytes for block in blocks]) + row_count * len(projection.places) * _CELL_BYTES_MAX
-    try:
-        for block in blocks:
-            if encoder.add(block, 0, min(size_bytes, room_bytes)) < len(block):
-                return None
-    finally:
-        encoded: Any = encoder.take()
+    reads = thread_reads()
+    blocks = reader.read(point.view, point.snapshot, wanted, reads_resident)
+    if blocks is None or (encoded := reader.encode(blocks, size_bytes)) is None:
+        return None
     rows = ColumnarResponse(*encoded) if form == "columnar" else RowwiseResponse(*encoded)
-    last_key = _key_of(projection, blocks[0], row_count - 1) if row_count and projection.key_places else None
+    has_last_key = rows.row_count and projection.key_places
+    last_key = _key_of(projection, blocks[0], rows.row_count - 1) if has_last_key else None
     hit_bytes, miss_bytes = thread_reads()
     return Batch(False, rows, last_key, cache_hit_bytes=hit_bytes - reads[0], cache_miss_bytes=miss_bytes - reads[1])
 

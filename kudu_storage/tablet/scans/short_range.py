@@ -80,3 +80,10 @@ class ShortRange:
         if self.upper is not None and self.upper <= rowset.max_key:
             end = rows.first_row_at_once(self.upper)
         return first, max(first, end)
+
+
+def short_range(lower: bytes | None, upper: bytes | None, limit: int | None) -> ShortRange | None:
+    """Return the range, or None if neither its bounds nor its limit suggest that it is short."""
+    if (lower is None or upper is None) and (limit is None or limit > ROWS_MAX):
+        return None
+    return ShortRange(lower, upper, limit)
