@@ -23,6 +23,7 @@ from kudu_storage.client.arrow_writes import write_stream
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.client import Client as SynchronousClient
 from kudu_storage.client.cluster.cluster import Cluster
+from kudu_storage.client.cluster.direct_calls import complete
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import ScanSpec
@@ -272,7 +273,7 @@ class Table(OpenTable):
     async def get_many(self, keys: Iterable[Any], *, at: int | datetime.datetime | None = None,
                        timeout: float = 30.0) -> list[Row | None]:
         """Return a row or None for each key, in the order given, as the synchronous client does."""
-        return await self._lookup(self.client.cluster, keys, at, timeout)
+        return await complete(self._lookup(self.client.cluster, keys, at, timeout))
 
     def scanner(self) -> Scanner:
         """Create a scanner for the table."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
 
@@ -27,7 +26,7 @@ class Batch:
 
     def __init__(self, table: TableInfo) -> None:
         self.table = table
-        self.rows = RowBatch(table.client_schema)
+        self.rows = table.empty_batch.empty_copy()
         self.operations: list[WriteOperation] = []
         self.has_outcome = False            # what became of each operation is known
 

@@ -20,6 +20,7 @@ from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.direct_calls import DirectCall
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.locations import Replica, TokenTablet
 from kudu_storage.client.locations import TabletServerInfo as TabletServer
@@ -129,6 +130,11 @@ class Client(BaseClient):
         """Run a coroutine on the client's event loop and return its result. For internal use."""
         _ = self.cluster
         return self._loop.run(work)
+
+    def _run_direct(self, call: DirectCall[_Result]) -> _Result:
+        """Like run(), for an operation that usually takes one RPC."""
+        _ = self.cluster
+        return self._loop.run_direct(call)
 
     def start(self, work: Coroutine[Any, Any, _Result]) -> Future[_Result]:
         """Start a coroutine on the client's event loop without waiting for it. For internal use."""

@@ -2,12 +2,12 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import Coroutine, Iterable
+from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from kudu_storage.client.cluster.lookups import TableKeys, look_up
+from kudu_storage.client.cluster.lookups import Lookup, TableKeys
 from kudu_storage.common.arguments import bounded, seconds, values_in
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
 from kudu_storage.common.listing import unlisted
@@ -23,7 +23,6 @@ from kudu_storage.table.predicates import Predicate, PredicateKind
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
     from kudu_storage.client.cluster.tables import TableInfo
-    from kudu_storage.table.result import Row
 
 
 class Column(predicates.Column):
@@ -107,13 +106,14 @@ class OpenTable:
         return TableKeys(self.info)
 
     def _lookup(self, cluster: Cluster, keys: Iterable[Any], at: int | datetime.datetime | None,
-                timeout: float) -> Coroutine[Any, Any, list[Row | None]]:
+                timeout: float) -> Lookup:
         """Check the arguments of get_many() on the caller's thread, and return the work for the event loop."""
-        wanted = self._keys.wanted(values_in(keys, "keys", "get_many([key])", self.info.schema.primary_keys()))
+        form = self._keys
+        wanted = form.wanted(keys if type(keys) is list else values_in(keys, "keys", "get_many([key])", form.names))
         snapshot = None if at is None else bounded(hybrid_time_of(at), "a snapshot time", 0, TIMESTAMP_MAX)
         if (timeout_s := seconds(timeout)) is None:
             raise InvalidArgument("a lookup needs a timeout", advice="a number of seconds")
-        return look_up(cluster, self.info, wanted, snapshot, timeout_s)
+        return Lookup(cluster, form, wanted, snapshot, timeout_s)
 
     def __len__(self) -> int:
         """Return the number of columns, as kudu-python does."""

@@ -34,7 +34,7 @@ from kudu_storage._native.base.uninterrupted import finalizer, not_reentered, un
 from kudu_storage.client.batcher import Batch, Gathering
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.client.cluster.writer import Written
+from kudu_storage.client.cluster.writer import SentWrite, Written
 from kudu_storage.client.operations import WriteOperation
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduInvalidArgument, KuduStorageError
@@ -46,6 +46,8 @@ from kudu_storage.table.operations import FlushMode
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
+    from kudu_storage.client.cluster.attempts import Attempt
+    from kudu_storage.rpc.connection import Reply
     from kudu_storage.table.protocols import SessionProtocol
 
 _log = logging.getLogger(__name__)
@@ -214,7 +216,7 @@ class Session:
         alone = Gathering()
         alone.add(op)
         op.is_applied = True
-        if self._client.run(self._write_now(alone)):
+        if self._client._run_direct(_Flush(self, alone)):
             raise statuses.cluster_error(statuses.IO_ERROR, _FLUSH_FAILED)
 
     def flush(self) -> None:
@@ -224,7 +226,7 @@ class Session:
             KuduBadStatus: At least one operation failed; get_pending_errors() returns the errors.
         """
         self._own()
-        had_errors = self._client.run(self._write_now())
+        had_errors = self._client._run_direct(_Flush(self))
         if self._take_had_errors() or had_errors:
             raise statuses.cluster_error(statuses.IO_ERROR, _FLUSH_FAILED)
 
@@ -257,7 +259,7 @@ class Session:
             return
         had_errors = False
         if (self._gathering or self._sent) and (also_manual or self._mode == "background"):
-            had_errors = self._client.run(self._write_now())
+            had_errors = self._client._run_direct(_Flush(self))
         if (self._take_had_errors() or had_errors) and (errors := self._errors[:1]):
             raise statuses.cluster_error(statuses.IO_ERROR, f"{_FLUSH_FAILED}; the first: {errors[0]!r}")
 
@@ -359,20 +361,6 @@ class Session:
         self._sent.add(sending)
         sending.tables = self._gathering.take()
 
-    async def _write_now(self, alone: Gathering | None = None) -> bool:
-        """Write these operations, or else what is gathered, on the loop (G7). Whether there were errors."""
-        sending = _Sending()
-        try:
-            with self._lock:
-                if alone is None:
-                    self._take(sending)
-                else:
-                    sending.tables = alone.take()
-                    self._sent.add(sending)
-            return await self._write_after(sending)
-        finally:
-            self._end_of(sending)
-
     def _end_of(self, sending: _Sending, written: Future[bool] | None = None) -> None:
         """Finish a batch. Without a response, its operations become errors. `written` is a background result."""
         left = [batch for batches in sending.tables for batch in batches if not batch.has_outcome]
@@ -392,11 +380,13 @@ class Session:
         deadline = Deadline(self._timeout_s)
         return any(await asyncio.gather(*(self._write_table(batches, deadline) for batches in sending.tables)))
 
-    async def _write_table(self, batches: list[Batch], deadline: Deadline) -> bool:
-        had_errors = False
+    async def _write_table(self, batches: list[Batch], deadline: Deadline, sent: SentWrite | None = None) -> bool:
+        """Return whether there were errors. `sent` is the first attempt of the only batch."""
+        had_errors, writer = False, self._client.cluster.writer
         for batch in batches:
             try:
-                written = await self._client.cluster.writer.write(batch.table, batch.rows, deadline)
+                written = await (writer.write(batch.table, batch.rows, deadline) if sent is None
+                                 else writer.adopt(sent, deadline))
             except ClusterError as error:
                 errors = [KuduError(op, error.code, _message_of(error)) for op in batch.operations]
             except InvalidArgument as error:        # the batch cannot be routed, so nothing of it was sent
@@ -421,6 +411,53 @@ class Session:
             room = ERRORS_MAX - len(self._errors)
             self._errors += errors[:room]
             self._overflowed |= len(errors) > room
+
+
+class _Flush:
+    """Writes the operations of `alone`, or else the buffered ones, on the loop (G7). Implements DirectCall.
+
+    Its result is whether there were errors.
+    """
+
+    __slots__ = ("_alone", "_sending", "_sent", "_session", "_writer")
+
+    def __init__(self, session: Session, alone: Gathering | None = None) -> None:
+        self._session, self._alone, self._writer = session, alone, session._client.cluster.writer
+        self._sending = _Sending()
+        self._sent: SentWrite | None = None
+
+    def send(self) -> Attempt | None:
+        session, sending = self._session, self._sending
+        with session._lock:
+            if self._alone is None:
+                session._take(sending)
+            else:
+                sending.tables = self._alone.take()
+                session._sent.add(sending)
+        if not sending.after and len(sending.tables) == 1 and len(batches := sending.tables[0]) == 1:
+            self._sent = self._writer.send(batches[0].table, batches[0].rows, session._timeout_s)
+        return None if self._sent is None else self._sent.attempt
+
+    def result_of(self, reply: Reply) -> bool | None:
+        assert self._sent is not None
+        if (written := self._writer.outcome_of(self._sent, reply)) is None:
+            return None
+        batch = self._sending.tables[0][0]
+        errors = _errors_of(batch, written)
+        self._session._count(written)
+        self._session._note_errors(batch, errors)
+        return bool(errors)
+
+    async def run(self) -> bool:
+        session, sent = self._session, self._sent
+        if sent is None:
+            return await session._write_after(self._sending)
+        return await session._write_table(self._sending.tables[0], Deadline(session._timeout_s, sent.sent_at), sent)
+
+    def close(self) -> None:
+        if self._sent is not None:
+            self._writer.release(self._sent)
+        self._session._end_of(self._sending)
 
 
 if TYPE_CHECKING:

@@ -12,45 +12,57 @@ runs the loop until its own result is ready. Threads that call meanwhile wait fo
      started for it. One is also started for work that no caller waits for.
  L5  A thread that is interrupted at any instruction leaves the loop usable for the others: acquiring the loop,
      releasing it and starting to wait are atomic with respect to signal handlers.
+ L6  The loop stands still between calls. After a pause it polls its sockets before a direct call is sent, or that would
+     use a connection which its server has closed long ago.
 """
 from __future__ import annotations
 
 import asyncio
+import math
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
-from kudu_storage.errors import CalledWithin
+from kudu_storage.client.cluster.direct_calls import DIRECT_S, DirectCall
+from kudu_storage.errors import CalledWithin, RpcError
+from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.event_loop import EventLoop
 
 _Result = TypeVar("_Result")
 # Whether some work is done. Whatever makes it true calls SharedLoop._notify() afterwards.
 _Condition: TypeAlias = Callable[[], bool]
+_PAUSE_S: Final = 0.002     # L6
 
 
 class _Job(Generic[_Result]):
     """Work that a caller waits for."""
 
-    __slots__ = ("_error", "_has_ended", "_notify", "_result", "_task", "is_submitted", "work")
+    __slots__ = ("_error", "_has_ended", "_notify", "_result", "_task", "_work", "is_submitted")
     _result: _Result
 
-    def __init__(self, work: Coroutine[Any, Any, _Result], notify: Callable[[], None]) -> None:
-        self.work, self._notify = work, notify
+    def __init__(self, work: Coroutine[Any, Any, _Result] | None, notify: Callable[[], None]) -> None:
+        self._work, self._notify = work, notify
         self.is_submitted = self._has_ended = False
         self._task: asyncio.Task[_Result] | None = None
         self._error: BaseException | None = None
 
     def begin(self, loop: EventLoop) -> None:
-        self._task = loop.create_task(self.work)
+        assert self._work is not None
+        self._task = loop.create_task(self._work)
         self._task.add_done_callback(self._ended)
         self.is_submitted = True
 
     def cancel(self) -> None:
         if self._task is not None:
             self._task.cancel()
+
+    def drop(self) -> None:
+        """Give up a job that was not submitted."""
+        if self._work is not None:
+            self._work.close()
 
     def is_done(self) -> bool:
         return self._has_ended
@@ -69,8 +81,103 @@ class _Job(Generic[_Result]):
             self._result = task.result()
         except BaseException as error:
             self._error = error
+        self._end()
+
+    def _end(self) -> None:
         self._task, self._has_ended = None, True
         self._notify()
+
+
+class _DirectJobs:
+    """The direct calls that have no task yet. One timer serves them all (direct_calls.C2). Belongs to the driver."""
+
+    def __init__(self, loop: EventLoop) -> None:
+        self.loop = loop
+        self.jobs: dict[_DirectJob[Any], None] = {}
+        self.polled_at = -math.inf      # when the loop last received the outcome of one
+        self._has_timer = False
+
+    def add(self, job: _DirectJob[Any]) -> None:
+        if not self._has_timer:
+            self.loop.call_later(DIRECT_S, self._time_is_up)
+            self._has_timer = True
+        self.jobs[job] = None
+
+    def _time_is_up(self) -> None:
+        self._has_timer = False
+        for job in list(self.jobs):
+            job.start_task()
+
+
+class _DirectJob(_Job[_Result]):
+    """A direct call. It gets a task only if its first attempt does not complete it soon."""
+
+    __slots__ = ("_call", "_direct", "_unsent")
+
+    def __init__(self, call: DirectCall[_Result], direct: _DirectJobs, notify: Callable[[], None]) -> None:
+        super().__init__(None, notify)
+        self._call, self._direct = call, direct
+        self._unsent: asyncio.TimerHandle | None = None
+
+    def begin(self, loop: EventLoop) -> None:
+        if loop.time() - self._direct.polled_at < _PAUSE_S and not loop.is_closed():
+            self._send()
+        else:
+            self._unsent = loop.call_later(0, self._send)       # timers run after the callbacks of sockets (L6)
+            self._direct.jobs[self] = None
+        self.is_submitted = True
+
+    def _send(self) -> None:
+        self._unsent = None
+        self._direct.add(self)
+        try:
+            attempt = self._call.send()
+        except BaseException as error:
+            self._fail(error)
+            return
+        if attempt is None:
+            self.start_task()
+        else:
+            attempt.on_outcome = self._responded
+
+    def _responded(self, outcome: Reply | RpcError) -> None:
+        self._direct.polled_at = self._direct.loop.time()
+        if self not in self._direct.jobs:
+            return
+        try:
+            result = self._call.result_of(outcome) if isinstance(outcome, Reply) else None
+        except BaseException as error:
+            self._fail(error)
+            return
+        if result is None:
+            self.start_task()
+        else:
+            self._result = result
+            self._end()
+
+    def start_task(self) -> None:
+        if self._unsent is None:
+            del self._direct.jobs[self]
+            self._work = self._call.run()
+            super().begin(self._direct.loop)
+
+    def cancel(self) -> None:
+        if self._unsent is not None:
+            self._unsent.cancel()
+        if self in self._direct.jobs:
+            self._fail(asyncio.CancelledError())
+        super().cancel()
+
+    def _fail(self, error: BaseException) -> None:
+        self._error = error
+        self._end()
+
+    def _end(self) -> None:
+        self._direct.jobs.pop(self, None)
+        try:
+            self._call.close()
+        finally:
+            super()._end()
 
 
 class SharedLoop:
@@ -78,6 +185,7 @@ class SharedLoop:
 
     def __init__(self) -> None:
         self._loop = EventLoop()
+        self._direct = _DirectJobs(self._loop)
         self._state = threading.RLock()                 # the garbage collector may close the loop within any step
         self._waiting: list[threading.Lock] = []        # one for each waiting thread, released on a change
         self._driver: int | None = None                 # threading.get_ident() of the thread that runs the loop
@@ -93,7 +201,13 @@ class SharedLoop:
 
     def run(self, work: Coroutine[Any, Any, _Result]) -> _Result:
         """Run a coroutine and return its result. Raises CalledWithin in a finalizer that the loop itself is running."""
-        job = _Job(work, self._notify)
+        return self._run(_Job(work, self._notify))
+
+    def run_direct(self, call: DirectCall[_Result]) -> _Result:
+        """Like run(), for an operation that usually takes one RPC."""
+        return self._run(_DirectJob(call, self._direct, self._notify))
+
+    def _run(self, job: _Job[_Result]) -> _Result:
         try:
             with uninterrupted:
                 self._submit(job)
@@ -139,6 +253,8 @@ class SharedLoop:
                         self._wake_waiters()
 
     async def _end(self, last: Callable[[], Coroutine[Any, Any, None]] | None) -> None:
+        for job in list(self._direct.jobs):
+            job.cancel()
         others = asyncio.all_tasks() - {asyncio.current_task()}
         for task in others:
             task.cancel()
@@ -164,7 +280,7 @@ class SharedLoop:
     def _abandon(self, job: _Job[Any]) -> None:
         """Cancel the job of a caller that was interrupted, and wait until it has ended (L3)."""
         if not job.is_submitted:
-            job.work.close()
+            job.drop()
         elif not job.is_done() and not self._loop.is_closed():
             with uninterrupted:
                 self._loop.call_soon_threadsafe(job.cancel)

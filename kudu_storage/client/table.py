@@ -148,7 +148,7 @@ class Table(OpenTable, Scannable):
 
         All tablets are asked at the same time. Their rows are from one snapshot only if `at` is given.
         """
-        return self.client.run(self._lookup(self.client.cluster, keys, at, timeout))
+        return self.client._run_direct(self._lookup(self.client.cluster, keys, at, timeout))
 
     def scanner(self) -> Scanner:
         """Create a scanner for the table."""

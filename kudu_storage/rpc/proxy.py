@@ -65,6 +65,13 @@ class TypedMethod(NamedTuple):
     request_type: Any
     response_type: Any
 
+    def answer_of(self, reply: Reply) -> Answer:
+        """Parse a response. Raises BadFrame."""
+        try:
+            return Answer(self.response_type.FromString(reply.message), reply.sidecars)
+        except DecodeError as error:
+            raise BadFrame(f"{self.method}: cannot parse the response: {error}") from None
+
 
 @cache
 def typed_method(service: str, name: str) -> TypedMethod:
@@ -100,8 +107,4 @@ class Proxy:
         reply = await self.caller.call(typed.method, request.SerializeToString(), sidecars=options.sidecars,
                                        timeout_s=options.timeout_s, required_flags=options.required_flags,
                                        request_id=options.request_id)
-        try:
-            message = typed.response_type.FromString(reply.message)
-        except DecodeError as error:
-            raise BadFrame(f"{typed.method}: cannot parse the response: {error}") from None
-        return Answer(message, reply.sidecars)
+        return typed.answer_of(reply)

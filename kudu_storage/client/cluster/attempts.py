@@ -6,70 +6,96 @@ is no response, the caller therefore asks the master periodically who the leader
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.servers import Servers
 from kudu_storage.client.cluster.tablets import Locations, Tablet, TabletServer
 from kudu_storage.errors import CallTimeout, ClusterError, RpcError
-from kudu_storage.rpc.connection import Reply
+from kudu_storage.rpc.channel import Channel
+from kudu_storage.rpc.connection import Call, Reply
 from kudu_storage.rpc.core.framing import Method, Payload
 
 # How long a server may be silent before its caller asks the master who leads. An election takes 1.5 s and more.
 PATIENCE_S: Final = 1.0
 
 
-class _Outcome:
-    """The result of an RPC, which can be awaited repeatedly with a timeout."""
+class Attempt:
+    """An RPC in flight, whose outcome can be awaited repeatedly with a timeout. Raises as Channel.start_call().
 
-    __slots__ = ("_loop", "_waiter", "found")
+    Attributes:
+        propagated: The timestamp that the request carries.
+        on_outcome: Called in the socket's callback, once `outcome` is set.
+    """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
+    __slots__ = ("_call", "_waiter", "channel", "connection", "on_outcome", "outcome", "propagated", "server")
+
+    def __init__(self, channel: Channel, server: TabletServer, method: Method, message: Payload, timeout_s: float, *,
+                 required_flags: Sequence[int] = (), request_id: bytes = b"", propagated: int = 0) -> None:
+        self.channel, self.server, self.propagated = channel, server, propagated
         self._waiter: asyncio.Future[None] | None = None
-        self.found: Reply | RpcError | None = None
+        self.outcome: Reply | RpcError | None = None
+        self.on_outcome: Callable[[Reply | RpcError], None] | None = None
+        self._call: Call | None = channel.start_call(method, message, self._take, timeout_s=timeout_s,
+                                                     required_flags=required_flags, request_id=request_id)
+        self.connection = channel.connection
 
-    def take(self, found: Reply | RpcError) -> None:
-        self.found = found
+    def _take(self, outcome: Reply | RpcError) -> None:
+        notify, self.outcome = self.on_outcome, outcome
+        self._call = self.on_outcome = None
         self._wake()
+        if notify is not None:
+            notify(outcome)
 
     def _wake(self) -> None:
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
-    async def within(self, wait_s: float) -> Reply | RpcError | None:
-        if self.found is None:
-            self._waiter = self._loop.create_future()
-            timer = self._loop.call_later(wait_s, self._wake)
+    async def within(self, wait_s: float | None) -> Reply | RpcError | None:
+        """Wait for the outcome. Returns None if there is none after `wait_s`."""
+        if self.outcome is None:
+            loop = asyncio.get_running_loop()
+            self._waiter = loop.create_future()
+            timer = None if wait_s is None else loop.call_later(wait_s, self._wake)
             try:
                 await self._waiter
             finally:
-                timer.cancel()
-        return self.found
+                if timer is not None:
+                    timer.cancel()
+        return self.outcome
+
+    def cancel(self) -> None:
+        """Stop waiting for the outcome, if there is none yet. The server may still carry out the RPC."""
+        if self._call is not None:
+            self._call.cancel()
+        self._call = self.on_outcome = None
 
 
 async def call_leader(servers: Servers, locations: Locations, tablet: Tablet, server: TabletServer, method: Method,
                       message: Payload, deadline: Deadline, *, required_flags: Sequence[int] = (),
                       request_id: bytes = b"") -> Reply:
+    """Send an RPC, and await it with response_of()."""
+    attempt = Attempt(servers.channel(server.address), server, method, message, deadline.left_s,
+                      required_flags=required_flags, request_id=request_id)
+    return await response_of(attempt, locations, tablet, method, deadline)
+
+
+async def response_of(attempt: Attempt, locations: Locations, tablet: Tablet, method: Method,
+                      deadline: Deadline) -> Reply:
     """Return the server's response. Raises its RpcError, or CallTimeout as soon as another server leads the tablet.
 
     The RPC is also abandoned when its connection was replaced: a retry is quicker than TCP's retransmission.
     """
-    outcome = _Outcome(asyncio.get_running_loop())
-    channel = servers.channel(server.address)
-    call = channel.start_call(method, message, outcome.take, timeout_s=deadline.left_s, required_flags=required_flags,
-                              request_id=request_id)
-    connection = channel.connection
+    server = attempt.server
     try:
-        while (found := await outcome.within(PATIENCE_S)) is None:
-            if channel.connection is not connection:
+        while (found := await attempt.within(PATIENCE_S)) is None:
+            if attempt.channel.connection is not attempt.connection:
                 raise CallTimeout(f"{method} on {server.address}: no response, and its connection was replaced")
-            if await leads_no_more(locations, tablet, server, deadline) and outcome.found is None:
+            if await leads_no_more(locations, tablet, server, deadline) and attempt.outcome is None:
                 raise CallTimeout(f"{method} on {server.address}: no response, and {tablet.leader} is now the leader")
     finally:
-        if outcome.found is None:
-            call.cancel()
+        attempt.cancel()
     if isinstance(found, RpcError):
         raise found
     return found

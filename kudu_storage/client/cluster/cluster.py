@@ -6,6 +6,7 @@ import socket
 from collections.abc import Sequence
 from typing import Any, Final
 
+from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.catalog import Catalog
@@ -16,7 +17,7 @@ from kudu_storage.client.cluster.request_ids import RequestIds
 from kudu_storage.client.cluster.retry_policy import Next, after_call
 from kudu_storage.client.cluster.servers import CLOCK, Servers
 from kudu_storage.client.cluster.tables import TableInfo, table_info
-from kudu_storage.client.cluster.tablets import Locations, Tablet, TabletServer
+from kudu_storage.client.cluster.tablets import Locations, Route, Tablet, TabletServer
 from kudu_storage.client.cluster.writer import Writer
 from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import pb
@@ -57,6 +58,7 @@ class Cluster:
 
     def __init__(self, masters: Sequence[Address], options: ConnectionOptions | None = None, *,
                  rpc_timeout_s: float = 10.0) -> None:
+        self.time = asyncio.get_running_loop().time
         self.servers = Servers(options or connection_options())
         self.masters = Masters(masters, self.servers, rpc_timeout_s)
         self.locations = Locations(self.masters)
@@ -72,6 +74,18 @@ class Cluster:
         """Record a timestamp from a server, so that this client's later requests are ordered after it."""
         if timestamp > self.latest_timestamp:
             self.latest_timestamp = timestamp
+
+    def direct_route(self, table: TableInfo, batch: RowBatch) -> Route | None:
+        """Return where a batch can be sent at once (direct_calls.py), or None. Raises as Router.split()."""
+        if (tablets := self.locations.cached_map(table)) is None:
+            return None
+        parts, uncovered = tablets.router.split(batch)
+        if uncovered or len(parts) != 1:
+            return None
+        tablet = tablets.tablets[parts[0].tablet]
+        if (server := tablet.usable_leader()) is None or (channel := self.servers.open_channel(server.address)) is None:
+            return None
+        return Route(tablets, parts[0], tablet, server, channel)
 
     async def now(self, tablets: Sequence[Tablet], deadline: Deadline) -> int:
         """Return the hybrid time of the first server of these tablets that responds. Raises ClusterError."""

@@ -18,15 +18,15 @@ PAUSE_S_MAX: Final = 1.0
 
 
 class Deadline:
-    """The deadline of one operation, by the clock of the running event loop."""
+    """The deadline of one operation, by the clock of the running event loop. By default the operation begins now."""
 
     __slots__ = ("_loop", "_pauses", "at", "began_at", "last_trouble", "timeout_s")
 
-    def __init__(self, timeout_s: float) -> None:
+    def __init__(self, timeout_s: float, began_at: float | None = None) -> None:
         self._loop = asyncio.get_running_loop()
         self._pauses = 0
         self.timeout_s = timeout_s
-        self.began_at = self._loop.time()
+        self.began_at = self._loop.time() if began_at is None else began_at
         self.at = self.began_at + timeout_s
         # Why the last attempt did not do: what a caller reads whose time is over.
         self.last_trouble: object = None

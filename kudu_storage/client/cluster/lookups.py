@@ -7,6 +7,7 @@ every combination of those values, and the rows that were not asked for are drop
  K2  The cached tablet map is used until it fails, so a lookup usually needs no master. Keys whose tablet is gone are
      routed again. A key is in no range only if a map that is as fresh as a scan's says so.
  K3  Requests have a bounded size. A tablet with more keys gets several, one after the other.
+ K4  A lookup of one key's latest row is a direct call (direct_calls.py).
 Runs on the event loop.
 """
 from __future__ import annotations
@@ -20,15 +21,27 @@ from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import RoutedRows
-from kudu_storage._native.rows.wanted_keys import WantedKeys
+from kudu_storage._native.rows.wanted_keys import RowLookup, WantedKeys
+from kudu_storage.client.cluster.attempts import Attempt
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
+from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.table_scan import MAP_FRESH_S
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST, ScanSpec, TabletScan
+from kudu_storage.client.cluster.tablet_scan import (
+    AT_SNAPSHOT,
+    BATCH_BYTES,
+    COLUMN_PREDICATES,
+    LATEST,
+    ScanSpec,
+    TabletScan,
+    projection_of,
+)
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap
 from kudu_storage.common.limits import MIB
-from kudu_storage.errors import KuduNotFound
+from kudu_storage.errors import InvalidArgument, KuduNotFound, RpcError
+from kudu_storage.rpc.connection import Reply
+from kudu_storage.rpc.core.framing import Method
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.result import Row, row_type
 
@@ -38,12 +51,16 @@ if TYPE_CHECKING:
 # A server sorts a request's keys in one step, so this bounds how long that delays its other work.
 REQUEST_BYTES_MAX: Final = 2 * MIB
 _CELL_OVERHEAD_BYTES: Final = 24
+_SCAN: Final = Method(TABLET_SERVER, "Scan")
+_FLAGS: Final = (COLUMN_PREDICATES,)
 
 
 class TableKeys:
     """Converts the keys of one table, as `Tablet.get()` takes them. Threads may share it."""
 
     def __init__(self, table: TableInfo) -> None:
+        self.table, self.names, self.row_type = table, table.schema.primary_keys(), row_type(table.schema)
+        self.one_row = RowLookup(table.client_schema, self.row_type, projection_of(table.client_schema), BATCH_BYTES)
         self._encoder = KeyEncoder(RowLayout(table.schema))
         self._empty = RowBatch(Schema(tuple(table.client_schema.key_columns)))
 
@@ -52,24 +69,59 @@ class TableKeys:
         return WantedKeys(self._encoder, self._empty, keys)
 
 
-async def look_up(cluster: Cluster, table: TableInfo, keys: WantedKeys, snapshot: int | None,
-                  timeout_s: float) -> list[Row | None]:
-    """Return a row or None for each key, at the snapshot or else the latest. Raises ClusterError."""
-    if keys.distinct:
-        await _Lookup(cluster, table, keys, snapshot, Deadline(timeout_s)).run()
-    return keys.rows()
+class Lookup:
+    """Finds a row or None for each key, at the snapshot or else the latest. Implements direct_calls.DirectCall."""
 
+    __slots__ = ("_began_at", "_cluster", "_deadline", "_first", "_form", "_keys", "_refusing", "_snapshot", "_table",
+                 "_timeout_s", "_unread")
+    _deadline: Deadline
 
-class _Lookup:
-    def __init__(self, cluster: Cluster, table: TableInfo, keys: WantedKeys, snapshot: int | None,
-                 deadline: Deadline) -> None:
-        self._cluster, self._table, self._keys = cluster, table, keys
-        self._snapshot, self._deadline = snapshot, deadline
-        self._row_type = row_type(table.schema)
-        self._refusing: set[str] = set()
-        self._unread = array("q")       # the positions of the keys that must be routed again
+    def __init__(self, cluster: Cluster, form: TableKeys, keys: WantedKeys, snapshot: int | None,
+                 timeout_s: float) -> None:
+        self._cluster, self._form, self._table, self._keys = cluster, form, form.table, keys
+        self._snapshot, self._timeout_s, self._began_at = snapshot, timeout_s, cluster.time()
+        self._first: tuple[Tablet, Attempt] | None = None       # until it is completed, or a scan adopts it
 
-    async def run(self) -> None:
+    def send(self) -> Attempt | None:
+        cluster, keys = self._cluster, self._keys
+        if self._snapshot is not None or len(keys.distinct) != 1 \
+                or (route := cluster.direct_route(self._table, keys.batch)) is None:
+            return None
+        tablet, server = route.tablet, route.server
+        if cluster.writes.server_of(tablet.id) not in (None, server.uuid):      # tablet_scan.S5
+            return None
+        propagated = cluster.propagation.timestamp_for(tablet, server)
+        request = self._form.one_row.request(tablet.id, keys.distinct[0], propagated,
+                                             cluster.authz_token(self._table.id))
+        try:
+            attempt = Attempt(route.channel, server, _SCAN, request, self._timeout_s, required_flags=_FLAGS,
+                              propagated=propagated)
+        except (RpcError, InvalidArgument):     # nothing was sent
+            return None
+        self._first = tablet, attempt
+        return attempt
+
+    def result_of(self, reply: Reply) -> list[Row | None] | None:
+        if (found := self._form.one_row.parse(reply.message, reply.sidecars)) is None:
+            return None
+        self._first = None
+        self._cluster.observe(found[0])
+        return [found[1]] * len(self._keys)
+
+    def close(self) -> None:
+        if self._first is not None:
+            self._first[1].cancel()
+
+    async def run(self) -> list[Row | None]:
+        """Raises ClusterError."""
+        if self._keys.distinct:
+            self._deadline = Deadline(self._timeout_s, self._began_at)
+            self._refusing: set[str] = set()
+            self._unread = array("q")       # the positions of the keys that must be routed again
+            await self._read_all()
+        return self._keys.rows()
+
+    async def _read_all(self) -> None:
         deadline, locations = self._deadline, self._cluster.locations
         tablets, positions = await locations.map_of(self._table, deadline), None
         while True:
@@ -113,9 +165,12 @@ class _Lookup:
         spec = ScanSpec(self._table.client_schema, keys=keys, snapshot=self._snapshot,
                         read_mode=LATEST if self._snapshot is None else AT_SNAPSHOT, timeout_s=self._deadline.timeout_s)
         scan = TabletScan(self._cluster, self._table, tablet, spec, Metrics(), self._refusing)
+        if self._first is not None and self._first[0] is tablet:
+            scan.adopt(self._first[1])
+            self._first = None
         try:
             while not scan.is_over:
-                self._keys.take(await scan.next_response(self._deadline), self._row_type)
+                self._keys.take(await scan.next_response(self._deadline), self._form.row_type)
         except BaseException:
             await scan.close()
             raise

@@ -6,7 +6,6 @@ only the timestamp of this client's last write to the tablet, which still lets t
 """
 from __future__ import annotations
 
-import asyncio
 import logging
 from typing import TYPE_CHECKING, Final
 
@@ -57,8 +56,8 @@ class Propagation:
             _log.warning("the clock of tablet server %s is %.0f s behind a timestamp from another server; requests to "
                          "it are not ordered after those to other tablets; check the clocks with `cluster ksck`",
                          server.address, ahead_us / 1e6)
-        self._behind_until[server.uuid] = asyncio.get_running_loop().time() + _REMEMBERED_S
+        self._behind_until[server.uuid] = self._cluster.time() + _REMEMBERED_S
         return True
 
     def _is_behind(self, server: TabletServer) -> bool:
-        return asyncio.get_running_loop().time() < self._behind_until.get(server.uuid, 0.0)
+        return self._cluster.time() < self._behind_until.get(server.uuid, 0.0)

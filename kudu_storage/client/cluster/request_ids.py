@@ -27,8 +27,8 @@ class RequestIds:
         return number
 
     def end(self, number: int) -> None:
-        """Release a number whose request has an outcome, or will never be sent again."""
-        del self._open[number]
+        """Release a number whose request has an outcome, or will never be sent again. Idempotent."""
+        self._open.pop(number, None)
 
     def attempt(self, number: int, attempt: int) -> bytes:
         """Return the serialized RequestIdPB for one attempt."""

@@ -7,6 +7,7 @@ from typing import Final
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.rpc.channel import Channel
+from kudu_storage.rpc.connection import State
 from kudu_storage.rpc.options import ConnectionOptions
 from kudu_storage.rpc.proxy import Proxy
 
@@ -32,6 +33,12 @@ class Servers:
         if found is None:
             found = self._channels[address] = Channel(address.host, address.port, self.options)
         return found
+
+    def open_channel(self, address: Address) -> Channel | None:
+        """Return the channel if its connection is open. The event loop need not be running."""
+        found = self._channels.get(address)
+        connection = None if found is None else found.connection
+        return found if connection is not None and connection.state is State.OPEN else None
 
     def is_current(self, channel: Channel) -> bool:
         """Whether the channel has not been given up by reconnect() or close(). Any thread may ask."""

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
 from typing import Final
 
+from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.protos import pb
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.partition import PartitionSchema
@@ -42,6 +43,11 @@ class TableInfo:
         for column in message.columns:      # of no use for reading rows, and a server compares no more than it must
             column.ClearField("comment")
         return bytes(message.SerializeToString())
+
+    @cached_property
+    def empty_batch(self) -> RowBatch:
+        """A batch for the client schema, which stays empty: its empty_copy() is quicker than making another."""
+        return RowBatch(self.client_schema)
 
     @cached_property
     def given_key_count(self) -> int:

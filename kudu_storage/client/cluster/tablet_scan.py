@@ -20,7 +20,7 @@ Runs on the event loop.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
@@ -30,7 +30,7 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.kudu_columnar import decode_columnar
 from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
 from kudu_storage.client.cluster import statuses
-from kudu_storage.client.cluster.attempts import PATIENCE_S, leads_no_more
+from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt, leads_no_more
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.keep_alive import KeepAlive
 from kudu_storage.client.cluster.metrics import Metrics
@@ -42,7 +42,7 @@ from kudu_storage.client.cluster.wire_predicates import put_keys, put_predicate
 from kudu_storage.errors import CallTimeout, ClusterError, RequestRefused, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
-from kudu_storage.rpc.proxy import Answer, CallOptions, Proxy
+from kudu_storage.rpc.proxy import Answer, CallOptions, Proxy, typed_method
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
@@ -55,7 +55,7 @@ LATEST, AT_SNAPSHOT, YOUR_WRITES = 1, 2, 3
 _UNORDERED, _ORDERED = 1, 2
 LEADER_ONLY, CLOSEST_REPLICA, FIRST_REPLICA = 1, 2, 3
 # kudu.tserver.TabletServerFeatures, and the flag of a request
-_COLUMN_PREDICATES, _COLUMNAR_LAYOUT, _COLUMNAR_ROWS = 1, 5, 2
+COLUMN_PREDICATES, _COLUMNAR_LAYOUT, _COLUMNAR_ROWS = 1, 5, 2
 _IS_DELETED: Final = 18     # kudu.DataType of a diff scan's virtual column
 BATCH_BYTES: Final = 1 << 20
 # A scan that needs more than one batch is likely a long one, and each RPC costs both sides as much as copying a MiB.
@@ -155,6 +155,11 @@ class TabletScan:
         """Send the first RPC without waiting for its response, if a server to send it to is known."""
         if (server := self._candidate()) is not None:
             self._send(server, Deadline(self.spec.timeout_s))
+
+    def adopt(self, attempt: Attempt) -> None:
+        """Take an RPC that was sent already for the first one. It must be a READ_LATEST request of this scan."""
+        self._propagated = attempt.propagated
+        self._await(attempt.server, self._adopted(attempt))
 
     async def open(self) -> None:
         """Open a scanner if there is none yet, so that `snapshot` and `server` are known."""
@@ -324,7 +329,10 @@ class TabletScan:
         return False
 
     def _send(self, server: TabletServer, deadline: Deadline | None) -> _ScanCall:
-        response = asyncio.get_running_loop().create_task(self._ask(server, deadline), name="ask for rows")
+        return self._await(server, self._ask(server, deadline))
+
+    def _await(self, server: TabletServer, asking: Coroutine[Any, Any, Answer]) -> _ScanCall:
+        response = asyncio.get_running_loop().create_task(asking, name="ask for rows")
         response.add_done_callback(_seen)
         self._ahead = _ScanCall(server, response)
         return self._ahead
@@ -347,6 +355,19 @@ class TabletScan:
         channel = self._cluster.servers.channel(server.address)
         response = await Proxy(channel, TABLET_SERVER).call("Scan", request, CallOptions(
             None if deadline is None else deadline.left_s, required_flags=flags))
+        return self._answered(server, channel, response)
+
+    async def _adopted(self, attempt: Attempt) -> Answer:
+        try:
+            outcome = await attempt.within(None)
+        finally:
+            attempt.cancel()
+        if isinstance(outcome, RpcError):
+            raise outcome
+        assert outcome is not None
+        return self._answered(attempt.server, attempt.channel, typed_method(TABLET_SERVER, "Scan").answer_of(outcome))
+
+    def _answered(self, server: TabletServer, channel: Channel, response: Answer) -> Answer:
         self._calls += 1
         if not response.message.HasField("error"):
             self._note(server, channel, response.message)
@@ -366,7 +387,7 @@ class TabletScan:
         """Fill the request, and return the feature flags that the server must support."""
         spec, flags = self.spec, []
         new.tablet_id = self.tablet.id.encode()
-        new.MergeFromString(_projection(spec.columns))
+        new.MergeFromString(projection_of(spec.columns))
         for predicate in spec.predicates:
             position = self._table.schema.find(predicate.column)
             assert position is not None
@@ -376,7 +397,7 @@ class TabletScan:
         if spec.keys:
             put_keys(self._table.schema, spec.keys, new)
         if new.column_predicates:
-            flags.append(_COLUMN_PREDICATES)
+            flags.append(COLUMN_PREDICATES)
         if self._columnar:
             new.row_format_flags = _COLUMNAR_ROWS
             flags.append(_COLUMNAR_LAYOUT)
@@ -478,7 +499,7 @@ class TabletScan:
 
 
 @lru_cache(64)
-def _projection(columns: Schema) -> bytes:
+def projection_of(columns: Schema) -> bytes:
     """Return a serialized NewScanRequestPB with only these projected columns. Filling them is slow beside a lookup."""
     new = pb.NewScanRequestPB()
     for column in columns:

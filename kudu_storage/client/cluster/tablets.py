@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from kudu_storage._native.rows.router import Router
+from kudu_storage._native.rows.router import RoutedRows, Router
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -24,6 +24,7 @@ from kudu_storage.client.cluster.masters import Masters
 from kudu_storage.client.cluster.tables import TableInfo, table_info
 from kudu_storage.errors import KuduTimedOut
 from kudu_storage.protos import pb
+from kudu_storage.rpc.channel import Channel
 from kudu_storage.schema.coverage import missing_partitions
 from kudu_storage.schema.partition import BUCKET_BYTES, Partition
 
@@ -79,6 +80,17 @@ class TabletMap:
         self.router = router_of(table, self.tablets)
 
 
+@dataclass(slots=True)
+class Route:
+    """The one tablet that has all rows of a batch, with its cached leader and an open channel to that."""
+
+    tablets: TabletMap
+    part: RoutedRows
+    tablet: Tablet
+    server: TabletServer
+    channel: Channel
+
+
 class Locations:
     """The tablet maps of all tables that a client uses. Runs on the event loop."""
 
@@ -103,6 +115,9 @@ class Locations:
                 if deadline.is_over or not isinstance(error, KuduTimedOut):
                     raise deadline.expired(f"finding the tablets of {table.name}") from error
         return found
+
+    def cached_map(self, table: TableInfo) -> TabletMap | None:
+        return self._maps.get(table.id)
 
     def forget(self, table_id: str) -> None:
         """Drop the map of a table that was altered or deleted."""

@@ -17,17 +17,18 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import RoutedRows
 from kudu_storage.client.cluster import statuses
-from kudu_storage.client.cluster.attempts import call_leader
+from kudu_storage.client.cluster.attempts import Attempt, call_leader, response_of
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.retry_policy import Next, after_call, after_tablet_error
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.client.cluster.tablets import Tablet, TabletMap
+from kudu_storage.client.cluster.tablets import Route, Tablet, TabletMap, TabletServer
 from kudu_storage.client.cluster.write_order import WriteOrder, WriteSlot
 from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import ClusterError, InvalidArgument, RpcError
 from kudu_storage.protos import pb
+from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Buffer, Method
 
 if TYPE_CHECKING:
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
 
 _WRITE: Final = Method(TABLET_SERVER, "Write")
 UNCOVERED: Final = "No tablet covering the requested range partition"
+# A larger batch seldom has only one tablet, and would then be routed twice.
+_DIRECT_ROWS_MAX: Final = 64
 _NO_SLOTS: Final[Mapping[int, WriteSlot]] = {}
 
 
@@ -66,6 +69,18 @@ class Written:
         return len(self.refused) + sum(len(lost.positions) for lost in self.lost)
 
 
+@dataclass(slots=True)
+class SentWrite:
+    """The first attempt of a batch, which was sent directly (direct_calls.py)."""
+
+    table: TableInfo
+    batch: RowBatch
+    route: Route
+    request: int
+    attempt: Attempt
+    sent_at: float
+
+
 class Writer:
     """Sends one client's writes."""
 
@@ -92,11 +107,56 @@ class Writer:
             for place in places.values():       # also those whose rows found another tablet, or that were cancelled
                 place.end()
 
+    # -- direct calls: send(), then outcome_of() or adopt() or both, and always release() ------------------------------
+    def send(self, table: TableInfo, batch: RowBatch, timeout_s: float) -> SentWrite | None:
+        """Send a small batch at once, or return None if write() must do that."""
+        cluster, request = self._cluster, None
+        try:
+            if batch.count > _DIRECT_ROWS_MAX or (route := cluster.direct_route(table, batch)) is None:
+                return None
+            propagated = cluster.propagation.timestamp_for(route.tablet, route.server)
+            message = _write_request(table, route.tablet, route.part, propagated, cluster.authz_token(table.id))
+            request = cluster.request_ids.begin()
+            attempt = Attempt(route.channel, route.server, _WRITE, message, timeout_s, propagated=propagated,
+                              request_id=cluster.request_ids.attempt(request, 0))
+        except (RpcError, InvalidArgument):     # nothing was sent
+            if request is not None:
+                cluster.request_ids.end(request)
+            return None
+        return SentWrite(table, batch, route, request, attempt, cluster.time())
+
+    def outcome_of(self, sent: SentWrite, reply: Reply) -> Written | None:
+        """Return the batch's outcome, or None if the tablet has responded with an error."""
+        response = pb.WriteResponsePB.FromString(reply.message)
+        if response.HasField("error"):
+            return None
+        written = Written()
+        self._acknowledged(sent.route.tablet, sent.route.server, response)
+        _note(response, sent.route.part, written)
+        return written
+
+    async def adopt(self, sent: SentWrite, deadline: Deadline) -> Written:
+        """Continue as write() does after its first attempt was sent."""
+        written, route = Written(), sent.route
+        left = await self._write_part(sent.table, route.tablet, route.part, written, deadline, None, sent)
+        return await self._write_rest(sent.table, sent.batch, route.tablets, [*left], [], written, sent.sent_at,
+                                      deadline)
+
+    def release(self, sent: SentWrite) -> None:
+        sent.attempt.cancel()
+        self._cluster.request_ids.end(sent.request)
+
+    # -- routing and retries -------------------------------------------------------------------------------------------
     async def _write_routed(self, table: TableInfo, batch: RowBatch, tablets: TabletMap, parts: list[RoutedRows],
                             uncovered: list[int], began_at: float, deadline: Deadline,
                             places: Mapping[int, WriteSlot] = _NO_SLOTS) -> Written:
         written = Written()
         left = await self._write_parts(table, tablets, parts, written, deadline, places)
+        return await self._write_rest(table, batch, tablets, left, uncovered, written, began_at, deadline)
+
+    async def _write_rest(self, table: TableInfo, batch: RowBatch, tablets: TabletMap, left: list[int],
+                          uncovered: list[int], written: Written, began_at: float, deadline: Deadline) -> Written:
+        """Route the operations again whose tablet is gone, or that no range of this map covers (B3)."""
         while left or uncovered:
             if uncovered and tablets.made_at > began_at:
                 written.refused += [Refused(position, statuses.NOT_FOUND, UNCOVERED) for position in uncovered]
@@ -124,15 +184,15 @@ class Writer:
         return [position for positions in homeless for position in positions]
 
     async def _write_part(self, table: TableInfo, tablet: Tablet, part: RoutedRows, written: Written,
-                          deadline: Deadline, place: WriteSlot | None) -> Iterable[int]:
+                          deadline: Deadline, place: WriteSlot | None, sent: SentWrite | None = None) -> Iterable[int]:
         """Write one tablet's part. Returns its operations' positions if the tablet no longer exists, otherwise none."""
         if place is not None and (lost := await place.begin()) is not None:
             place.end(lost)
             written.lost.append(Lost(part.positions_in_batch(), lost))
             return ()
-        request = self._cluster.request_ids.begin()
+        request = self._cluster.request_ids.begin() if sent is None else sent.request
         try:
-            response = await self._response_to(table, tablet, part, request, deadline)
+            response = await self._response_to(table, tablet, part, request, deadline, sent and sent.attempt)
         except ClusterError as error:
             if place is not None:
                 place.end(error)
@@ -144,30 +204,29 @@ class Writer:
             return part.positions_in_batch()
         if place is not None:
             place.end()
-        self._cluster.observe(response.timestamp)
-        written.metrics.add(response.resource_metrics)
-        if response.per_row_errors:
-            positions = part.positions_in_batch()
-            written.refused += [Refused(positions[row.row_index], row.error.code, row.error.message)
-                                for row in response.per_row_errors]
+        _note(response, part, written)
         return ()
 
     async def _response_to(self, table: TableInfo, tablet: Tablet, part: RoutedRows, request: int,
-                           deadline: Deadline) -> pb.WriteResponsePB | None:
+                           deadline: Deadline, first: Attempt | None) -> pb.WriteResponsePB | None:
         """Retry until the tablet responds without an error. Returns None if it no longer exists. Raises ClusterError.
         """
         cluster = self._cluster
         what = f"writing {part.count} rows to tablet {tablet.id} of {table.name}"
         attempt = 0
         while True:
-            server = await cluster.locations.leader_of(tablet, deadline, what)
-            if server is None:
+            if first is not None and not attempt:
+                server, propagated = first.server, first.propagated
+                calling = response_of(first, cluster.locations, tablet, _WRITE, deadline)
+            elif (leader := await cluster.locations.leader_of(tablet, deadline, what)) is not None:
+                server, propagated = leader, cluster.propagation.timestamp_for(tablet, leader)
+                message = _write_request(table, tablet, part, propagated, cluster.authz_token(table.id))
+                calling = call_leader(cluster.servers, cluster.locations, tablet, server, _WRITE, message, deadline,
+                                      request_id=cluster.request_ids.attempt(request, attempt))
+            else:
                 return None
-            propagated = cluster.propagation.timestamp_for(tablet, server)
-            message = _write_request(table, tablet, part, propagated, cluster.authz_token(table.id))
             try:
-                reply = await call_leader(cluster.servers, cluster.locations, tablet, server, _WRITE, message, deadline,
-                                          request_id=cluster.request_ids.attempt(request, attempt))
+                reply = await calling
             except RpcError as error:
                 await cluster.after_failure(after_call(error), error, tablet, server, table, deadline, what)
                 attempt += 1
@@ -176,9 +235,7 @@ class Writer:
                 raise statuses.cluster_error(statuses.INVALID_ARGUMENT, f"{what}: {error}") from error
             response = pb.WriteResponsePB.FromString(reply.message)
             if not response.HasField("error"):
-                tablet.leader = server
-                cluster.writes.acknowledged_by(tablet.id, server.uuid)
-                cluster.propagation.wrote(tablet, response.timestamp)
+                self._acknowledged(tablet, server, response)
                 return response
             status = response.error.status
             next_ = after_tablet_error(response.error.code, status.code)
@@ -191,6 +248,21 @@ class Writer:
             await cluster.after_failure(next_, statuses.status_text(status.code, status.message), tablet, server, table,
                                         deadline, what)
             attempt += 1
+
+    def _acknowledged(self, tablet: Tablet, server: TabletServer, response: pb.WriteResponsePB) -> None:
+        cluster, timestamp = self._cluster, response.timestamp
+        tablet.leader = server
+        cluster.writes.acknowledged_by(tablet.id, server.uuid)
+        cluster.propagation.wrote(tablet, timestamp)
+        cluster.observe(timestamp)
+
+
+def _note(response: pb.WriteResponsePB, part: RoutedRows, written: Written) -> None:
+    written.metrics.add(response.resource_metrics)
+    if response.per_row_errors:
+        positions = part.positions_in_batch()
+        written.refused += [Refused(positions[row.row_index], row.error.code, row.error.message)
+                            for row in response.per_row_errors]
 
 
 def _write_request(table: TableInfo, tablet: Tablet, part: RoutedRows, timestamp: int,
