@@ -1,13 +1,15 @@
-"""Lookups by key and short scans: our tablet server beside Kudu's, through this package's client, in turn.
+"""Lookups by key, short scans and single upserts: our tablet server beside Kudu's, through this package's client.
 
-    python bench cluster.lookups [--rows 1000000] [--rounds 5] [--only lookups ranges uncached] [--engines ours real]
+    python bench cluster.lookups [--rows 1000000] [--rounds 5] [--only lookups upserts ...] [--engines ours real]
 
     lookups    get_many() of 1,000 random keys, against 1,000 get() and against 1,000 scans by key
     ranges     scans of 1 to 100 rows from a random key on, with the table and the requests of YCSB's workload E
+    upserts    1,000 upserts of random rows, one at a time
     uncached   get() of random keys, and the same ranges, from a server whose block cache is too small to help
 
-Each side has one tablet server and tables of four tablets. The first two are measured with the rows in MemRowSets, and
-again after they were flushed. The same keys are read beforehand, so their blocks are cached. Needs pyarrow.
+Each side has one tablet server and tables of four tablets. The first three are measured with the rows in MemRowSets,
+and again after they were flushed; from then on, the servers flush every second. The sides take turns. The same keys are
+used beforehand, so their blocks are cached. Needs pyarrow.
 """
 from __future__ import annotations
 
@@ -78,7 +80,8 @@ class Side:
         single = self.cost(lambda: [table.get(key) for key in keys], KEY_COUNT)
         scans = self.cost(lambda: [table.scan(table["id"] == key).read_all_tuples() for key in keys], KEY_COUNT)
         return {"get_many(): us a key": many[0], "... the server's CPU": many[2],
-                "get(): us a key": single[0], "... the server's CPU for one": single[2],
+                "get(): us a key": single[0], "... the client's CPU for one": single[1],
+                "... the server's CPU for one": single[2],
                 "a scan by key: us": scans[0], "get_many() over scans: times as fast": scans[0] / many[0],
                 "... by the CPU time of client and server": sum(scans[1:]) / sum(many[1:])}
 
@@ -88,6 +91,13 @@ class Side:
                  for _ in range(KEY_COUNT)]
         took = self.cost(lambda: [scan.to_arrow() for scan in scans], KEY_COUNT)
         return {"a short scan: us": took[0], "... the server's CPU": took[2]}
+
+    def upserts(self, number: int) -> Figures:
+        table, session = self.numbers, self.client.new_session("sync")
+        keys = random.Random(4).sample(range(self.row_count), KEY_COUNT)
+        took = self.cost(lambda: [session.apply(table.new_upsert({"id": key, "count": number})) for key in keys],
+                         KEY_COUNT)
+        return {"an upsert: us": took[0], "... the client's CPU": took[1], "... the server's CPU": took[2]}
 
     def uncached(self, number: int) -> Figures:
         keys = random.Random(number).sample(range(self.row_count), KEY_COUNT // 2)
@@ -111,7 +121,7 @@ def measure(title: str, method: str, sides: dict[str, Side], round_count: int) -
 
 
 def main() -> None:
-    parts = ("lookups", "ranges", "uncached")
+    parts = ("lookups", "ranges", "upserts", "uncached")
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=1_000_000, help="for lookups; the ranges' table has a tenth")
     parser.add_argument("--rounds", type=int, default=5)
@@ -126,7 +136,7 @@ def main() -> None:
             cluster = running.enter_context(LocalCluster(1, engine=engine, tserver_flags=NEVER_FLUSH))
             sides[engine] = Side(cluster, running.enter_context(cluster.connect()), options.rows)
         for where in ("in memory", "flushed"):
-            for part in parts[:2]:
+            for part in parts[:3]:
                 if part in options.only:
                     measure(f"{part}, {where}", part, sides, options.rounds)
             for side in sides.values():

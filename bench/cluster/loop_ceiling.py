@@ -91,7 +91,7 @@ async def create_tablets(servers: list[Server], count: int, flushed: bool) -> No
 
 async def flush(server: Server, caller: Caller) -> None:
     """Let the server flush until each tablet's superblock has grown by a rowset."""
-    sizes = {path: path.stat().st_size for path in (server.folder / "wal/tablet-meta").iterdir()}
+    sizes = {path: path.stat().st_size for path in (server.directory / "wal/tablet-meta").iterdir()}
     await caller.call("SetFlag", flag="flush_threshold_secs", value="0")
     await until(lambda: all(path.stat().st_size > size for path, size in sizes.items()), "the flushes")
     await caller.call("SetFlag", flag="flush_threshold_secs", value=str(NEVER_S))

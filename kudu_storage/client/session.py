@@ -87,13 +87,25 @@ class KuduError:
 class _Sending:
     """Batches in flight, and those that were sent before them."""
 
-    __slots__ = ("after", "done", "tables")
+    __slots__ = ("_done", "after", "tables")
 
     def __init__(self) -> None:
         self.tables: list[list[Batch]] = []
         self.after: list[Future[None]] = []
-        self.done: Future[None] = Future()
-        self.done.set_running_or_notify_cancel()        # no waiter that is cancelled may end it for others
+        self._done: Future[None] | None = None          # most have no waiter
+
+    @property
+    def done(self) -> Future[None]:
+        """Ask for it only with the session's lock, while this is among its batches in flight."""
+        if self._done is None:
+            done: Future[None] = Future()
+            done.set_running_or_notify_cancel()         # no waiter that is cancelled may end it for others
+            self._done = done
+        return self._done
+
+    def end(self) -> None:
+        if self._done is not None and not self._done.done():
+            self._done.set_result(None)
 
 
 class Session:
@@ -371,8 +383,7 @@ class Session:
                 self._note_errors(batch, [KuduError(op, statuses.CANCELLED, _CUT_SHORT) for op in batch.operations])
                 self._had_errors = True
             self._sent.discard(sending)
-        if not sending.done.done():
-            sending.done.set_result(None)
+        sending.end()
 
     async def _write_after(self, sending: _Sending) -> bool:
         if sending.after:

@@ -65,7 +65,7 @@ class TypedMethod(NamedTuple):
     request_type: Any
     response_type: Any
 
-    def answer_of(self, reply: Reply) -> Answer:
+    def parse_response(self, reply: Reply) -> Answer:
         """Parse a response. Raises BadFrame."""
         try:
             return Answer(self.response_type.FromString(reply.message), reply.sidecars)
@@ -107,4 +107,4 @@ class Proxy:
         reply = await self.caller.call(typed.method, request.SerializeToString(), sidecars=options.sidecars,
                                        timeout_s=options.timeout_s, required_flags=options.required_flags,
                                        request_id=options.request_id)
-        return typed.answer_of(reply)
+        return typed.parse_response(reply)

@@ -4,32 +4,21 @@ The checks are in Kudu's order (tserver/tablet_service.cc), so a request with tw
 """
 from __future__ import annotations
 
-import threading
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
-from kudu_servers.tserver.scans._short_scans import ShortPlan
 from kudu_servers.tserver.scans.ports import Readable
 from kudu_servers.tserver.scans.projections import AskedColumns, asked_columns
 from kudu_servers.tserver.scans.refusals import bad_spec, invalid
 from kudu_servers.tserver.scans.selections import VALUE_BYTES, selection_of
-from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
 from kudu_storage.common.limits import KIB
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
-from kudu_storage.tablet.scans.served_scan import (
-    Batch,
-    Form,
-    ReadPoint,
-    Selection,
-    ServedScan,
-    only_batch,
-    short_reader,
-)
+from kudu_storage.tablet.scans.served_scan import Batch, Form, ReadPoint, Selection, ServedScan, only_batch, short_plan
 from kudu_storage.tablet.scans.tablet_scan import max_height
 
 READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = 1, 2, 3       # kudu.ReadMode
@@ -153,7 +142,7 @@ class NewScan:
 
 
 class ScanSettings(NamedTuple):
-    """What the short scans of a client have in common (_short_scans.pyx). They are unordered and READ_LATEST."""
+    """What the short scans of a client have in common (short_requests.pyx). They are unordered and READ_LATEST."""
 
     columns: AskedColumns
     form: Form
@@ -175,12 +164,10 @@ def settings_of(fields: bytes) -> ScanSettings | None:
         return None
 
 
-def plan_of(settings: ScanSettings, layout: RowLayout) -> ShortPlan | None:
-    """Return the calling thread's plan, or None if there are virtual columns. Raises TabletRefusal."""
+def plan_of(settings: ScanSettings, layout: Any) -> Any:
+    """Return short_plan() for the layout of a tablet's view. Raises TabletRefusal."""
     projection = settings.columns.projection(layout, ordered=False, is_diff=False)
-    reader = short_reader(layout, projection, settings.form, False, threading.get_ident())
-    return reader and ShortPlan(layout, reader, len(projection.places), is_columnar=settings.form == "columnar",
-                                reads_resident=settings.cache_blocks)
+    return short_plan(layout, projection, settings.form, reads_resident=settings.cache_blocks)
 
 
 def must_catch_up(message: pb.NewScanRequestPB, tablet: Readable) -> bool:

@@ -3,8 +3,8 @@
  C1  The RPCs of one scanner run one at a time. One that fails, is cancelled or is out of sequence ends the scanner, so
      no client skips rows that it never received.
  C2  The event loop itself reads only a few rows from memory, which takes less time than a thread switch. A scan that
-     needs no more than that gets its response at once, without a task or a scanner. _short_scans.pyx serves the
-     most common of these natively.
+     needs no more than that gets its response at once, without a task or a scanner. short_requests.pyx serves
+     the most common of these natively.
  C3  While a response is being sent, a worker prepares the next one, of the same size.
 """
 from __future__ import annotations
@@ -22,7 +22,6 @@ from google.protobuf.message import Message
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tablet_replica.counts import ScanCounts
 from kudu_servers.tablet_replica.memory_gate import MemoryGate
-from kudu_servers.tserver.scans._short_scans import SMALL_REQUEST_BYTES, ShortScans
 from kudu_servers.tserver.scans.key_ranges import split_key_range
 from kudu_servers.tserver.scans.new_scan import NewScan, must_catch_up, plan_of, settings_of
 from kudu_servers.tserver.scans.options import ScanOptions
@@ -35,9 +34,11 @@ from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.protos import message_class, pb
 from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Response, parse_message
-from kudu_storage.tablet.scans.served_scan import Batch
+from kudu_storage.tablet.scans.served_scan import Batch, ShortScans
 from kudu_storage.tablet.scans.wire_blocks import RowwiseResponse, Sidecar
 
+# A larger request is checked by a worker: its lists may have a million values.
+_SMALL_REQUEST_BYTES: Final = 8 * KIB
 # Of short scans: so many settings are remembered, and as many plans.
 _REMEMBERED_MAX: Final = 1024
 # A client that asks for smaller batches is in no hurry, and may ask for another size next time.
@@ -69,18 +70,20 @@ class ScanService:
 
     Attributes:
         quiescing: New scans are rejected so that clients go to other servers. Open ones continue.
-        rows_returned_count: The rows that all Scan RPCs have returned.
     """
 
     def __init__(self, running: Callable[[str], Readable], clock: HybridClock, options: ScanOptions = _DEFAULTS,
                  memory: MemoryGate | None = None, note_large_scan: Callable[[], None] = lambda: None) -> None:
         self.quiescing = False
-        self.rows_returned_count = 0
+        self._rows_returned_count = 0       # by the general path
         self._running = running
         self._clock = clock
         self._options = options
         self._note_large_scan = note_large_scan
         self._scanners = Scanners(options, memory)
+        remember = lru_cache(_REMEMBERED_MAX)
+        self._short = ShortScans(running=running, timestamp=clock.timestamp, bytes_at_once=self._bytes_at_once,
+                                 settings_of=remember(settings_of), plan_of=remember(plan_of))
 
     def set_options(self, options: ScanOptions) -> None:
         """Change the options from the next RPC on, also for open scanners."""
@@ -88,14 +91,27 @@ class ScanService:
         self._scanners.set_options(options)
 
     def handlers(self) -> dict[str, Handler]:
-        remember = lru_cache(_REMEMBERED_MAX)
-        short = ShortScans(self, self._running, self._clock, remember(settings_of), remember(plan_of),
-                           general=_handler("Scan", self._scan, self._scan_at_once),
-                           in_worker=_handler("Scan", self._scan))
-        return {"Scan": short.scan,
+        general, in_worker = _handler("Scan", self._scan, self._scan_at_once), _handler("Scan", self._scan)
+        serve_short = self._short.serve
+
+        def scan(call: Request) -> Any:
+            try:
+                served = serve_short(call)
+            except TabletRefusal:
+                served = None
+            except READ_ERRORS:
+                served = False
+            return general(call) if served is None else Response(*served) if served else in_worker(call)
+
+        return {"Scan": scan,
                 "ScannerKeepAlive": _handler("ScannerKeepAlive", self._keep_alive),
                 "Checksum": _handler("Checksum", self._checksum),
                 "SplitKeyRange": _handler("SplitKeyRange", self._split)}
+
+    @property
+    def rows_returned_count(self) -> int:
+        """The number of rows that all Scan RPCs have returned."""
+        return self._rows_returned_count + self._short.rows_returned_count
 
     @property
     def active_count(self) -> int:
@@ -131,19 +147,11 @@ class ScanService:
     async def close(self) -> None:
         await self._scanners.close()
 
-    def bytes_at_once(self, call: Request, asked_bytes: int | None) -> int:
-        """Return the size limit of a response that the event loop itself may give now (C2), or 0 for none."""
-        if (self.quiescing or call.peer.unsent_bytes > UNSENT_BYTES_MAX
-                or self._options.scanner_inject_latency_on_each_batch_ms):
-            return 0
-        return self._batch_bytes(asked_bytes)
-
     # -- the calls: each fills its response, and gives the sidecars ----------------------------------------------------
     def _scan_at_once(self, call: Request, request: pb.ScanRequestPB, response: pb.ScanResponsePB) -> _Attempt:
         """Serve a short scan in the event loop (C2). Any other RPC, and any error, is left to _scan()."""
-        size_bytes = self.bytes_at_once(call, _asked_bytes(request))
-        if (len(call.message) > SMALL_REQUEST_BYTES or request.call_seq_id or request.HasField("scanner_id")
-                or not size_bytes):
+        size_bytes = self._bytes_at_once(call, _asked_bytes(request))
+        if request.call_seq_id or request.HasField("scanner_id") or not size_bytes:
             return _NOT_ATTEMPTED
         received_ns, asked = time.monotonic_ns(), request.new_scan_request
         try:
@@ -162,6 +170,13 @@ class ScanService:
         if at is not None:
             response.snap_timestamp = at
         return _Attempt(self._fill_response(batch, received_ns, response), None)
+
+    def _bytes_at_once(self, call: Request, asked_bytes: int | None) -> int:
+        """Return the size limit of a response that the event loop itself may give now (C2), or 0 for none."""
+        if (len(call.message) > _SMALL_REQUEST_BYTES or self.quiescing or call.peer.unsent_bytes > UNSENT_BYTES_MAX
+                or self._options.scanner_inject_latency_on_each_batch_ms):
+            return 0
+        return self._batch_bytes(asked_bytes)
 
     async def _scan(self, call: Request, request: pb.ScanRequestPB, response: pb.ScanResponsePB,
                     new: NewScan | None = None) -> Sequence[Sidecar]:
@@ -182,7 +197,7 @@ class ScanService:
             response.last_primary_key = batch.last_key
         if batch.rows is None:
             return []
-        self.rows_returned_count += batch.rows.row_count
+        self._rows_returned_count += batch.rows.row_count
         batch.rows.describe(response.data if isinstance(batch.rows, RowwiseResponse) else response.columnar_data)
         return batch.rows.sidecars
 
@@ -255,7 +270,7 @@ class ScanService:
     async def _open(self, scanner: ServerScanner, asked: pb.NewScanRequestPB, call: Request,
                     new: NewScan | None, size_bytes: int) -> int | None:
         """Open the scanner's scan. Returns the snapshot's timestamp, or None for the latest rows."""
-        tablet, is_small = scanner.tablet, len(call.message) <= SMALL_REQUEST_BYTES
+        tablet, is_small = scanner.tablet, len(call.message) <= _SMALL_REQUEST_BYTES
         if must_catch_up(asked, tablet):
             await tablet.until_caught_up(max(0.0, min(self._waits_s(call.deadline))))
         if new is None or new.tablet is not tablet:

@@ -88,7 +88,7 @@ class Lookup:
                 or (route := cluster.direct_route(self._table, keys.batch)) is None:
             return None
         tablet, server = route.tablet, route.server
-        if cluster.writes.server_of(tablet.id) not in (None, server.uuid):      # tablet_scan.S5
+        if cluster.writes.server_of(tablet.id) not in (None, server.uuid):      # cluster/tablet_scan.S5
             return None
         propagated = cluster.propagation.timestamp_for(tablet, server)
         request = self._form.one_row.request(tablet.id, keys.distinct[0], propagated,

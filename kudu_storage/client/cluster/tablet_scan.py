@@ -355,7 +355,7 @@ class TabletScan:
         channel = self._cluster.servers.channel(server.address)
         response = await Proxy(channel, TABLET_SERVER).call("Scan", request, CallOptions(
             None if deadline is None else deadline.left_s, required_flags=flags))
-        return self._answered(server, channel, response)
+        return self._counted(server, channel, response)
 
     async def _adopted(self, attempt: Attempt) -> Answer:
         try:
@@ -365,9 +365,10 @@ class TabletScan:
         if isinstance(outcome, RpcError):
             raise outcome
         assert outcome is not None
-        return self._answered(attempt.server, attempt.channel, typed_method(TABLET_SERVER, "Scan").answer_of(outcome))
+        response = typed_method(TABLET_SERVER, "Scan").parse_response(outcome)
+        return self._counted(attempt.server, attempt.channel, response)
 
-    def _answered(self, server: TabletServer, channel: Channel, response: Answer) -> Answer:
+    def _counted(self, server: TabletServer, channel: Channel, response: Answer) -> Answer:
         self._calls += 1
         if not response.message.HasField("error"):
             self._note(server, channel, response.message)

@@ -192,7 +192,7 @@ class Writer:
             return ()
         request = self._cluster.request_ids.begin() if sent is None else sent.request
         try:
-            response = await self._response_to(table, tablet, part, request, deadline, sent and sent.attempt)
+            response = await self._response_to(table, tablet, part, request, deadline, sent.attempt if sent else None)
         except ClusterError as error:
             if place is not None:
                 place.end(error)

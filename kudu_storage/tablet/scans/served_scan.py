@@ -30,6 +30,8 @@ from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.held_memory import allocated_bytes
 from kudu_storage._native.scans.point_reader import BlockReader
+from kudu_storage._native.scans.short_requests import ShortPlan
+from kudu_storage._native.scans.short_requests import ShortScans as ShortScans
 from kudu_storage.common.limits import KIB
 from kudu_storage.schema.keys import encode_key_cell
 from kudu_storage.schema.schema import Schema
@@ -144,7 +146,7 @@ def _reader(layout: RowLayout, projection: Projection, waits: bool) -> BlockRead
 
 
 class ShortReader:
-    """Reads and encodes a few rows of one projection, without a plan (V4). Created by short_reader() for one thread."""
+    """Reads and encodes a few rows of one projection, without a plan (V4). It belongs to one thread."""
 
     def __init__(self, reader: BlockReader, places: Sequence[int], form: Form, waits: bool) -> None:
         self._reader, self._waits = reader, waits
@@ -190,10 +192,19 @@ class ShortReader:
 
 
 @lru_cache(_READERS_MAX)
-def short_reader(layout: RowLayout, projection: Projection, form: Form, waits: bool, thread: int) -> ShortReader | None:
+def _short_reader(layout: RowLayout, projection: Projection, form: Form, waits: bool,
+                  thread: int) -> ShortReader | None:
     """Return the reader of the thread with this identifier, or None if the projection has virtual columns."""
     reader = _reader(layout, projection, waits)
     return None if reader is None else ShortReader(reader, projection.places, form, waits)
+
+
+def short_plan(layout: RowLayout, projection: Projection, form: Form, *, reads_resident: bool) -> ShortPlan | None:
+    """Return the plan for the calling thread's ShortScans, or None if the projection has virtual columns."""
+    if (reader := _short_reader(layout, projection, form, False, threading.get_ident())) is None:
+        return None
+    return ShortPlan(layout, reader, short_range, len(projection.places), is_columnar=form == "columnar",
+                     reads_resident=reads_resident)
 
 
 def _short_range(point: ReadPoint, projection: Projection, selection: Selection) -> ShortRange | None:
@@ -217,8 +228,8 @@ def only_batch(point: ReadPoint, projection: Projection, selection: Selection, f
     in the kernel's page cache. Raises as ServedScan.next() does.
     """
     wanted = _short_range(point, projection, selection) if selection.keys is None else selection.keys
-    if wanted is None or not (reader := short_reader(point.view.layout, projection, form, waits,
-                                                     threading.get_ident())):
+    if wanted is None or not (reader := _short_reader(point.view.layout, projection, form, waits,
+                                                      threading.get_ident())):
         return None
     reads = thread_reads()
     blocks = reader.read(point.view, point.snapshot, wanted, reads_resident)

@@ -11,7 +11,18 @@ from typing import Any
 import pytest
 from support.effort import tries
 from support.servers.scan_calls import EmbeddedReadable
-from support.tablet.scanned_table import COLUMNAR, LATEST, PADDED, every_type, fill, key_scan, new_scan, write
+from support.tablet.scanned_table import (
+    COLUMNAR,
+    LATEST,
+    PADDED,
+    ROWS,
+    every_type,
+    fill,
+    key_of,
+    key_scan,
+    new_scan,
+    write,
+)
 from support.waiting import in_loop
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
@@ -35,7 +46,10 @@ class Side:
 
     def __init__(self, tablet: Tablet, *, is_native: bool = True) -> None:
         self.tablet = EmbeddedReadable(tablet)
-        self.service = ScanService(self._running, HybridClock())
+        with pytest.MonkeyPatch.context() as patch:
+            if not is_native:
+                patch.setattr(service, "settings_of", lambda _: None)
+            self.service = ScanService(self._running, HybridClock())
         self.general_count = 0
         general = self.service._scan_at_once
 
@@ -44,10 +58,7 @@ class Side:
             return general(*arguments)
 
         self.service._scan_at_once = counted
-        with pytest.MonkeyPatch.context() as patch:
-            if not is_native:
-                patch.setattr(service, "settings_of", lambda _: None)
-            self._handler = self.service.handlers()["Scan"]
+        self._handler = self.service.handlers()["Scan"]
 
     def _running(self, tablet_id: str) -> EmbeddedReadable:
         if tablet_id != self.tablet.tablet_id:
@@ -57,7 +68,7 @@ class Side:
     def at_once(self, request: bytes, unsent_bytes: int = 0) -> Any:
         """Return the response with all that it has changed, or None if it needs a task."""
         call = SimpleNamespace(message=memoryview(request), peer=SimpleNamespace(unsent_bytes=unsent_bytes), trace=None)
-        self.tablet.scan_counts, self.service.rows_returned_count, self.general_count = ScanCounts(), 0, 0
+        self.tablet.scan_counts, self.general_count, row_count = ScanCounts(), 0, self.service.rows_returned_count
         try:
             answer = self._handler(call)
         except CallRefused:
@@ -71,8 +82,8 @@ class Side:
             assert metrics.HasField(name)
             metrics.ClearField(name)        # the second side finds the cache as the first has left it
         response.propagated_timestamp = self.tablet.scan_counts.read_bytes = 0
-        return (response, list(map(bytes, answer.sidecars)), self.tablet.scan_counts, self.service.rows_returned_count,
-                call.trace)
+        return (response, list(map(bytes, answer.sidecars)), self.tablet.scan_counts,
+                self.service.rows_returned_count - row_count, call.trace)
 
 
 def served_count(tablet: Tablet, requests: Iterator[bytes]) -> int:
@@ -93,7 +104,7 @@ def open_files(tablet: Tablet) -> None:
         rowset.stored_rows(view.layout)
 
 
-def damaged(luck: random.Random, request: bytes) -> bytes:
+def corrupted(luck: random.Random, request: bytes) -> bytes:
     at = luck.randrange(len(request))
     return luck.choice([request[:at], request + request, request[:at] + luck.randbytes(1) + request[at + 1:]])
 
@@ -150,7 +161,7 @@ async def test_keys_and_ranges_select_what_the_general_path_selects(tmp_path: Pa
     def requests() -> Iterator[bytes]:
         for _ in range(max(200, tries(800))):
             request = short_scan(luck, tablet, kinds).SerializeToString()
-            yield damaged(luck, request) if luck.random() < 0.3 else request
+            yield corrupted(luck, request) if luck.random() < 0.3 else request
 
     luck = random.Random(1)
     schema = schema_of({f"k{place}": f"{kind} key" for place, kind in enumerate(kinds)} | {"round": "int32"})
@@ -171,14 +182,16 @@ async def test_rows_of_every_type_and_store_get_the_general_response(tmp_path: P
             request = key_scan(luck, tablet, moments)
             if luck.random() < 0.8:
                 scan = request.new_scan_request
-                scan.read_mode, scan.row_format_flags = LATEST, luck.choice([0, PADDED, COLUMNAR, PADDED | COLUMNAR])
+                scan.read_mode, scan.row_format_flags = LATEST, luck.choice([0, PADDED, COLUMNAR] * 3 + [3])
                 for name in ("order_mode", "snap_timestamp", "snap_start_timestamp", "last_primary_key"):
                     scan.ClearField(name)
+                request.batch_size_bytes = luck.choice([1, 5000, 5000, 2**32 - 1])
             yield request.SerializeToString()
 
     with Tablet.create(tmp_path / "fs", every_type(), durability="os", maintenance="manual") as tablet:
         moments = fill(tablet)
-        open_files(tablet)
+        for _ in range(2):      # the second visit unpacks a block
+            tablet.get_many(map(key_of, range(ROWS)))
         assert served_count(tablet, requests()) > 50
 
 

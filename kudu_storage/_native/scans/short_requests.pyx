@@ -1,11 +1,12 @@
-"""The native path of lookups and short scans of the latest rows, from a request's bytes to those of its response.
+"""A server's lookups and short scans of the latest rows, from a request's bytes to those of its response.
 
-A request has two parts. Its settings, such as the projection, repeat from one scan to the next: new_scan.py validates
+A request has two parts. Its settings, such as the projection, repeat from one scan to the next, so the server validates
 them once. Its tablet, predicates, bounds and limit change, and are parsed here.
 
-N1  It serves a request only if service.py would serve it in the event loop too (service.C2), and with the same response.
-N2  It words no error. Any request that is unusual in any way goes to the general path, which starts from its bytes.
-Runs on the event loop.
+N1  A request is served only if the general path would serve it in the event loop too (scans/service.C2), and with the
+    same response.
+N2  No error is worded here. A request that is unusual in any way is left to the general path, which parses it again.
+One thread at a time.
 """
 cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, Py_buffer, PyBuffer_Release, PyObject_GetBuffer
@@ -22,21 +23,13 @@ from kudu_storage._native.encoding.canonical_field cimport read_usual_field
 from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of
 from kudu_storage._native.rows.layout cimport LayoutInfo, RowLayout
 
-cdef object TabletRefusal, READ_ERRORS, thread_reads, Response, short_range
-from consensus.transport.codes import TabletRefusal
-from kudu_servers.tserver.scans.refusals import READ_ERRORS
+cdef object thread_reads
 from kudu_storage._native.cfile.reader import thread_reads
-from kudu_storage.rpc.services import Response
-from kudu_storage.tablet.scans.short_range import short_range
-
-cdef object new_tuple = getattr(tuple, "__new__")       # a named tuple's own is Python
 
 cdef enum:
     PREDICATES_MAX = 16
     TABLET_ID_BYTES_MAX = 64
-    SMALL_BYTES = 8 << 10
-
-SMALL_REQUEST_BYTES = SMALL_BYTES
+    REQUEST_BYTES_MAX = 64 << 10        # bounds the scratch space
 
 # A field's number and wire type, as protobuf combines them.
 cdef enum:
@@ -230,13 +223,13 @@ cdef class ShortPlan:
     """How one tablet serves the scans with certain settings."""
     cdef RowLayout layout
     cdef tuple key_names
-    cdef object reader
+    cdef object reader, range_of
     cdef Py_ssize_t column_count
     cdef bint is_columnar, reads_resident
 
-    def __init__(self, RowLayout layout not None, reader, Py_ssize_t column_count, *, bint is_columnar,
+    def __init__(self, RowLayout layout not None, reader, range_of, Py_ssize_t column_count, *, bint is_columnar,
                  bint reads_resident):
-        self.layout, self.reader, self.column_count = layout, reader, column_count
+        self.layout, self.reader, self.range_of, self.column_count = layout, reader, range_of, column_count
         self.is_columnar, self.reads_resident = is_columnar, reads_resident
         self.key_names = tuple([column.name.encode() for column in layout.schema.key_columns])
 
@@ -252,7 +245,7 @@ cdef class ShortPlan:
         return NULL
 
     cdef object selection(self, const Asked* asked, ByteBuffer* key):
-        """Return a list of one encoded key, a ShortRange, or None if the scan selects anything else."""
+        """Return a list of one encoded key, a short range, or None if the scan selects anything else."""
         cdef const LayoutInfo* layout = &self.layout.info
         cdef const Comparison* one = NULL
         cdef int32_t column = 0
@@ -285,9 +278,9 @@ cdef class ShortPlan:
             upper = _content(key)
         else:
             upper = _after(prefix)
-        return short_range(lower if start is None or (lower is not None and lower > start) else start,
-                           upper if stop is None or (upper is not None and upper < stop) else stop,
-                           None if asked.limit < 0 else asked.limit)
+        return self.range_of(lower if start is None or (lower is not None and lower > start) else start,
+                             upper if stop is None or (upper is not None and upper < stop) else stop,
+                             None if asked.limit < 0 else asked.limit)
 
 
 # -- responses ---------------------------------------------------------------------------------------------------------
@@ -307,12 +300,13 @@ cdef void _put_message(ByteBuffer* out, uint8_t tag, ByteBuffer* message) noexce
 
 @cython.final
 cdef class ShortScans:
-    cdef object service, running, timestamp, settings_of, plan_of, general, in_worker
+    cdef public int64_t rows_returned_count
+    cdef object running, timestamp, bytes_at_once, settings_of, plan_of
     cdef ByteBuffer outer, middle, inner        # scratch space, for messages within messages
 
-    def __init__(self, service, running, clock, settings_of, plan_of, *, general, in_worker):
-        self.service, self.running, self.timestamp = service, running, clock.timestamp
-        self.settings_of, self.plan_of, self.general, self.in_worker = settings_of, plan_of, general, in_worker
+    def __init__(self, running, timestamp, bytes_at_once, settings_of, plan_of):
+        self.running, self.timestamp, self.bytes_at_once = running, timestamp, bytes_at_once
+        self.settings_of, self.plan_of = settings_of, plan_of
 
     def __dealloc__(self):
         buffer_free(&self.outer)
@@ -323,29 +317,21 @@ cdef class ShortScans:
         self.outer.size = self.middle.size = self.inner.size = 0
         self.outer.failed = self.middle.failed = self.inner.failed = False
 
-    def scan(self, call):
+    def serve(self, call):
         cdef Py_buffer view
         PyObject_GetBuffer(call.message, &view, PyBUF_SIMPLE)
         try:
-            response = self.serve(call, cursor_of(<const uint8_t*> view.buf, <size_t> view.len))
-        except TabletRefusal:
-            response = None
-        except READ_ERRORS:
-            response = self.in_worker
+            return self.scan(call, cursor_of(<const uint8_t*> view.buf, <size_t> view.len))
         finally:
             PyBuffer_Release(&view)
-        if response is None:
-            return self.general(call)
-        return self.in_worker(call) if response is self.in_worker else response
 
-    cdef object serve(self, call, Cursor request):
-        """Return the response, None for the general path, or `in_worker` if the rows cannot be read at once."""
+    cdef object scan(self, call, Cursor request):
         cdef double began_s = loop_time(None)
         cdef Asked asked
         self.clear()
-        if cursor_left(&request) > SMALL_BYTES or not _parse_request(request, &asked, &self.outer):
+        if cursor_left(&request) > REQUEST_BYTES_MAX or not _parse_request(request, &asked, &self.outer):
             return None
-        size_bytes = self.service.bytes_at_once(call, None if asked.batch_bytes < 0 else asked.batch_bytes)
+        size_bytes = self.bytes_at_once(call, None if asked.batch_bytes < 0 else asked.batch_bytes)
         settings = self.settings_of(_content(&self.outer)) if size_bytes else None
         if settings is None:
             return None
@@ -364,7 +350,7 @@ cdef class ShortScans:
         blocks = plan.reader.read(view, snapshot, selection, plan.reads_resident)
         cdef tuple encoded = None if blocks is None else plan.reader.encode(blocks, size_bytes)
         if encoded is None:
-            return self.in_worker
+            return False
         hit_bytes, miss_bytes = thread_reads()
         call.trace = (tablet.tablet_id, ())
         return self.respond(tablet, plan, encoded, hit_bytes - hit_before, miss_bytes - miss_before, began_s)
@@ -395,8 +381,8 @@ cdef class ShortScans:
         counts = tablet.scan_counts
         counts.started += 1
         counts.add(row_count, plan.column_count, size_bytes, hit_bytes + miss_bytes)
-        self.service.rows_returned_count += row_count
-        return new_tuple(Response, (message, sidecars))
+        self.rows_returned_count += row_count
+        return message, sidecars
 
 
 cdef int _add_sidecars(tuple parts, Py_ssize_t first, list sidecars, ByteBuffer* out) except -1:
