@@ -269,3 +269,8 @@ cdef int zone_map_open(ZoneMap* found, dict metadata, uint32_t width) except -2:
             and cursor_left(&cursor) == 0:
         return 1
     return -1
+
+
+def may_have_nan(dict metadata not None, uint32_t width):
+    cdef ZoneMap found
+    return zone_map_open(&found, metadata, width) != 1 or found.whole.flags & ZONE_HAS_NAN != 0

@@ -16,7 +16,7 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from kudu_storage._native.cfile.zone_map import ZONE_MAP_KEY
+from kudu_storage._native.cfile.zone_map import may_have_nan
 from kudu_storage._native.columns.best_rows import BestRows
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
@@ -32,10 +32,6 @@ from kudu_storage.tablet.stores.disk_rowset import PULSE, DiskRowSet
 _REPLAN_ROWS = 2048
 _REPLAN_BLOCKS: Final = 2
 _REAL_LAYOUTS: Final = {"FLOAT": "<f", "DOUBLE": "<d"}
-# Of a zone map's entry in a column file's footer; see docs/formats/cfile.md.
-_ZONE_MAP_VERSION: Final = 1
-_ZONE_FLAGS_OFFSET: Final = 17
-_ZONE_HAS_NAN: Final = 4
 
 
 class RankedScan:
@@ -107,9 +103,7 @@ class RankedScan:
 def _may_hold_nan(rowset: DiskRowSet, column: ColumnSchema, snapshot: Snapshot) -> bool:
     """False only if the column's zone map has no NaN, and no delta may set the column."""
     file = rowset.column(column.id)
-    footer = b"" if file is None else file.metadata.get(ZONE_MAP_KEY, b"")
-    return (len(footer) <= _ZONE_FLAGS_OFFSET or footer[0] != _ZONE_MAP_VERSION
-            or bool(footer[_ZONE_FLAGS_OFFSET] & _ZONE_HAS_NAN)
+    return (file is None or may_have_nan(file.metadata, column.type.width_bytes)
             or any(store is not None and store.change_count for store in (rowset.memory, rowset.flushing))
             or any(one.matters(snapshot) and one.may_set(column.id)
                    for one in (*rowset.undo_files, *rowset.redo_files)))
