@@ -43,10 +43,9 @@ _KEY_QUERIES_MAX: Final = 8
 # it fetches from one of Kudu's tables.
 _KEY_QUERY_ROWS = 50_000
 _FETCHED_KEY_ROWS = 50
-# Of each key in an IN list: on a whole primary key, which is looked up, and on its first column, where the rows of a
-# zone are tested. On another column all rows may be tested, which takes longer than reading them unless it is short.
-_LOOKED_UP_KEY_ROWS: Final = 1000
-_PREFIX_KEY_ROWS: Final = 8000
+# Of each key in an IN list. A short list is always pushed down, and a long one of strings only on the primary key: its
+# binary search takes longer than reading the row.
+_LISTED_KEY_ROWS: Final = 1000
 _SHORT_LIST_MAX = 8
 # A range that most rows pass costs a tenth more than none. It is likely to be narrow if it has few values for each key.
 _RANGE_VALUES_PER_KEY_MAX: Final = 16
@@ -229,9 +228,9 @@ def _is_worthwhile(keys: KeyQuery) -> bool:
 def _condition_of(keys: KeyQuery, values: Sequence[Any]) -> Condition:
     """Return the list of the keys, or else their range, if testing it is likely to cost less than it saves."""
     key_columns, listed_max = keys.table.schema.primary_keys(), _SHORT_LIST_MAX
-    if is_prefix := keys.column == key_columns[0]:
-        key_rows = _LOOKED_UP_KEY_ROWS if len(key_columns) == 1 else _PREFIX_KEY_ROWS
-        listed_max = max(listed_max, (keys.table.estimate_rows() or 0) // key_rows)
+    is_prefix = keys.column == key_columns[0]
+    if key_columns == [keys.column] or not any(isinstance(value, str | bytes) for value in values[:1]):
+        listed_max = max(listed_max, (keys.table.estimate_rows() or 0) // _LISTED_KEY_ROWS)
     if len(values) <= listed_max:
         return Test(keys.column, "eq" if len(values) == 1 else "in", values)
     least, greatest = min(values), max(values)

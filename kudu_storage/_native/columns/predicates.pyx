@@ -19,6 +19,9 @@ cdef extern from "<stdint.h>" nogil:
 
 cdef enum:
     WIDE_INTEGER_BYTES = 16
+    LIST_SLOT_BITS = 17     # a bitmap of so many slots stays in the first-level cache
+    LIST_SLOT_COUNT = 1 << LIST_SLOT_BITS
+    LIST_BITMAP_BYTES = LIST_SLOT_COUNT >> 3
 
 _KINDS = {"eq": TEST_EQ, "lt": TEST_LT, "le": TEST_LE, "gt": TEST_GT, "ge": TEST_GE, "in": TEST_IN, "null": TEST_NULL,
           "not_null": TEST_NOT_NULL, "bloom": TEST_BLOOM}
@@ -175,6 +178,35 @@ cdef void _in_range(const Test* test, const uint8_t* values, int64_t count, uint
             picked[row] &= (bytes[row] >= <int8_t> low) & (bytes[row] <= <int8_t> high)
 
 
+cdef inline uint64_t _slot_of(uint64_t distance, bint is_exact) noexcept nogil:
+    if is_exact:
+        return distance
+    return distance * <uint64_t> 0x9E3779B97F4A7C15ULL >> (64 - LIST_SLOT_BITS)
+
+
+cdef void _in_integer_list(const Test* test, const uint8_t* values, int64_t count, uint8_t* picked) noexcept nogil:
+    """For a list that is not empty. A bitmap decides if it has a slot for each value in the list's range; otherwise
+    it is a filter before the binary search, whose branches cannot be predicted."""
+    cdef uint8_t[LIST_BITMAP_BYTES] slots
+    cdef uint32_t width = test.width
+    cdef uint64_t low = <uint64_t> integer_of(test.values[0].data, width), distance, slot
+    cdef uint64_t span = <uint64_t> integer_of(test.values[test.value_count - 1].data, width) - low
+    cdef bint is_exact = span < LIST_SLOT_COUNT
+    cdef int64_t row
+    memset(slots, 0, <size_t> (span // 8 + 1) if is_exact else sizeof(slots))
+    for row in range(test.value_count):
+        slot = _slot_of(<uint64_t> integer_of(test.values[row].data, width) - low, is_exact)
+        slots[slot >> 3] |= 1 << (slot & 7)
+    for row in range(count):
+        distance = <uint64_t> integer_of(values + row * width, width) - low
+        slot = _slot_of(min(distance, span), is_exact)
+        picked[row] &= (distance <= span) & (slots[slot >> 3] >> (slot & 7))
+    if not is_exact:
+        for row in range(count):
+            if picked[row]:
+                picked[row] = _in_list(test, values + row * width, width)
+
+
 cdef void _compare_reals(const Test* test, const uint8_t* values, int64_t count, uint8_t* picked) noexcept nogil:
     cdef double value = real_of(test.values[0].data, test.width)
     cdef const double* doubles = <const double*> values
@@ -204,6 +236,9 @@ cdef void _run_test(const Test* test, const ColumnBuffers* column, int64_t count
         return
     if test.kind < TEST_IN and test.cells == CELL_INTEGER and test.width < WIDE_INTEGER_BYTES:
         _in_range(test, column.values, count, picked)
+    elif test.kind == TEST_IN and test.cells == CELL_INTEGER and test.width < WIDE_INTEGER_BYTES \
+            and 0 < test.value_count <= 4 * count:
+        _in_integer_list(test, column.values, count, picked)
     elif test.kind < TEST_IN and test.cells == CELL_REAL:
         _compare_reals(test, column.values, count, picked)
     elif column.kind == KIND_FIXED:

@@ -234,3 +234,17 @@ def test_a_guest_gets_the_last_rows_by_key_from_its_owner(tmp_path, scanned):
             Tablet.open(tmp_path, shared=True) as guest:
         owner.insert_arrow(metrics())
         assert (guest.sql(query).fetchall(), scanned()) == ([(99,), (98,)], 2)
+
+
+@pytest.mark.parametrize("bits", [8, 16, 32, 64])
+def test_lists_of_integers_select_their_rows_whatever_their_range(tmp_path, bits):
+    top = 2**(bits - 1) - 1
+    values = [None, *(value for base in (-top - 1, -2**16, -3, 2**16 - 3, top - 5) for value in range(base, base + 6)
+                      if -top - 1 <= value <= top)]
+    with Tablet.open(tmp_path, create=schema_of({"id": "int64 key", "v": f"int{bits}"}), **OPTIONS) as tablet:
+        tablet.insert_arrow(pyarrow.table({"id": range(len(values)), "v": values}))
+        for _ in range(2):
+            for pair in itertools.combinations(values[1::2], 2):
+                found = tablet.scanner().add_predicate(tablet["v"].in_list(pair)).read_all_tuples()
+                assert sorted(found) == [row for row in enumerate(values) if row[1] in pair]
+            tablet.flush()
