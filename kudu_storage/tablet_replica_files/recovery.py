@@ -32,7 +32,7 @@ from kudu_storage.tablet.stores.metadata import SchemaChange, SuperblockChange, 
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet_lifecycle.recovery import ALTER_SCHEMA_OP, WRITE_OP, apply_pending, rows_of
 from kudu_storage.tablet_replica_files.log_start import finish_collection
-from kudu_storage.tablet_replica_files.results_file import read_results
+from kudu_storage.tablet_replica_files.results_file import read_results, remove_unfinished
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_batches import entry_bytes
 from kudu_storage.wal.log_scan import LogScan
@@ -89,6 +89,7 @@ def recover_replica(files: TabletFiles, superblock: Superblock, metadata: Tablet
                     blocks: BlockManager, cache: BlockCache, *, history_seconds: int, limits: RowLimits,
                     clock: Callable[[], int]) -> RecoveredReplica:
     """Replay the log into the replica's rows. Raises CorruptionError, Unsupported, DiskError, NoSuchBlock, NoSpace."""
+    remove_unfinished(log.path)
     results = read_results(log.path)
     scan, result_scan = LogScan(), ResultScan(results)
 

@@ -43,6 +43,13 @@ def test_a_schema_change_stays_in_the_log_while_a_header_lacks_it(follower, reop
     assert [row[2] for row in follower.rows()] == list(range(14))
 
 
+def test_opening_deletes_the_write_results_that_a_crash_left_unfinished(follower, tmp_path):
+    unfinished = tmp_path / follower.store.log.path / ".kudu-storage.write-results.kudutmp.c6ae5e4b"
+    unfinished.write_bytes(b"torn")
+    follower.open()
+    assert not unfinished.exists()
+
+
 def test_a_schema_change_that_the_superblock_has_and_no_commit_is_finished(follower, monkeypatch):
     follower.append(inserts((1, "one")))
     follower.apply()
