@@ -221,7 +221,7 @@ def test_the_crash_tests_cover_a_thousand_states(counts: Counts) -> None:
     assert len(counts.states) >= 1000
 
 
-@pytest.mark.parametrize("codec", ["none", "lz4"])
+@pytest.mark.parametrize("codec", [pytest.param("none", marks=pytest.mark.slow), "lz4"])
 def test_a_crash_during_a_split_group_commit_leaves_a_prefix_of_its_entries(codec: str, tmp_path: Path) -> None:
     """Each of these entries is a piece, written while the disk may be at work with the one before."""
     disk = RecordingDisk()

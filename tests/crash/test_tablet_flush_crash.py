@@ -210,7 +210,8 @@ def test_no_superblock_names_a_store_as_flushed_before_its_last_commit_is_durabl
 
 
 # -- faults ------------------------------------------------------------------------------------------------------------
-@pytest.mark.parametrize("step", ["flush", "deltas", "minor", "major", "merge"])
+@pytest.mark.parametrize("step", ["flush", pytest.param("deltas", marks=pytest.mark.slow),
+                                  pytest.param("minor", marks=pytest.mark.slow), "major", "merge"])
 def test_a_step_without_space_leaves_the_tablet_as_it_was_and_the_next_one_works(step: str, tmp_path: Path,
                                                                                  counts: Counts) -> None:
     for call in ("write", "sync", "rename", "open", "sync_dir"):

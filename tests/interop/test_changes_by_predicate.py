@@ -120,7 +120,7 @@ def test_an_immutable_column_is_refused_and_not_ignored(create):
 
 
 @on_clusters
-def test_rows_with_a_non_unique_key_are_told_apart(create):
+def test_rows_with_a_non_unique_key_are_distinguished(create):
     builder = kudu.schema_builder()
     builder.add_column("id", kudu.int32, nullable=False).non_unique_primary_key()
     builder.add_column("n", kudu.int32)

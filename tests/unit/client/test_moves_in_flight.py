@@ -5,6 +5,7 @@ import pytest
 
 from kudu_storage.admin.health import ServerHealth, TabletHealth, TabletReport
 from kudu_storage.admin.rebalancer import _changing
+from kudu_storage.admin.rebalancing.machines import Machines
 from kudu_storage.protos import pb
 
 
@@ -18,7 +19,8 @@ def report(listed, leader, members, down=""):
     replicas = tuple(SimpleNamespace(uuid=uuid, is_voter=True, is_running=uuid in running) for uuid in listed)
     tablet = TabletReport("t", "T", "table", TabletHealth.HEALTHY, "", SimpleNamespace(leader=leader, voters=listed),
                           replicas, b"")
-    return SimpleNamespace(survey=SimpleNamespace(tablet_servers=servers, states={}), tablets=[tablet],
+    survey = SimpleNamespace(tablet_servers=servers, states={}, machines=lambda: Machines({}))
+    return SimpleNamespace(survey=survey, tablets=[tablet],
                            tables=[SimpleNamespace(id="T", num_replicas=3)], system_tables=[])
 
 

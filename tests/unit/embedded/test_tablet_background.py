@@ -350,6 +350,7 @@ def test_the_interpreter_can_exit_during_a_flush(script: str, code: int, said: s
         assert tablet.count() == 100_000
 
 
+@pytest.mark.slow
 def test_a_fork_while_a_flush_runs_leaves_the_tablet_to_the_parent(tmp_path: Path) -> None:
     done = run_process(tmp_path, """
 pid = os.fork()

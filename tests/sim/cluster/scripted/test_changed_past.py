@@ -165,6 +165,7 @@ def test_a_forced_configuration_ends_only_the_streams_that_saw_the_lost_writes(c
     assert earlier.rows() == [(key, "a") for key in range(11)]
 
 
+@pytest.mark.slow
 @on_one_server
 @pytest.mark.parametrize("buckets", [1, 2])
 def test_a_copy_keeps_the_rows_of_a_replaced_tablet_and_follows_a_dropped_range(cluster, client, tmp_path, buckets):
@@ -234,6 +235,7 @@ def test_a_table_that_a_restore_has_removed_is_not_just_called_dropped(cluster, 
         mirror.catch_up(table)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(2)], ids=["two tablet servers"])
 def test_a_copy_keeps_the_rows_that_a_rebuilt_catalog_lacks_and_resumes_when_they_return(cluster, client, tmp_path):
     table, mirror = create_ranged(client, "t", [(0, 10), (10, 20)], replicas=1), Mirror()
@@ -323,6 +325,7 @@ def test_a_copy_ends_if_its_target_is_soft_deleted_or_has_lost_a_tablet(cluster,
         copy_once(client)
 
 
+@pytest.mark.slow
 @on_one_server
 @pytest.mark.parametrize("restored", ["t", "standby"])
 def test_a_copy_ends_if_one_side_is_restored_from_older_files(cluster, client, tmp_path, restored):

@@ -42,6 +42,7 @@ def wait_for_deletions(servers, replica_count):
                            for server in servers) == replica_count, "the deletion of replicas")
 
 
+@pytest.mark.slow
 def test_dropped_tables_and_ranges_do_not_return_from_a_stale_server(cluster, client):
     stale, *others = cluster.tservers
     for name in ("t", "gone", "trimmed"):
@@ -62,6 +63,7 @@ def test_dropped_tables_and_ranges_do_not_return_from_a_stale_server(cluster, cl
     assert (scanned(cluster), scanned(cluster, "trimmed")) == (list(range(20, 30)), list(range(10, 20)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(2)], ids=["two tablet servers"])
 def test_the_operator_chooses_between_two_working_tables_of_one_name(cluster, client):
     dropped = create_ranged(client, "t", THIRDS[:1], replicas=1)
@@ -181,6 +183,7 @@ def test_the_ranges_of_a_forgotten_server_are_added_when_it_reports_them(cluster
     wait_for_ksck(cluster)
 
 
+@pytest.mark.slow
 def test_a_range_with_its_own_hash_schema_is_added_with_all_its_buckets(cluster, client):
     *absent, present = cluster.tservers
     for server in absent:

@@ -139,6 +139,7 @@ def remove_a_master(cluster):
     restart_one_by_one(cluster, [*cluster.masters, *cluster.tservers])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(1)], ids=["one tablet server"])
 def test_masters_are_added_replaced_moved_and_removed(cluster):
     create_events(cluster, replicas=1)
@@ -169,6 +170,7 @@ def silence_ms(cluster, uuid):
     return int(re.search(rf"{uuid},(\d+)ms", listed)[1])
 
 
+@pytest.mark.slow
 def test_replicas_are_not_replaced_during_planned_downtime(cluster):
     create_events(cluster)
     server = cluster.leader("events")
@@ -189,6 +191,7 @@ def test_replicas_are_not_replaced_during_planned_downtime(cluster):
     wait_for_equal_replicas(cluster)
 
 
+@pytest.mark.slow
 def test_a_tablet_server_is_decommissioned_step_by_step(cluster):
     create_events(cluster)
     masters, server = cluster.master_addresses, cluster.leader("events")
@@ -233,6 +236,7 @@ def test_a_data_directory_is_added_and_removed(cluster, tmp_path):
     wait_for_equal_replicas(cluster)
 
 
+@pytest.mark.slow
 def test_a_server_survives_a_failed_disk_and_uses_its_replacement(cluster, tmp_path):
     server, disk = cluster.tservers[1], tmp_path / "disk"
     change_directories(cluster, server, disk, flags=EAGER_FLUSHES)
@@ -292,6 +296,7 @@ def test_a_file_system_layout_is_rebuilt(cluster):
     wait_for_equal_replicas(cluster)
 
 
+@pytest.mark.slow
 def test_physical_backups_restore_one_server_or_all(cluster, tmp_path):
     def copy(source, target):
         shutil.rmtree(target, ignore_errors=True)
