@@ -16,7 +16,7 @@ import asyncio
 from collections.abc import Coroutine
 
 from consensus.member.rounds import Failure
-from consensus.transport.client_wire import LOG_INDEX, REQUEST_HEADER, REQUEST_PREFIX, error_outcome, result_outcome
+from consensus.transport.client_wire import REQUEST_HEADER, REQUEST_PREFIX, encode_response, error_outcome, result_outcome
 
 cdef extern from "Python.h":
     """
@@ -31,7 +31,6 @@ TIME_SLICE_S = SLICE_S
 THIS_CALLBACK = object()
 cdef bytes PREFIX = REQUEST_PREFIX
 cdef Py_ssize_t HEADER_BYTES = REQUEST_HEADER.size
-cdef object pack_index = LOG_INDEX.pack
 
 
 cpdef bint is_request(bytes payload) noexcept:
@@ -161,7 +160,7 @@ cdef class ApplierBase:
         index = operation.index
         key = self._requests.admit(payload, index)
         if type(key) is bytes:
-            return pack_index(index) + key
+            return encode_response(index, key)
         try:
             result = apply(operation._after(HEADER_BYTES))
         except (Exception, asyncio.CancelledError) as error:
@@ -171,7 +170,7 @@ cdef class ApplierBase:
     cpdef bytes _respond(self, key, index, result):
         outcome = error_outcome(result.error) if type(result) is Failure else result_outcome(result)
         self._requests.remember(key, outcome)
-        return pack_index(index) + outcome
+        return encode_response(index, outcome)
 
     cpdef int _deliver(self, list results) except -1:
         cdef list runs = self._batches[0].runs

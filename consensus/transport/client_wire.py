@@ -22,7 +22,7 @@ from kudu_storage.rpc.core.framing import Buffer, Method
 # No encoding that people use begins like this: it is not UTF-8, and its last twelve bytes were drawn at random.
 REQUEST_PREFIX: Final = bytes.fromhex("ff6b7372" "9d41c2e07a5bf3168e24d0b9")
 REQUEST_HEADER: Final = struct.Struct("<16s16sQQQ")
-LOG_INDEX: Final = struct.Struct("<Q")
+_INDEX: Final = struct.Struct("<Q")
 _BYTES, _VALUE, _ERROR = b"b", b"v", b"e"
 # The outcome of a request that was not applied now, because the group may have forgotten an earlier attempt.
 STALE: Final = b"s"
@@ -60,14 +60,14 @@ def error_outcome(error: BaseException) -> bytes:
 
 
 def encode_response(index: int, outcome: bytes = b"") -> bytes:
-    return LOG_INDEX.pack(index) + outcome
+    return _INDEX.pack(index) + outcome
 
 
 def decode_response(message: Buffer) -> tuple[int, bytes]:
     """Return the log index and the outcome. Raises BadFrame."""
-    if len(message) < LOG_INDEX.size:
+    if len(message) < _INDEX.size:
         raise BadFrame(f"a replica's response has the invalid length of {len(message)} bytes")
-    return LOG_INDEX.unpack_from(message)[0], bytes(message[LOG_INDEX.size:])
+    return _INDEX.unpack_from(message)[0], bytes(message[_INDEX.size:])
 
 
 def result_of(outcome: bytes) -> Any:

@@ -18,6 +18,7 @@ from decimal import Decimal
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.keys import prefix_end
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate
@@ -138,8 +139,8 @@ def _of_prefix(column: ColumnSchema, prefix: bytes) -> PushedDown:
     if not column.type.is_binary:
         return _NOTHING
     bounds = [Predicate(column.name, "ge", (prefix,), column)]
-    if stem := prefix.rstrip(b"\xff"):
-        bounds.append(Predicate(column.name, "lt", (stem[:-1] + bytes([stem[-1] + 1]),), column))
+    if (end := prefix_end(prefix)) is not None:
+        bounds.append(Predicate(column.name, "lt", (end,), column))
     return PushedDown(tuple(bounds), True)
 
 

@@ -47,6 +47,12 @@ def encode_key_cell(column: ColumnSchema, cell: bytes, *, is_last: bool) -> byte
     return bytes([big_endian[0] ^ 0x80]) + big_endian[1:]
 
 
+def prefix_end(prefix: bytes) -> bytes | None:
+    """Return the least byte string above all that start with `prefix`, or None if there is none."""
+    stripped = prefix.rstrip(b"\xff")
+    return stripped[:-1] + bytes([stripped[-1] + 1]) if stripped else None
+
+
 def decode_key(schema: Schema, encoded: bytes) -> list[bytes]:
     """The key cells of an encoded key. Raises BadFormat for bytes that no key encodes to."""
     cells = []

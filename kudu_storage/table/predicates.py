@@ -13,7 +13,7 @@ from typing import Any, Literal, NoReturn, TypeAlias
 from kudu_storage.common.arguments import values_in
 from kudu_storage.errors import BadFormat, InvalidArgument, WrongType
 from kudu_storage.schema.cell_text import type_name
-from kudu_storage.schema.keys import decode_key, encode_key_cell
+from kudu_storage.schema.keys import decode_key, encode_key_cell, prefix_end
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
@@ -256,7 +256,7 @@ def key_range(schema: Schema, predicates: Sequence[Predicate]) -> KeyRange:
 def _range_of(prefix: bytes, column: ColumnSchema, mine: Sequence[Predicate], rest: Sequence[Predicate], *,
               is_last: bool) -> KeyRange:
     lowers = [prefix] if prefix else []
-    uppers = [_after(prefix)]
+    uppers = [prefix_end(prefix)]
     said = set()
     for predicate in mine:
         if not predicate.cells or predicate.kind == "bloom":
@@ -264,7 +264,7 @@ def _range_of(prefix: bytes, column: ColumnSchema, mine: Sequence[Predicate], re
         encoded = [encode_key_cell(column, cell, is_last=is_last) for cell in predicate.cells]
         bounds = prefix + min(encoded), prefix + max(encoded)
         # The first key behind those whose column has a value: at the end of a key nothing follows a byte string.
-        behind = [bound + b"\0" if is_last else _after(bound) for bound in bounds]
+        behind = [bound + b"\0" if is_last else prefix_end(bound) for bound in bounds]
         if predicate.kind in ("ge", "gt"):
             bound = bounds[0] if predicate.kind == "ge" else behind[0]
             if bound is None:
@@ -281,12 +281,6 @@ def _range_of(prefix: bytes, column: ColumnSchema, mine: Sequence[Predicate], re
         said.add(id(predicate))
     ends = [upper for upper in uppers if upper is not None]
     return KeyRange(max(lowers, default=None), min(ends, default=None), tuple(p for p in rest if id(p) not in said))
-
-
-def _after(prefix: bytes) -> bytes | None:
-    """The first byte string above all that start with `prefix`; None: there is none."""
-    stripped = prefix.rstrip(b"\xff")
-    return stripped[:-1] + bytes([stripped[-1] + 1]) if stripped else None
 
 
 def only_key(schema: Schema, lower: bytes | None, upper: bytes | None) -> bytes | None:

@@ -19,7 +19,7 @@ from kudu_storage._native.applying.judge cimport VERDICT_UPDATE, is_insert, is_u
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free
 from kudu_storage._native.columns.block cimport ColumnBlock
 from kudu_storage._native.encoding.cursor cimport Cursor, Slice, cursor_of
-from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_fixed64, put_varint, varint_size
+from kudu_storage._native.encoding.protobuf_writer cimport field_size, put_bytes, put_fixed64, put_varint, varint_size
 from kudu_storage._native.rows.decoded_row cimport (
     CELL_NULL, CELL_SET, DECODE_BAD_INDIRECT, DECODE_BAD_TYPE, DECODE_END, DECODE_NO_MEMORY, DECODE_OK, ROW_UPSERT_IGNORE,
     ROW_VALID, DecodedRow, DecodeStatus, RowScratch, decode_row, sets_changeable,
@@ -274,10 +274,6 @@ def highest_number(ColumnBlock block not None):
 # -- encoding ----------------------------------------------------------------------------------------------------------
 # entry = 1 { type = 1, replicate = 2 { id = 1, timestamp = 2, op_type = 4, write_request = 5 or alter_schema_request = 6,
 #                                       request_id = 8 } }
-cdef inline size_t _field_bytes(size_t size) noexcept nogil:
-    return 1 + varint_size(size) + size
-
-
 cdef inline uint8_t* _put_number(uint8_t* out, uint8_t tag, uint64_t number) noexcept nogil:
     """A field that is a number, or the beginning of one that has this length."""
     out[0] = tag
@@ -290,7 +286,7 @@ cdef inline uint8_t* _put_slice(uint8_t* out, uint8_t tag, Slice data) noexcept 
 
 
 cdef inline size_t _operations_bytes(Proposal proposal) noexcept:
-    return _field_bytes(proposal.request.rows.size) + _field_bytes(proposal.request.indirect.size)
+    return field_size(proposal.request.rows.size) + field_size(proposal.request.indirect.size)
 
 
 cdef size_t _request_bytes(Proposal proposal) except? 0:
@@ -298,19 +294,19 @@ cdef size_t _request_bytes(Proposal proposal) except? 0:
         raise InternalError("a write is proposed before it was checked")
     if proposal.op_type != OP_WRITE:
         return len(proposal.head)
-    return len(proposal.head) + _field_bytes(_operations_bytes(proposal)) + 2 \
+    return len(proposal.head) + field_size(_operations_bytes(proposal)) + 2 \
         + (3 + varint_size(<uint64_t> proposal.request.auto_counter) if proposal.is_numbered else 0)
 
 
 cdef size_t _message_bytes(Proposal proposal, uint64_t term, uint64_t index) except? 0:
-    return 4 + varint_size(term) + varint_size(index) + 9 + 2 + _field_bytes(_request_bytes(proposal)) \
-        + (0 if proposal.request_id is None else _field_bytes(len(proposal.request_id)))
+    return 4 + varint_size(term) + varint_size(index) + 9 + 2 + field_size(_request_bytes(proposal)) \
+        + (0 if proposal.request_id is None else field_size(len(proposal.request_id)))
 
 
 cdef uint8_t* _put_entry(uint8_t* out, Proposal proposal, uint64_t term, uint64_t index) except NULL:
     cdef size_t message = _message_bytes(proposal, term, index)
     cdef uint64_t counter = <uint64_t> proposal.request.auto_counter
-    out = _put_number(_put_number(out, 0x0A, 2 + _field_bytes(message)), 0x08, ENTRY_REPLICATE)
+    out = _put_number(_put_number(out, 0x0A, 2 + field_size(message)), 0x08, ENTRY_REPLICATE)
     out = _put_number(_put_number(out, 0x12, message), 0x0A, 2 + varint_size(term) + varint_size(index))
     out = _put_number(_put_number(out, 0x08, term), 0x10, index)
     out[0] = 0x11
@@ -342,7 +338,7 @@ def append_proposals(LogWriter writer not None, list proposals not None, int64_t
     for i in range(count):
         proposal = <Proposal?> proposals[i]
         proposal.timestamp = timestamp + i
-        body += _field_bytes(2 + _field_bytes(_message_bytes(proposal, term, first + i)))
+        body += field_size(2 + field_size(_message_bytes(proposal, term, first + i)))
     writer._check_size(body)
     batch = batch_new(body)
     if batch == NULL:

@@ -3,9 +3,9 @@
 Protobuf refuses a tag or a length of more than five bytes, and makes numbers of its own of a varint with more than 64 bits.
 cursor.pxd, for what protobuf does not read as well, takes all of them.
 """
-from libc.stdint cimport uint8_t
+from libc.stdint cimport uint8_t, uint32_t
 
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, read_field
+from kudu_storage._native.encoding.cursor cimport Cursor, Field, cursor_left, read_field
 
 cdef enum:
     TAG_BYTES_MAX = 2           # of the fields that are looked for here
@@ -22,3 +22,8 @@ cdef inline bint read_usual_field(Cursor* cursor, Field* field) noexcept nogil:
     if field.wire == 2:
         return field.bytes.data - start <= tag_bytes + SIZE_BYTES_MAX
     return field.wire != 0 or cursor.pos - start < tag_bytes + VARINT_BYTES_MAX or (cursor.pos - 1)[0] <= 1
+
+
+cdef inline uint32_t next_tag(Cursor* cursor, Field* field) noexcept nogil:
+    """Read a field, and return its number and wire type. Returns 0 if there is none, or it is left to protobuf."""
+    return field.number << 3 | field.wire if cursor_left(cursor) and read_usual_field(cursor, field) else 0

@@ -12,6 +12,11 @@ cdef inline size_t varint_size(uint64_t value) noexcept nogil:
     return size
 
 
+cdef inline size_t field_size(size_t size) noexcept nogil:
+    """The size of a length-delimited field with a tag of one byte."""
+    return 1 + varint_size(size) + size
+
+
 cdef inline uint8_t* put_varint(uint8_t* out, uint64_t value) noexcept nogil:
     while value >= 0x80:
         out[0] = <uint8_t> (value | 0x80)

@@ -15,7 +15,7 @@ from libc.stdint cimport INT32_MAX, UINT32_MAX, int64_t, uint8_t, uint32_t, uint
 from libc.string cimport memcmp, memcpy, memset
 
 from kudu_storage._native.base.buffer_pool cimport pool_give, pool_take
-from kudu_storage._native.encoding.canonical_field cimport read_usual_field
+from kudu_storage._native.encoding.canonical_field cimport next_tag
 from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of, read_slice, read_varint
 from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_varint, varint_size
 
@@ -86,11 +86,6 @@ cdef inline bytes _copy(Slice text):
     return PyBytes_FromStringAndSize(<const char*> text.data, <Py_ssize_t> text.size)
 
 
-cdef uint32_t _next_tag(Cursor* cursor, Field* field) noexcept nogil:
-    """Read a field. 0: there is none, or it is left to protobuf."""
-    return field.number << 3 | field.wire if cursor_left(cursor) and read_usual_field(cursor, field) else 0
-
-
 cdef bint _read_request(Slice header, RequestHeader* request) noexcept nogil:
     """A RequestHeader that has a call id and a method, and no single field twice."""
     cdef Cursor cursor = cursor_of(header.data, header.size)
@@ -99,7 +94,7 @@ cdef bint _read_request(Slice header, RequestHeader* request) noexcept nogil:
     cdef bint has_call_id = False, has_timeout = False
     memset(request, 0, sizeof(RequestHeader))
     while cursor_left(&cursor):
-        tag = _next_tag(&cursor, &field)
+        tag = next_tag(&cursor, &field)
         if not tag or field.value > UINT32_MAX:
             return False
         if tag == REQUEST_CALL_ID and not has_call_id and field.value <= INT32_MAX:
@@ -124,14 +119,14 @@ cdef bint _is_request_id(Slice data) noexcept nogil:
     cdef Cursor cursor = cursor_of(data.data, data.size)
     cdef Field field
     cdef size_t at, shortest
-    if _next_tag(&cursor, &field) != CLIENT_ID:
+    if next_tag(&cursor, &field) != CLIENT_ID:
         return False
     for at in range(field.bytes.size):
         if field.bytes.data[at] >= 0x80:
             return False
     shortest = 1 + varint_size(field.bytes.size) + field.bytes.size
     for at in range(2, 5):
-        if _next_tag(&cursor, &field) != at << 3:
+        if next_tag(&cursor, &field) != at << 3:
             return False
         shortest += 1 + varint_size(field.value)
     return shortest == data.size
@@ -143,7 +138,7 @@ cdef list _repeated(Slice header, uint32_t tag):
     cdef Field field
     cdef uint32_t found
     cdef list values = []
-    while found := _next_tag(&cursor, &field):
+    while found := next_tag(&cursor, &field):
         if found == tag:
             values.append(field.value)
     return values
@@ -153,7 +148,7 @@ cdef tuple _read_names(Slice remote):
     """Service and method; None: not just those two, in UTF-8."""
     cdef Cursor cursor = cursor_of(remote.data, remote.size)
     cdef Field service, method
-    if _next_tag(&cursor, &service) != SERVICE_NAME or _next_tag(&cursor, &method) != METHOD_NAME \
+    if next_tag(&cursor, &service) != SERVICE_NAME or next_tag(&cursor, &method) != METHOD_NAME \
             or cursor_left(&cursor) or not service.bytes.size or not method.bytes.size:
         return None
     try:
@@ -423,7 +418,7 @@ cdef class FrameReader:
             return None
         cursor = cursor_of(place.header.data, place.header.size)
         while cursor_left(&cursor):
-            tag = _next_tag(&cursor, &field)
+            tag = next_tag(&cursor, &field)
             if tag == RESPONSE_CALL_ID and call_id < 0 and field.value <= INT32_MAX:
                 call_id = <int64_t> field.value
             elif tag == RESPONSE_OFFSET and field.value <= UINT32_MAX:

@@ -8,7 +8,7 @@ from libc.stdint cimport uint64_t
 
 from kudu_storage._native.columns.block cimport stored_bytes, stored_float, stored_integer
 from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free, buffer_room
-from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_fixed64, put_varint, varint_size
+from kudu_storage._native.encoding.protobuf_writer cimport field_size, put_bytes, put_fixed64, put_varint, varint_size
 from kudu_storage._native.wal.batch cimport Batch, batch_release
 from kudu_storage._native.wal.writer cimport Append, LogWriter
 
@@ -26,10 +26,6 @@ cdef enum:
     OP_WRITE = 3
     # To let go of the interpreter's lock and ask for it back can take longer than to copy less than this.
     COPIED_AT_ONCE_BYTES = 64 << 10
-
-cdef inline size_t _field_size(size_t size) noexcept nogil:
-    return 1 + varint_size(size) + size
-
 
 cdef inline uint8_t* _put_field(uint8_t* out, uint8_t tag, const uint8_t* data, size_t size) noexcept nogil:
     out[0] = tag
@@ -278,10 +274,10 @@ cdef class RowBatch:
         write.indirect_data.data, write.indirect_data.size = self.indirect.data, self.indirect.size
         write.term, write.index, write.timestamp = term, index, timestamp
         write.id_bytes = 2 + varint_size(<uint64_t> term) + varint_size(<uint64_t> index)
-        write.operations_bytes = _field_size(self.rows.size) + _field_size(self.indirect.size)
-        write.request_bytes = _field_size(write.tablet.size) + _field_size(write.schema.size) \
-            + _field_size(write.operations_bytes)
-        write.message_bytes = _field_size(write.id_bytes) + 9 + 2 + _field_size(write.request_bytes)
+        write.operations_bytes = field_size(self.rows.size) + field_size(self.indirect.size)
+        write.request_bytes = field_size(write.tablet.size) + field_size(write.schema.size) \
+            + field_size(write.operations_bytes)
+        write.message_bytes = field_size(write.id_bytes) + 9 + 2 + field_size(write.request_bytes)
         return write
 
     def replicate(self, bytes tablet_id not None, bytes schema not None, int64_t term, int64_t index, uint64_t timestamp):

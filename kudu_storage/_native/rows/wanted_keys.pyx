@@ -14,9 +14,9 @@ from kudu_storage._native.base.byte_buffer cimport (
     ByteBuffer, buffer_append, buffer_append_byte, buffer_append_varint, buffer_free,
 )
 from kudu_storage._native.columns.block cimport KIND_BINARY, KIND_FIXED, ColumnBlock, ColumnBuffers, value_at
-from kudu_storage._native.encoding.canonical_field cimport read_usual_field
+from kudu_storage._native.encoding.canonical_field cimport next_tag
 from kudu_storage._native.encoding.cursor cimport Cursor, Field, cursor_left, cursor_of
-from kudu_storage._native.encoding.protobuf_writer cimport varint_size
+from kudu_storage._native.encoding.protobuf_writer cimport field_size
 from kudu_storage._native.rows.request cimport RowBatch
 
 from kudu_storage.schema.row_codec import RowOp
@@ -144,10 +144,6 @@ cdef object _row_at(const ColumnBuffers* columns, int64_t row, tuple described, 
 
 
 # -- the RPC for one key -----------------------------------------------------------------------------------------------
-cdef inline size_t _field_bytes(size_t size) noexcept:
-    return 1 + varint_size(size) + size
-
-
 cdef inline void _put_head(ByteBuffer* out, uint8_t tag, uint64_t number) noexcept:
     buffer_append_byte(out, tag)
     buffer_append_varint(out, number)
@@ -156,11 +152,6 @@ cdef inline void _put_head(ByteBuffer* out, uint8_t tag, uint64_t number) noexce
 cdef void _put_bytes(ByteBuffer* out, uint8_t tag, bytes value) noexcept:
     _put_head(out, tag, <uint64_t> PyBytes_GET_SIZE(value))
     buffer_append(out, <const uint8_t*> PyBytes_AS_STRING(value), <size_t> PyBytes_GET_SIZE(value))
-
-
-cdef inline uint32_t _next_tag(Cursor* cursor, Field* field) noexcept:
-    """Read a field. Returns 0 if it is malformed."""
-    return field.number << 3 | field.wire if read_usual_field(cursor, field) else 0
 
 
 # What a ScanResponsePB says. An index of a sidecar is -1 if it is absent.
@@ -177,7 +168,7 @@ cdef bint _parse_response(Cursor cursor, Found* found) noexcept:
     cdef uint32_t tag
     found[0] = Found(0, 0, -1, -1)
     while cursor_left(&cursor):
-        tag = _next_tag(&cursor, &field)
+        tag = next_tag(&cursor, &field)
         if tag == RESPONSE_PROPAGATED:
             found.timestamp = field.value
         elif tag == RESPONSE_ROWWISE:
@@ -192,7 +183,7 @@ cdef bint _parse_rowwise(Cursor cursor, Found* found) noexcept:
     cdef Field field
     cdef uint32_t tag
     while cursor_left(&cursor):
-        tag = _next_tag(&cursor, &field)
+        tag = next_tag(&cursor, &field)
         if not tag or field.value > 1:
             return False
         if tag == ROWWISE_COUNT:
@@ -241,9 +232,9 @@ cdef class RowLookup:
                 buffer_append(&scan, <const uint8_t*> &propagated, 8)
             for i in range(len(key)):
                 name, cell = self.key_names[i], <bytes?> key[i]
-                _put_head(&scan, NEW_PREDICATE, _field_bytes(len(name)) + _field_bytes(_field_bytes(len(cell))))
+                _put_head(&scan, NEW_PREDICATE, field_size(len(name)) + field_size(field_size(len(cell))))
                 _put_bytes(&scan, PREDICATE_COLUMN, name)
-                _put_head(&scan, PREDICATE_EQUALITY, _field_bytes(len(cell)))
+                _put_head(&scan, PREDICATE_EQUALITY, field_size(len(cell)))
                 _put_bytes(&scan, EQUALITY_VALUE, cell)
             if token:
                 _put_bytes(&scan, NEW_TOKEN, token)

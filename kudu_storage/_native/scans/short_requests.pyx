@@ -19,12 +19,13 @@ from kudu_storage._native.base.byte_buffer cimport (
     ByteBuffer, buffer_append, buffer_append_byte, buffer_append_varint, buffer_free,
 )
 from kudu_storage._native.base.loop_time cimport loop_time
-from kudu_storage._native.encoding.canonical_field cimport read_usual_field
+from kudu_storage._native.encoding.canonical_field cimport next_tag
 from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of
 from kudu_storage._native.rows.layout cimport LayoutInfo, RowLayout
 
 cdef object thread_reads
 from kudu_storage._native.cfile.reader import thread_reads
+from kudu_storage.schema.keys import prefix_end
 
 cdef enum:
     PREDICATES_MAX = 16
@@ -74,11 +75,6 @@ cdef struct Asked:
 
 
 # -- requests: each function returns False for anything unusual (N2) ---------------------------------------------------
-cdef inline uint32_t _next_tag(Cursor* cursor, Field* field) noexcept:
-    """Read a field. Returns 0 if it is malformed."""
-    return field.number << 3 | field.wire if read_usual_field(cursor, field) else 0
-
-
 cdef bint _parse_request(Cursor cursor, Asked* asked, ByteBuffer* settings) noexcept:
     cdef Field field
     cdef uint32_t tag
@@ -86,7 +82,7 @@ cdef bint _parse_request(Cursor cursor, Asked* asked, ByteBuffer* settings) noex
     asked.tablet_id.data = asked.start_key.data = asked.stop_key.data = NULL
     asked.limit, asked.batch_bytes, asked.comparison_count = -1, -1, 0
     while cursor_left(&cursor):
-        tag = _next_tag(&cursor, &field)
+        tag = next_tag(&cursor, &field)
         if tag == SCAN_NEW and not has_scan:
             has_scan = True
             if not _parse_scan(cursor_of(field.bytes.data, field.bytes.size), asked, settings):
@@ -104,7 +100,7 @@ cdef bint _parse_scan(Cursor cursor, Asked* asked, ByteBuffer* settings) noexcep
     cdef uint32_t tag
     while cursor_left(&cursor):
         start = cursor.pos
-        tag = _next_tag(&cursor, &field)
+        tag = next_tag(&cursor, &field)
         if not tag:
             return False
         if tag == NEW_TABLET_ID:
@@ -132,16 +128,16 @@ cdef bint _parse_predicate(Slice message, Comparison* comparison) noexcept:
     cdef Field field
     cdef uint32_t tag
     memset(comparison, 0, sizeof(Comparison))
-    if not cursor_left(&cursor) or _next_tag(&cursor, &field) != PREDICATE_COLUMN or not cursor_left(&cursor):
+    if not cursor_left(&cursor) or next_tag(&cursor, &field) != PREDICATE_COLUMN or not cursor_left(&cursor):
         return False
     comparison.column = field.bytes
-    tag = _next_tag(&cursor, &field)
+    tag = next_tag(&cursor, &field)
     if cursor_left(&cursor) or not (tag == PREDICATE_EQUALITY or tag == PREDICATE_RANGE):
         return False
     comparison.is_equality = tag == PREDICATE_EQUALITY
     cursor = cursor_of(field.bytes.data, field.bytes.size)
     while cursor_left(&cursor):
-        tag = _next_tag(&cursor, &field)
+        tag = next_tag(&cursor, &field)
         if tag == CELL_FIRST:
             comparison.first = field.bytes
         elif tag == CELL_SECOND and not comparison.is_equality:
@@ -199,13 +195,6 @@ cdef bint _is_next_key(const LayoutInfo* layout, Slice key, Slice other) noexcep
     while size and key.data[size - 1] == 0xFF and not other.data[size - 1]:
         size -= 1
     return size and key.data[size - 1] + 1 == other.data[size - 1] and not memcmp(key.data, other.data, size - 1)
-
-
-cdef bytes _after(bytes prefix):
-    """Return the least byte string above all that start with `prefix`, or None."""
-    cdef bytes stripped = prefix.rstrip(b"\xff")
-    cdef Py_ssize_t last = len(stripped) - 1
-    return stripped[:last] + bytes([stripped[last] + 1]) if stripped else None
 
 
 cdef inline bytes _bytes_of(Slice part):
@@ -277,7 +266,7 @@ cdef class ShortPlan:
                 return None
             upper = _content(key)
         else:
-            upper = _after(prefix)
+            upper = prefix_end(prefix)
         return self.range_of(lower if start is None or (lower is not None and lower > start) else start,
                              upper if stop is None or (upper is not None and upper < stop) else stop,
                              None if asked.limit < 0 else asked.limit)

@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kudu_storage._native.rows.key_intervals import KeyIntervals
-from kudu_storage.schema.keys import encode_key_cell
+from kudu_storage.schema.keys import encode_key_cell, prefix_end
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate
 
@@ -67,7 +67,4 @@ def _intervals(column: ColumnSchema, predicates: Sequence[Predicate], *,
 
 def _end_of(value: bytes, is_last: bool) -> bytes | None:
     """Return the least bytes above an encoded value and whatever columns follow it, or None if there are none."""
-    if is_last:
-        return value + b"\0"
-    value = value.rstrip(b"\xff")
-    return value[:-1] + bytes([value[-1] + 1]) if value else None
+    return value + b"\0" if is_last else prefix_end(value)
