@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import ast
+import os
 import runpy
 import sys
 from pathlib import Path
@@ -30,6 +31,7 @@ def main() -> None:
     # The checkout comes last, so that an installed package, or one on PYTHONPATH, is the one that is measured.
     sys.path[:] = [*(entry for entry in sys.path if Path(entry).resolve() != BENCH),
                    str(BENCH.parent / "tests"), str(BENCH.parent)]
+    os.environ["PYTHONSAFEPATH"] = "1"      # Child processes would otherwise import from the current directory.
     runpy.run_module(f"bench.{name}", run_name="__main__", alter_sys=True)
 
 
