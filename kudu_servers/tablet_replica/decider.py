@@ -30,7 +30,7 @@ from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
 from kudu_storage.table.wire_conditions import parse_conditions, verdicts_field
 from kudu_storage.tablet.stores.rows import TabletRows
-from kudu_storage.tablet.writes.resolver import Resolver
+from kudu_storage.tablet.writes.resolver import KeptRows, Resolver
 from kudu_storage.tablet_replica_files import Projection, Proposal
 from kudu_storage.tablet_replica_files.admission import Admission
 from kudu_storage.tablet_replica_files.store import ReplicaStore
@@ -56,6 +56,11 @@ class _Rewrite(NamedTuple):
     verdicts: bytes
 
 
+class _Round(NamedTuple):
+    decided: list[_Rewrite | Exception | None]      # None stands for a plain write, which is logged as it is.
+    kept: KeptRows | None
+
+
 class Decider:
     """The queue of a tablet's undecided writes. `proposer.is_deciding` is set while it is not empty."""
 
@@ -65,6 +70,8 @@ class Decider:
         self._queued_bytes = 0
         self._is_due = self._is_polling = False
         self._in_pool: asyncio.Future[None] | None = None
+        self._kept: KeptRows | None = None          # of the last round that was proposed as a whole
+        self._kept_for: Admission | None = None
 
     def add(self, write: Proposal, outcome: Outcome, size_bytes: int, timeout_s: float | None) -> None:
         """Queue a write that is not checked yet, or raise TabletRefusal."""
@@ -128,7 +135,9 @@ class Decider:
                 break
             size_bytes += queued.size_bytes
             writes.append((queued.write, _check(admission, queued.write)))
-        decide = partial(_decide, self._store.rows, writes, admission.version_column_id)
+        if self._kept_for is not admission:     # Another leader may have replaced that round.
+            self._kept, self._kept_for = None, admission
+        decide = partial(_decide, self._store.rows, writes, admission.version_column_id, self._kept)
         if size_bytes <= SHORT_BYTES_MAX:
             try:
                 decided = decide(waits=False)
@@ -140,8 +149,7 @@ class Decider:
         self._in_pool = self._shared.loop.create_future()
         self._shared.pool.submit(partial(decide, waits=True), partial(self._decided_in_pool, admission))
 
-    def _decided_in_pool(self, admission: Admission,
-                         decided: list[_Rewrite | Exception | None] | BaseException) -> None:
+    def _decided_in_pool(self, admission: Admission, decided: _Round | BaseException) -> None:
         assert self._in_pool is not None
         self._in_pool.set_result(None)
         self._in_pool = None
@@ -154,10 +162,9 @@ class Decider:
         else:
             self._member.driver.fail(decided)       # as if applying the write had failed to read these rows
 
-    def _propose_round(self, decided: list[_Rewrite | Exception | None]) -> None:
-        for one in decided:
-            if not self._settle(self._pop(), one):
-                break
+    def _propose_round(self, round_: _Round) -> None:
+        is_whole = all(self._settle(self._pop(), one) for one in round_.decided)
+        self._kept = round_.kept if is_whole else None
         if self._queue:
             self.wake()
 
@@ -181,10 +188,10 @@ def _check(admission: Admission, write: Proposal) -> Projection | Exception:
     return admission.projection_of(write) if unfit is None else responses.unfit(unfit)
 
 
-def _decide(rows: TabletRows, writes: list[tuple[Proposal, Projection | Exception]], version_column_id: int | None, *,
-            waits: bool) -> list[_Rewrite | Exception | None]:
-    """Decide as many of the writes as fit into one batch. None stands for a plain write, which is logged as it is."""
-    resolver, size_bytes = Resolver(rows), 0
+def _decide(rows: TabletRows, writes: list[tuple[Proposal, Projection | Exception]], version_column_id: int | None,
+            kept: KeptRows | None, *, waits: bool) -> _Round:
+    """Decide as many of the writes as fit into one batch."""
+    resolver, size_bytes = Resolver(rows, kept), 0
     decided: list[_Rewrite | Exception | None] = []
     for write, projection in writes:
         if isinstance(projection, Exception):
@@ -207,4 +214,4 @@ def _decide(rows: TabletRows, writes: list[tuple[Proposal, Projection | Exceptio
             break
         resolver.note(write, operations, indirect, projection, decision, write.auto_counter)
         decided.append(rewrite)
-    return decided
+    return _Round(decided, resolver.rows_to_keep())

@@ -70,6 +70,14 @@ def test_an_increment_returns_the_sum_or_raises(table):
     assert rows_of(table) == [(0, 2**63 - 1, None)]
 
 
+def test_an_increment_sees_the_plain_writes_since_the_last_one(table):
+    assert [table.increment(0, {"n": 1})["n"] for _ in range(3)] == [1, 2, 3]
+    assert not errors_of(table, table.new_update((0, 10))) and table.increment(0, {"n": 1}) == {"n": 11}
+    assert not errors_of(table, table.new_delete((0,)))
+    with pytest.raises(RowNotFound):
+        table.increment(0, {"n": 1})
+
+
 def test_an_atomic_batch_is_applied_whole_or_not_at_all(table):
     errors = errors_of(table, table.new_insert((1,)), table.new_insert((0,)), table.new_delete((0,)), atomic=True)
     assert [one.code for one in errors] == [6, 11, 11] and rows_of(table) == [(0, 0, None)]

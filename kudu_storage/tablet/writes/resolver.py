@@ -5,6 +5,8 @@ V1  A write is decided on the rows as all earlier writes will leave them: the la
 V2  The caller notes every unapplied write in log order, and logs a decided write directly after them or not at all.
 V3  The caller logs every decision, even one without rows, and reports it once it is applied. So no verdict is reported
     before the writes that it depends on are durable.
+V4  Reading a row walks all of its changes that are not compacted yet. So the rows of the last decided writes are kept,
+    and stand in for the stored ones while the snapshot ends with exactly those writes. A hot counter is then not read.
 
 It takes no lock, and serves one thread at a time. Another thread may apply writes meanwhile.
 """
@@ -16,7 +18,7 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple, Protocol
 
 from kudu_storage._native.applying.decisions import Decision, PendingRow
-from kudu_storage._native.rows.layout import Projection
+from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.point_reader import CellReader
 from kudu_storage.errors import SchemaMismatch
@@ -26,6 +28,8 @@ from kudu_storage.tablet.stores.view import View
 
 # Deciding more bytes of operations would delay an event loop for milliseconds.
 AT_ONCE_BYTES_MAX: Final = 32 << 10
+# The rows of more bytes of writes are not kept (V4), because no memory budget counts them.
+KEPT_BYTES_MAX: Final = 8 << 10
 _Bytes = bytes | memoryview
 
 
@@ -43,9 +47,21 @@ class _Plain(NamedTuple):
     auto_counter: int
 
 
+class KeptRows(NamedTuple):
+    """Rows by key, as they are once the write `stamp` is applied (V4)."""
+
+    stamp: Stamp
+    layout: RowLayout
+    rows: dict[bytes, PendingRow]
+
+
 class Resolver:
-    def __init__(self, rows: TabletRows) -> None:
+    """`kept` may be set to a result of rows_to_keep(), once the writes that were noted before that are logged."""
+
+    def __init__(self, rows: TabletRows, kept: KeptRows | None = None) -> None:
+        self.kept = kept
         self._rows = rows
+        self._decided_bytes = 0
         self._reader: CellReader | None = None
         self._overlay: dict[bytes, PendingRow] = {}
         self._decided: deque[tuple[Stamp, Decision]] = deque()      # the writes in the overlay
@@ -83,8 +99,13 @@ class Resolver:
         if not waits and len(rows) + sum(len(write.rows) for write in self._plain) > AT_ONCE_BYTES_MAX:
             raise BlockingIOError
         read = self._reading(view, snapshot, waits)
+        if (kept := self.kept) is not None and not self._decided and kept.layout is view.layout \
+                and 0 < kept.stamp.timestamp == snapshot.all_before - 1:
+            self._overlay.update(kept.rows)
+        self._decided_bytes += len(rows) + len(indirect)
         while at is None and self._plain:
             write = self._plain[0]
+            self._decided_bytes += len(write.rows) + len(write.indirect)
             earlier = Decision(write.projection, read, self._overlay, tablet.limits, None, False)
             earlier.resolve(write.rows, write.indirect, None, write.auto_counter)
             self._add(self._plain.popleft().stamp, earlier)
@@ -99,6 +120,13 @@ class Resolver:
         snapshot, view = tablet.read_point(tablet.latest)
         return Decision(tablet.columns.projection, self._reading(view, snapshot, True), {}, tablet.limits,
                         version_column_id, True)
+
+    def rows_to_keep(self) -> KeptRows | None:
+        """Return the rows that the decided writes change, unless those are large."""
+        if not self._decided or self._reader is None or self._decided_bytes > KEPT_BYTES_MAX:
+            return None
+        return KeptRows(self._decided[-1][0], self._reader.layout,
+                        {key: row for _, decision in self._decided for key, row in decision.changed.items()})
 
     def retire(self) -> None:
         """Free the memory of the writes that are applied."""
@@ -121,6 +149,7 @@ class Resolver:
             self._plain.popleft()
         if not self._decided:
             self._overlay.clear()       # An emptied dict would keep its table.
+            self._decided_bytes = 0
 
     def _reading(self, view: View, snapshot: Snapshot, waits: bool) -> Callable[[bytes, int], list[Any] | None]:
         if self._reader is None or self._reader.layout is not view.layout:

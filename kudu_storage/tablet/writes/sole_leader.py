@@ -453,6 +453,7 @@ class SoleLeader:
         with self._order:
             self._in_flight.popleft()
             if operation is self._noted:
+                self.resolver.kept = self.resolver.rows_to_keep() if operation.error is None else None
                 self._forget_noted()
             if operation.error is not None and operation.batch is None and operation.alteration is None:
                 self._term = 0          # of a term that has no NO_OP: the next one will

@@ -171,6 +171,31 @@ def test_malformed_operations_and_conditions_are_decided_or_refused(tmp_path):
     assert 0 < refused_count < count
 
 
+def test_a_hot_row_is_read_again_only_after_another_write(tmp_path, monkeypatch):
+    def counting(*arguments):
+        read = reading(*arguments)
+        return lambda *cell: reads.append(cell) or read(*cell)
+
+    def increment():
+        reads.clear()
+        return tablet.increment(1, {"n": 1})["n"], bool(reads)
+
+    reading, reads = Resolver._reading, []
+    monkeypatch.setattr(Resolver, "_reading", counting)
+    with new_accounts(tmp_path, durability="os") as tablet:
+        assert [increment() for _ in range(3)] == [(1, True), (2, False), (3, False)]
+        tablet.flush()
+        assert increment() == (4, False)
+        tablet.new_session("sync").apply(tablet.new_update({"id": 1, "n": 10}))
+        assert increment() == (11, True)
+        tablet.new_session("sync").apply(tablet.new_update({"id": 1, "n": 20, "note": "x" * 10_000}, expect={"n": 11}))
+        assert increment() == (21, True)
+        with tablet.transaction() as t:
+            t.delete(1)
+        with pytest.raises(RowNotFound):
+            increment()
+
+
 def outcome_in(tablet, t, write):
     """Make a write through the transaction, or through the tablet if that is None."""
     try:
