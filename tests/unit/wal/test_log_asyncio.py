@@ -376,7 +376,10 @@ def test_errors_reach_waiting_tasks_in_order(tmp_path: Path) -> None:
         disk.fail("write", 0, 0)
         await log.append(b"goes on")
         disk.fail("sync", 1, 5)
-        results = await asyncio.gather(*(_wait(log.append(b"lost")) for _ in range(5)), return_exceptions=True)
+        disk.hold("sync")       # Once it has failed, append() itself raises.
+        tokens = [log.append(b"lost") for _ in range(5)]
+        disk.release()
+        results = await asyncio.gather(*map(_wait, tokens), return_exceptions=True)
         assert all(isinstance(r, LogPoisoned) for r in results)
         with pytest.raises(LogPoisoned):
             log.close()
