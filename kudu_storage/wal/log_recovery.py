@@ -90,14 +90,16 @@ def _recover(directory: str, disk: Disk, tablet_id: bytes | None) -> Recovered:
 
 @contextmanager
 def surveyed(directory: str, tablet_id: bytes | None) -> Iterator[Found]:
-    """Inspect the log without changing it, keeping its segments open meanwhile. Raises as recover(), and OSError."""
+    """Inspect the log without changing it, keeping its segments readable. Raises as recover(), and OSError."""
     opened: list[Segment] = []
     try:
         files = list_segments(directory)
         # Made ahead, or in a time without syncs: the log ends before them.
         blank = list(itertools.takewhile(lambda file: _is_all_zeros(file.path), reversed(files)))
         files = files[:len(files) - len(blank)]
-        opened += (_open(file, file is files[-1]) for file in files)
+        for file in files:
+            opened.append(_open(file, file is files[-1]))
+            opened[-1].release_if_scarce()
         _check(opened, tablet_id)
         yield _look(sorted(opened, key=lambda s: s.sequence), blank)
     finally:
@@ -263,14 +265,15 @@ def _facts_of_closed(segment: Segment) -> SegmentFacts:
 
 def _scan(segment: Segment, *, is_last: bool) -> Scanned:
     """Scan all entries of a segment. Raises for any corruption other than a torn tail (W3)."""
-    tally, scanner = EntryTally(), segment.scanner()
-    malformed = None
-    try:
-        while (chunk := scanner.next_chunk()) is not None:
-            tally.add(chunk)
-    except BadFormat as error:
-        malformed = error
-        malformed.offset = tally.malformed_offset
+    tally, malformed = EntryTally(), None
+    with segment.readable() as opened:
+        scanner = opened.scanner()
+        try:
+            while (chunk := scanner.next_chunk()) is not None:
+                tally.add(chunk)
+        except BadFormat as error:
+            malformed = error
+            malformed.offset = tally.malformed_offset
     end = classify_end(segment, scanner, tally.entries, malformed)
     torn = is_last and not segment.closed and malformed is None and (not end.lossy or _is_torn(segment, end.offset))
     if end.problems and not torn:

@@ -60,9 +60,9 @@ class _Known:
     """A segment as it was when the view was taken."""
 
     def __init__(self, segment: Segment, end_offset: int) -> None:
-        found = os.fstat(segment.fd)
+        with segment.readable() as opened:
+            found, self._mark = os.fstat(opened.fd), _mark(opened.fd, end_offset)
         self.end_offset = end_offset
-        self._mark = _mark(segment.fd, end_offset)
         self._file = found.st_dev, found.st_ino
         # Closed ones do not change any more. An unclosed one is held: its number is not given again meanwhile.
         self._closed = (found.st_size, found.st_mtime_ns) if segment.closed else None

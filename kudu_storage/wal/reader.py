@@ -11,9 +11,11 @@ from __future__ import annotations
 import itertools
 import os
 import re
+import resource
 import struct
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, field
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from kudu_storage._native.wal.segment import BatchChunk, SegmentScanner, find_entry_header, read_batch_at
@@ -119,6 +121,7 @@ class Segment:
     codec: int
     notes: tuple[str, ...] = field(default=())
     cipher: FileCipher | None = None
+    _released: tuple[int, ...] | None = field(default=None, init=False, repr=False)     # the file's identity
 
     @property
     def sequence(self) -> int:
@@ -157,6 +160,34 @@ class Segment:
         fd, self.fd = self.fd, -1       # in this order: a second close() would be another file's
         if fd >= 0:
             os.close(fd)
+
+    def release_if_scarce(self) -> None:
+        """Give up the descriptor of a segment with a footer, if the process uses half of its limit on them.
+
+        Code that keeps all segments of a log calls this on each, and reads them through readable(). An open descriptor
+        is better otherwise, because it outlasts log GC.
+        """
+        # A file gets the lowest free descriptor, so its number shows how many were in use.
+        if self.closed and self.fd >= resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2:
+            self._released = _identity(self.fd)
+            self.close()
+
+    @contextmanager
+    def readable(self) -> Iterator[Segment]:
+        """Yield this segment, or an open copy of it if it was released. Raises NotFound or DiskError."""
+        if self._released is None:
+            yield self
+            return
+        gone = NotFound("the segment was removed or replaced while the log was being read", path=self.path,
+                        advice="try again, or raise the limit on open files (ulimit -n)")
+        try:
+            fd = _open_file(self.path)
+        except NotFound:
+            raise gone from None
+        with replace(self, fd=fd) as reopened:
+            if _identity(fd) != self._released:
+                raise gone
+            yield reopened
 
     def read(self, offset: int, size: int) -> bytes:
         """Return the plaintext of a range of the file. Raises Truncated or OSError."""
@@ -258,13 +289,7 @@ def open_segment(path: str | os.PathLike[str], *, ignore_footer: bool = False) -
     ForeignFile, NewerVersion, Unsupported (an unknown codec), LimitExceeded, BadFormat, MissingKey.
     """
     name = os.fspath(path)
-    try:
-        # O_NONBLOCK: a pipe with a segment's name must not hold us up.
-        fd = os.open(name, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
-    except FileNotFoundError as error:
-        raise NotFound("the segment file does not exist", path=name) from error
-    except OSError as error:
-        raise DiskError(f"cannot open the segment: {error.strerror}", path=name) from error
+    fd = _open_file(name)
     try:
         return _open(name, fd, ignore_footer)
     except OSError as error:
@@ -292,6 +317,21 @@ def open_listed(file: SegmentFile) -> Segment | None:
                 return None
             if tries > 2:           # a link that leads nowhere; once, it is one that was truncated and begun again
                 raise
+
+
+def _open_file(path: str) -> int:
+    try:
+        # O_NONBLOCK: a pipe with a segment's name must not hold us up.
+        return os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
+    except FileNotFoundError as error:
+        raise NotFound("the segment file does not exist", path=path) from error
+    except OSError as error:
+        raise DiskError(f"cannot open the segment: {error.strerror}", path=path) from error
+
+
+def _identity(fd: int) -> tuple[int, ...]:
+    found = os.fstat(fd)
+    return found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns
 
 
 def _open(path: str, fd: int, ignore_footer: bool) -> Segment:
@@ -421,7 +461,7 @@ def _read_exactly(fd: int, offset: int, size: int, cipher: FileCipher | None) ->
 
 # -- the log as a whole ------------------------------------------------------------------------------------------------
 def check_sequence(segments: Sequence[Segment], unreadable: Collection[int] = ()) -> list[Problem]:
-    """Find gaps, duplicates and renamed files among the open segments of one log, given in any order.
+    """Find gaps, duplicates and renamed files among the segments of one log, given in any order.
 
     `unreadable` has the sequence numbers of files that exist but could not be opened; they are not reported as missing.
 

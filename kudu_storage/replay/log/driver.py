@@ -76,7 +76,8 @@ class ReplayDriver:
             self._alter()
         elif event == RELOAD:
             number, offset = self.replayer.event_place
-            self.replayer.reload(self._log.segments[number].batch_at(offset))
+            with self._log.segments[number].readable() as segment:
+                self.replayer.reload(segment.batch_at(offset))
         elif event == PROBLEM:
             facts = self._facts()
             if facts["code"] == "malformed":

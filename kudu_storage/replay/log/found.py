@@ -67,6 +67,7 @@ def _open_all(files: list[SegmentFile]) -> tuple[FoundLog, bool]:
         segment = _open(file, found)
         if segment is not None:
             opened[file.path] = segment
+            segment.release_if_scarce()
     found.segments = list(opened.values())
     if any(file.path not in opened and was_removed(file) for file in files):
         return found, False

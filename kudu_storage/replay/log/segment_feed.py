@@ -42,28 +42,31 @@ class SegmentFeed(threading.Thread):
         self._segments = segments
         self._given_up = threading.Event()
         self._queue: queue.Queue[Item | BaseException | None] = queue.Queue(QUEUE_CHUNKS)
+        self._chunk_count = 0
 
     def run(self) -> None:
-        chunk_count = 0
         try:
             for number, segment in enumerate(self._segments):
-                started = time.perf_counter()
-                scanner = segment.scanner()
-                refused = None
-                try:
-                    while (chunk := scanner.next_chunk()) is not None:
-                        if not self._put((number, chunk, scanner.offset)):
-                            return
-                        chunk_count += 1
-                        if chunk_count > _SMALL_LOG_CHUNKS and self._queue.full():
-                            make_spare_chunks()
-                except DiskError as error:      # what was read is good all the same, and so may the next segments be
-                    refused = error
-                if not self._put(ScannedSegment(number, scanner, time.perf_counter() - started, refused)):
-                    return
+                with segment.readable() as opened:
+                    if not self._scan(number, opened):
+                        return
             self._put(None)
         except BaseException as error:  # handed to the thread that replays, which raises it
             self._put(error)
+
+    def _scan(self, number: int, segment: Segment) -> bool:
+        """Queue a segment's items. Returns False if the feed was closed."""
+        started, scanner, refused = time.perf_counter(), segment.scanner(), None
+        try:
+            while (chunk := scanner.next_chunk()) is not None:
+                if not self._put((number, chunk, scanner.offset)):
+                    return False
+                self._chunk_count += 1
+                if self._chunk_count > _SMALL_LOG_CHUNKS and self._queue.full():
+                    make_spare_chunks()
+        except DiskError as error:      # what was read is good all the same, and so may the next segments be
+            refused = error
+        return self._put(ScannedSegment(number, scanner, time.perf_counter() - started, refused))
 
     def _put(self, item: Any) -> bool:
         while not self._given_up.is_set():

@@ -77,33 +77,28 @@ def verify(path: str | os.PathLike[str], progress: Callable[[SegmentReport], Non
     report.
     """
     files = log_files(path)
-    opened: list[Segment] = []
+    segments: list[Segment] = []
     checked: list[Checked] = []
     if not files and not is_log(path):
         return VerifyReport((), (Problem.of(no_log(path)),))
-    try:
-        for file in files:
-            segment, result = check_file(file, each)
-            if result.report.status == "removed":
-                if was_collected(files, file):      # and so were those before it: they are not the log's any more
-                    for before in opened:
-                        before.close()
-                    opened, checked = [], []
-                continue
-            if segment is not None:
-                opened.append(segment)
-            checked.append(result)
-            if progress is not None:
-                progress(result.report)
-        if files and not checked:
-            return verify(path, progress, each=each)        # none of those that were listed is left
-        problems = [p for c in checked for p in c.problems]
-        unreadable = {c.report.sequence for c in checked if c.tally is None and c.report.sequence is not None}
-        problems += check_sequence(opened, unreadable) if os.path.isdir(path) else []
-        problems += tablet_problems(opened)
-    finally:
-        for segment in opened:
-            segment.close()
+    for file in files:
+        segment, result = check_file(file, each)
+        if result.report.status == "removed":
+            if was_collected(files, file):      # and so were those before it: they are not the log's any more
+                segments, checked = [], []
+            continue
+        if segment is not None:
+            segment.close()     # Only its header is needed from here on.
+            segments.append(segment)
+        checked.append(result)
+        if progress is not None:
+            progress(result.report)
+    if files and not checked:
+        return verify(path, progress, each=each)        # none of those that were listed is left
+    problems = [p for c in checked for p in c.problems]
+    unreadable = {c.report.sequence for c in checked if c.tally is None and c.report.sequence is not None}
+    problems += check_sequence(segments, unreadable) if os.path.isdir(path) else []
+    problems += tablet_problems(segments)
     checked.sort(key=lambda c: (c.report.sequence is None, c.report.sequence or 0))
     problems += _unclosed_problems(checked) + _index_problems(checked)
     return VerifyReport(tuple(c.report for c in checked), tuple(sorted(problems, key=_place)))
