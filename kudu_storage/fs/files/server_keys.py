@@ -3,7 +3,7 @@
 Y1  A directory is encrypted if its instance file holds a key. Code that opens directories calls unlock(), and from then
     on the readers and writers of their files find the key by path.
 Y2  unlock() asks for the key each time, so that a wrong or missing one fails whatever the process has opened before.
-Y3  An unlocked directory stays encrypted while its instance file is missing or unreadable.
+Y3  An unlocked directory stays encrypted, under each of its names, while its instance file is missing or unreadable.
 Y4  A process that has unlocked nothing does no I/O to learn that a new file is not encrypted.
 
 Keys are kept until the process ends, and a forked child inherits them. Thread-safe. Does blocking I/O.
@@ -61,7 +61,7 @@ class _Offer(NamedTuple):
 
 
 _unwrapped: Final[dict[WrappedKey, DirectoryKey]] = {}
-_unlocked: Final[dict[str, DirectoryKey]] = {}      # by the path of the instance file
+_unlocked: Final[dict[str, DirectoryKey]] = {}      # by _resolved() of the instance file
 _offers: Final[list[_Offer]] = []
 
 
@@ -108,10 +108,10 @@ def unlock(instance_files: Iterable[str | os.PathLike[str]], provider: KeyProvid
         if stored and provider is not None:
             raise not_encrypted(os.path.dirname(next(iter(stored))))
         for path in paths:
-            _unlocked.pop(path, None)
+            _unlocked.pop(_resolved(path), None)
         return None
     key = _unwrap(wrapped, provider, list(stored), file_key_bytes)
-    _unlocked.update(dict.fromkeys(paths, key))
+    _unlocked.update(dict.fromkeys(map(_resolved, paths), key))
     return key
 
 
@@ -138,7 +138,7 @@ def instance_file_of(directory: str | os.PathLike[str]) -> str:
     own = os.path.join(path, LOG_INSTANCE)
     if os.path.basename(parent) == WALS:
         of_server = os.path.join(os.path.dirname(parent), INSTANCE)
-        return of_server if of_server in _unlocked or os.path.isfile(of_server) else own
+        return of_server if os.path.isfile(of_server) or _resolved(of_server) in _unlocked else own
     return os.path.join(parent, INSTANCE) if name in ENCRYPTED_DIRECTORIES and not os.path.exists(own) else own
 
 
@@ -174,17 +174,24 @@ def not_encrypted(directory: str) -> InvalidArgument:
                            advice="a new directory; existing files cannot be encrypted in place")
 
 
+def _resolved(instance_file: str) -> str:
+    """Resolve the symbolic links in a file's directory. That needs neither the file nor a descriptor."""
+    directory, name = os.path.split(instance_file)
+    return os.path.join(os.path.realpath(directory), name)
+
+
 def _key_in(instance_file: str) -> DirectoryKey | None:
+    resolved = _resolved(instance_file)
     try:
         wrapped = _common_key({instance_file: read_wrapped_key(instance_file)})
     except (Unsupported, MissingKey):
         raise
     except (FileNotFoundError, KuduStorageError):
-        return _unlocked.get(instance_file)     # Y3
+        return _unlocked.get(resolved)     # Y3
     if wrapped is None:
-        _unlocked.pop(instance_file, None)
+        _unlocked.pop(resolved, None)
         return None
-    key = _unlocked[instance_file] = _unwrapped.get(wrapped) or _unwrap(wrapped, None, [instance_file], 0)
+    key = _unlocked[resolved] = _unwrapped.get(wrapped) or _unwrap(wrapped, None, [instance_file], 0)
     return key
 
 

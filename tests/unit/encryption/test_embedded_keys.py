@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from support.files.descriptors import spare_descriptors
 from support.files.encryption import (
     KEY,
     MARKER,
@@ -28,6 +29,7 @@ from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.directories import Directories
 from kudu_storage.errors import InvalidArgument, LogLocked, MissingKey, Unsupported, ViewOutdated, WrongKey
 from kudu_storage.fs.file_system import format_file_system
+from kudu_storage.fs.files.encryption import stored_form
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.keys import readable_with
@@ -201,3 +203,11 @@ def test_replicas_with_different_keys_exchange_a_snapshot(tmp_path: Path) -> Non
 def test_a_state_machine_with_files_of_its_own_is_refused(tmp_path: Path) -> None:
     with pytest.raises(Unsupported, match="DiskStateMachine"):
         Group(tmp_path).make("a", sm=OnSqlite(tmp_path / "state"), key=KEY)
+
+
+def test_a_directory_stays_encrypted_under_each_name_while_its_instance_file_is_unreadable(tmp_path: Path) -> None:
+    filled_tablet(tmp_path / "root", key=KEY).close()
+    (tmp_path / "link").symlink_to("root")
+    with spare_descriptors(0):
+        for name in ("root", "link"):
+            assert MARKER.encode() not in stored_form(MARKER.encode(), f"{tmp_path}/{name}/tablet-meta/new")
