@@ -15,6 +15,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import stat
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -40,9 +41,11 @@ from kudu_storage.fs.files.layout import (
 from kudu_storage.fs.files.pb_container import replace_file
 from kudu_storage.fs.files.server_keys import ENCRYPTED_DIRECTORIES, instance_file_of, not_encrypted, unlock
 from kudu_storage.fs.instance import read_instance, write_instance
+from kudu_storage.fs.ownership import check_owner_of
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.wal.log_directory import LogDirectory
+from kudu_storage.wal.missing_log import is_log
 
 JOURNAL: Final = "kudu-storage.key-rotation"
 _UNUSABLE: Final = WrappedKey(b"\0", b"", ROTATING_VERSION)
@@ -108,8 +111,13 @@ def _lock(roots: ServerRoots, force: bool, disk: Disk, locks: contextlib.ExitSta
     """Keep writers out, check that no directory was left out, and return the instance files."""
     own = roots.wal_root / LOG_INSTANCE
     if all_roots(roots) == [roots.wal_root] and own.exists() and instance_file_of(roots.wal_root) == str(own):
+        check_owner_of(own)
         locks.callback(LogDirectory(str(roots.wal_root), True, disk).close)
         return [own]
+    if roots.wal_root.is_dir() and not (roots.wal_root / INSTANCE).exists() and is_log(roots.wal_root):
+        raise InvalidArgument(f"the log has no key of its own to rotate, since it has no file {LOG_INSTANCE}",
+                              path=str(roots.wal_root),
+                              advice="a log that was created with a key, or the directory of its tablet or server")
     server_instance(roots)
     for directory in (roots.wal_root / WALS, roots.metadata_root / CONSENSUS_META):
         if not directory.is_dir():
@@ -189,6 +197,7 @@ def _new_headers(instance: Path, old: ServerKey, new: ServerKey, disk: Disk) -> 
         if (root / name).stat().st_nlink > 1:
             raise InvalidArgument("the file has another hard link, and the copy that holds it would become unreadable",
                                   path=str(root / name), advice="remove that copy, or replace it by a full one")
+        disk.close(disk.open(str(root / name), os.O_WRONLY))        # Fail while the old key still works.
     # A killed writer may have left renames that a power loss would undo, and bring back files with other keys.
     for directory in sorted({(root / name).parent for name in headers}):
         disk.sync_dir(str(directory))
@@ -206,15 +215,22 @@ def _apply_journals(instances: Sequence[Path], disk: Disk) -> None:
         for name in _headers_under(path).keys() - journal.headers.keys():
             raise Contradiction("the file was created after the key rotation began", path=str(path.parent / name))
     for path in instances:
-        write_instance(path, replace(read_instance(path), key=_UNUSABLE), disk=disk)
+        _store_key(path, _UNUSABLE, disk)
     for path, journal in zip(instances, journals, strict=True):
         for name, header in journal.headers.items():
             _write_header(str(path.parent / name), header, disk)
     for path in reversed(instances):
-        write_instance(path, replace(read_instance(path), key=key), disk=disk)
+        _store_key(path, key, disk)
     for path in instances:
         disk.unlink(str(path.parent / JOURNAL))
         disk.sync_dir(str(path.parent))
+
+
+def _store_key(instance: Path, key: WrappedKey, disk: Disk) -> None:
+    mode = instance.stat().st_mode
+    write_instance(instance, replace(read_instance(instance), key=key), disk=disk)
+    if instance.stat().st_mode != mode:     # The command's umask need not be the server's.
+        instance.chmod(stat.S_IMODE(mode))
 
 
 def _write_header(path: str, header: bytes, disk: Disk) -> None:

@@ -191,7 +191,13 @@ def _key_in(instance_file: str) -> DirectoryKey | None:
     if wrapped is None:
         _unlocked.pop(resolved, None)
         return None
-    key = _unlocked[resolved] = _unwrapped.get(wrapped) or _unwrap(wrapped, None, [instance_file], 0)
+    try:
+        key = _unlocked[resolved] = _unwrapped.get(wrapped) or _unwrap(wrapped, None, [instance_file], 0)
+    except MissingKey as error:
+        if resolved not in _unlocked:
+            raise
+        raise type(error)("the directory's key was rotated or replaced since this process opened it",
+                          path=error.path, advice="open it again with its current key") from error
     return key
 
 

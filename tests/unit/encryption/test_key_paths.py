@@ -1,7 +1,9 @@
-"""Paths that lead nowhere: broken links during a key rotation, and a key in place of its file's name."""
+"""What a key rotation finds on disk, such as broken links and readers, and a key in place of its file's name."""
 from __future__ import annotations
 
 import base64
+import errno
+import os
 from pathlib import Path
 
 import pytest
@@ -9,8 +11,12 @@ from support.commands import run_ours, succeeds
 from support.files.encryption import KEY, OTHER_KEY, contents, filled_tablet, forget_keys, key_file
 
 from kudu_storage import Log, Tablet
-from kudu_storage.errors import MissingKey
+from kudu_storage._native.base.disk import Disk
+from kudu_storage.errors import DiskError, MissingKey
+from kudu_storage.fs.files.key_providers import ClusterKey
+from kudu_storage.fs.roots import server_roots
 from kudu_storage.keys import read_key_file
+from kudu_storage.keys.rotation import rotate_key
 
 ROOT = Path("root")
 ROTATE = ("fs", "rotate_key", "root", "--encryption_key_file=old", "--new_encryption_key_file=new")
@@ -21,6 +27,45 @@ def key_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     key_file(Path("old"), KEY)
     key_file(Path("new"), OTHER_KEY)
+
+
+def write_log(key: bytes | None) -> None:
+    with Log.open(ROOT, create=True, key=key) as log:
+        log.append(b"entry").wait()
+
+
+def test_rotation_keeps_the_permissions_of_the_instance_file() -> None:
+    write_log(KEY)
+    (instance := ROOT / "kudu-storage.instance").chmod(0o400)
+    succeeds(*ROTATE)
+    assert instance.stat().st_mode & 0o777 == 0o400
+
+
+def test_rotation_changes_nothing_if_a_file_is_read_only() -> None:
+    class ReadOnlySegments(Disk):       # Permissions do not bind root.
+        def open(self, path: str, flags: int) -> int:
+            if Path(path).name.startswith("wal-") and flags & os.O_ACCMODE:
+                raise DiskError(os.strerror(errno.EACCES), path=path)
+            return super().open(path, flags)
+
+    write_log(KEY)
+    before = contents(ROOT)
+    with pytest.raises(DiskError, match="Permission denied"):
+        rotate_key(server_roots(ROOT), ClusterKey(KEY), ClusterKey(OTHER_KEY), disk=ReadOnlySegments())
+    assert contents(ROOT) == before
+
+
+def test_rotation_refuses_a_plain_log() -> None:
+    write_log(None)
+    assert "has no key of its own" in run_ours(*ROTATE).stderr
+
+
+def test_a_reader_is_told_of_a_rotation() -> None:
+    write_log(KEY)
+    with Log.open(ROOT, key=KEY, read_only=True) as view:
+        succeeds(*ROTATE)
+        with pytest.raises(MissingKey, match="was rotated"):
+            view.refresh()
 
 
 def rotate_without_and_with(pattern: str) -> None:

@@ -7,9 +7,11 @@ import pwd
 
 import pytest
 from support.commands import run_ours, succeeds
+from support.files.encryption import KEY, key_file
 
 from kudu_servers.master.server import Master
 from kudu_servers.tserver.server import TabletServer
+from kudu_storage import Log
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs import ownership
 from kudu_storage.fs.roots import server_roots
@@ -54,6 +56,13 @@ def test_servers_and_commands_that_write_are_refused_and_those_that_read_are_not
     for command in ("fs check", "fs dump uuid", "local_replica list"):
         succeeds(*command.split(), f"--fs_wal_dir={own}")
     assert set(own.rglob("*")) == before
+
+
+def test_the_key_of_another_users_log_is_not_rotated(tmp_path, as_root):
+    Log.open(log := tmp_path / "log", create=True, key=KEY).close()
+    as_root(log, shell="/bin/bash")
+    done = run_ours("fs", "rotate_key", str(log), f"--encryption_key_file={key_file(tmp_path / 'key', KEY)}")
+    assert done.returncode and "runuser -u kudu --" in done.stderr
 
 
 @pytest.mark.parametrize("below", [".", "tserver/wal"])
