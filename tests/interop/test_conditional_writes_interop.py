@@ -34,7 +34,6 @@ def leader_of(cluster: MiniCluster):
 def test_a_kudu_follower_stays_equal_and_passes_verdicts_on(kudu: KuduBinaries, tmp_path):
     cluster = MiniCluster(kudu, tmp_path, tservers=1, ours=2, our_master=True, tserver_flags=QUICK)
     real, counter = cluster.tservers[0], Counter()
-    real.flags.append("--enable_leader_failure_detection=false")        # it leads only when it is told to
     with cluster, contextlib.ExitStack() as opened:
         clients = [opened.enter_context(Client(cluster.master_address)) for _ in range(3)]
         table = create_counter(clients[0], replicas=3)
@@ -43,12 +42,16 @@ def test_a_kudu_follower_stays_equal_and_passes_verdicts_on(kudu: KuduBinaries, 
         def lead(server):
             cluster.hand_over(tablet_id, server, lambda: leader_of(cluster) is server)
 
-        lead(cluster.ours[0])
+        first, second = cluster.ours
+        lead(first)
+        # Kudu may have the longest log when a leader is killed, and must then be elected. After its own restart, which
+        # comes last, it leads only when it is told to.
+        real.flags.append("--enable_leader_failure_detection=false")
         with counter.running([client.table("counter") for client in clients], pause_s=0.05):
-            for victim in (*cluster.ours, real):
-                counter.wait_for_progress()
+            for leader, victim, successor in ((first, first, second), (second, second, first), (first, real, first)):
+                cluster.hand_over(tablet_id, leader, counter.progress())
                 victim.kill()
-                counter.wait_for_progress()
+                cluster.hand_over(tablet_id, successor, counter.progress())
                 cluster.start()
                 cluster.wait_healthy()
         counter.check(table)
@@ -56,8 +59,7 @@ def test_a_kudu_follower_stays_equal_and_passes_verdicts_on(kudu: KuduBinaries, 
         with pytest.raises(KuduNotSupported, match=f"{real.uuid} would ignore it"):
             altered(table, lambda it: it.set_version_column("n"))
 
-        first, second = cluster.ours        # The second gets this write only from the log of the restarted Kudu server.
-        lead(first)
+        lead(first)         # The second gets this write only from the log of the restarted Kudu server.
         second.kill()
         write = RawWrite(table, table.new_delete({"id": 0}, expect={"n": -1}))
         verdicts = write.repeat(first.address)

@@ -4,7 +4,7 @@ from __future__ import annotations
 import itertools
 import random
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
@@ -91,9 +91,13 @@ class Counter:
                 for worker in workers:
                     worker.result()
 
-    def wait_for_progress(self) -> None:
+    def progress(self) -> Callable[[], bool]:
+        """Return a condition that holds once the count has risen from its present value."""
         before = self._seen
-        wait_until(lambda: self._seen > before + 10, "a higher count")
+        return lambda: self._seen > before + 10
+
+    def wait_for_progress(self) -> None:
+        wait_until(self.progress(), "a higher count")
 
     def check(self, table: kudu.Table) -> None:
         number = self.history.invoke(False, next(self._clock))
