@@ -73,6 +73,7 @@ def scan_with_tests(reader: CFileReader, count: int) -> None:
 
 
 @pytest.mark.parametrize("path", GOLDEN, ids=lambda p: p.stem)
+@pytest.mark.sampled
 def test_changed_blocks_with_fitting_checksums_are_read_or_refused(path: str) -> None:
     data = cfiles.GOLDEN.joinpath(path).read_bytes()
     source = random.Random(len(data))

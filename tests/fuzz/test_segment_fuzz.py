@@ -45,6 +45,7 @@ def check_prefix(batches: list[bytes], scanner: SegmentScanner, truth: list[byte
 
 
 @pytest.mark.parametrize(("codec", "kind"), CASES)
+@pytest.mark.sampled
 def test_every_flipped_bit_of_the_entries_gives_a_prefix_and_a_verdict(codec: str, kind: str) -> None:
     data, segment, truth, offsets = case(codec, kind)
     last = offsets[-2]
@@ -89,6 +90,7 @@ def test_an_unexpected_truncation_ends_the_scan(codec: str, kind: str) -> None:
 
 
 @pytest.mark.parametrize(("codec", "kind"), CASES)
+@pytest.mark.sampled
 def test_flips_cuts_and_zeros_agree_with_the_specification(codec: str, kind: str) -> None:
     data, segment, _, _ = case(codec, kind)
     rng = random.Random(f"{codec} {kind}")
@@ -144,6 +146,7 @@ def test_every_flipped_bit_of_header_and_footer_is_read_or_refused_with_a_type(t
 
 
 @pytest.mark.parametrize("codec", CODEC_DIRECTORIES)
+@pytest.mark.sampled
 def test_every_cut_file_opens_or_is_refused_with_a_type(tmp_path: Path, codec: str) -> None:
     data, _, truth, _ = case(codec, "closed")
     path = tmp_path / "wal-000000001"

@@ -191,6 +191,7 @@ def directory() -> Iterator[Path]:
 
 @pytest.mark.usefixtures("peak")
 @pytest.mark.parametrize(("kind", "killed"), KINDS)
+@pytest.mark.sampled
 def test_a_flipped_bit_is_named_or_harmless(kind: str, killed: bool, directory: Path) -> None:
     sound = make(kind, SEED, killed=killed)
     rng = random.Random(f"{SEED} {kind} {killed}")
@@ -273,6 +274,7 @@ TIMES = 120 if EACH_BYTE else tries(2)
 @pytest.mark.usefixtures("peak")
 @pytest.mark.parametrize(("kind", "killed"), KINDS)
 @pytest.mark.parametrize("damage", CORRUPTION, ids=lambda damage: damage.__name__)
+@pytest.mark.sampled
 def test_larger_corruption_is_reported_or_harmless(damage: Callable[[Files, Path, random.Random], set[str]], kind: str,
                                                    killed: bool, directory: Path) -> None:
     sound = make(kind, SEED, killed=killed)

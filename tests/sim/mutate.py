@@ -148,7 +148,7 @@ def by_scenario(mutation: Mutation, into: Path) -> str | None:
 def by_test(mutation: Mutation, into: Path) -> str | None:
     """The first test that fails."""
     done = _run(into, "-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", "-c", str(ROOT / "pyproject.toml"),
-                "--rootdir", str(ROOT), *(str(ROOT / name) for name in mutation.tests.split()))
+                "--rootdir", str(ROOT), "--all-cases", *(str(ROOT / name) for name in mutation.tests.split()))
     if not done.returncode:
         return None
     failed = re.search(r"^(?:FAILED|ERROR) (\S+)", done.stdout, re.MULTILINE)

@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -17,6 +18,7 @@ MARKERS = {
     "real_kernel": "first tier, but on Linux: forks, talks to a child or sends a signal, and uses no timer",
     "real_time": "full tier only: depends on real timers, servers or sockets",
     "slow": "full tier only: a search, or a test that needs more than a few seconds of CPU time",
+    "sampled": "the first tier takes every fifth of its cases, and the full tier takes all",
     "simulated": "first tier only: depends on timers that a stall of a real machine would fire",
     "simulated_servers": "also in the first tier, where each LocalCluster of its file runs on simulated hosts",
     "shared_fork": "first tier: the files of its directory run in one fork, because they share an expensive fixture",
@@ -26,11 +28,13 @@ DIRECTORY_MARKERS = {
     "differential": "real_time", "interop": "real_time", "local": "real_time", "soak": "real_time",
     "sim/cluster/scripted": "real_kernel simulated shared_fork",
 }
+_SAMPLE_STEP = 5        # A prime, so that a parameter with two, three or four values still varies.
 _LEFT_OUT_COUNT = pytest.StashKey[int]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--full", action="store_true", help="run the full tier: all tests, on the real kernel")
+    parser.addoption("--all-cases", action="store_true", help="run all cases of `sampled` tests in the first tier")
     parser.addoption("--no-skips", action="store_true", help="fail a skip whose reason is not in tests/skips.txt")
 
 
@@ -56,7 +60,20 @@ def _runs(item: pytest.Item, *, is_full: bool) -> bool:
     return not (is_full and "simulated" in names)
 
 
+def _sample_cases(items: list[pytest.Item]) -> None:
+    """Leave most cases of each `sampled` test to the full tier."""
+    cases_by_test = defaultdict(list)
+    for item in items:
+        if item.get_closest_marker("sampled") and _runs(item, is_full=False) and _runs(item, is_full=True):
+            cases_by_test[item.nodeid.partition("[")[0]].append(item)
+    for cases in cases_by_test.values():
+        for item in set(cases).difference(cases[::_SAMPLE_STEP]):
+            item.add_marker("slow")
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if not (config.option.full or config.option.all_cases):
+        _sample_cases(items)
     kept, left_out = [], []
     for item in items:
         (kept if _runs(item, is_full=config.option.full) else left_out).append(item)

@@ -33,6 +33,7 @@ def elements(width: int, count: int, seed: int = 1) -> bytes:
 
 @pytest.mark.parametrize("width", WIDTHS)
 @pytest.mark.parametrize("count", [0, 1, 7, 8, 9, 255, 256, 263, 1000, 2056])
+@pytest.mark.sampled
 def test_the_slow_twin_reads_what_is_written(engine: str, width: int, count: int) -> None:
     data = elements(width, count)
     block = bitshuffle.encode(data, width, 77)

@@ -52,6 +52,7 @@ def drawn_block(data: st.DataObject, kind: str, nullable: bool) -> ColumnBlock:
 @pytest.mark.parametrize("kind", types.BY_NAME)
 @settings(deadline=None, max_examples=tries(40))
 @given(data=st.data())
+@pytest.mark.sampled
 def test_any_column_comes_back_and_the_twin_reads_it(kind: str, data: st.DataObject) -> None:
     nullable = data.draw(st.booleans())
     block = drawn_block(data, kind, nullable)

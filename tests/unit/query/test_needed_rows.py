@@ -34,6 +34,7 @@ def small_tables_get_join_keys(monkeypatch):
 
 
 @pytest.mark.parametrize("kind", ["tablet", "empty", "directory", "guest"])
+@pytest.mark.sampled
 def test_random_queries_return_what_they_do_on_a_table_of_duckdb(kind, tmp_path, duckdb, monkeypatch):
     monkeypatch.setattr(ranked_scan, "_REPLAN_ROWS", 1)
     monkeypatch.setattr(planner, "_SHORT_LIST_MAX", 2)

@@ -34,6 +34,7 @@ def rows_of(result: Replay, at: int | None = None) -> dict[bytes, dict[int | Non
 
 
 @pytest.mark.parametrize("first_seed", SEEDS[::50])
+@pytest.mark.sampled
 def test_random_histories_replay_to_their_model(first_seed: int, tmp_path: Path) -> None:
     untrusted = 0
     for seed in range(first_seed, first_seed + 50):

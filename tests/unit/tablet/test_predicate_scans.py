@@ -232,6 +232,7 @@ def test_a_scan_with_predicates_is_a_filtered_scan(tmp_path: Path, schema: Schem
 
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.usefixtures("small_zones")
+@pytest.mark.sampled
 def test_a_diff_scan_with_predicates_is_a_filtered_diff_scan(tmp_path: Path, seed: int) -> None:
     schema = SINGLE if seed % 2 else COMPOSITE
     tablet = filled(tmp_path / "t", schema, 100 + seed)
@@ -479,6 +480,7 @@ SERVERS = [*stopped.golden_servers(), *stopped.shared_servers()]
 
 
 @pytest.mark.parametrize("server", SERVERS, ids=lambda s: s.name)
+@pytest.mark.sampled
 def test_predicates_on_a_real_servers_files_leave_what_a_filter_leaves(server: stopped.StoppedServer,
                                                                        tmp_path: Path) -> None:
     root = server.unpack(tmp_path)
