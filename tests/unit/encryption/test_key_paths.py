@@ -60,7 +60,7 @@ def test_rotation_refuses_a_plain_log() -> None:
     assert "has no key of its own" in run_ours(*ROTATE).stderr
 
 
-def test_a_reader_is_told_of_a_rotation() -> None:
+def test_the_error_of_an_open_view_names_the_rotation() -> None:
     write_log(KEY)
     with Log.open(ROOT, key=KEY, read_only=True) as view:
         succeeds(*ROTATE)
