@@ -5,6 +5,8 @@ X1  Nothing is closed or abandoned until all of the program's `atexit` functions
 X2  Sessions are also flushed once before that, while the servers and directories that other `atexit` functions and
     finalizers remove still exist.
 X3  A forked worker of `multiprocessing` runs no `atexit` function. Its sessions end when its last thread has ended.
+X4  An object is closed before those that it uses. That is the newest first, but after all that are marked `is_early`,
+    because they may use objects that are newer than themselves.
 """
 from __future__ import annotations
 
@@ -32,7 +34,9 @@ class Finalizer:
     weakref.finalize would call it among the `atexit` functions, and never for an owner that a later one drops.
     """
 
-    def __init__(self, owner: object, function: Callable[..., object], /, *arguments: Any) -> None:
+    def __init__(self, owner: object, function: Callable[..., object], /, *arguments: Any,
+                 is_early: bool = False) -> None:
+        self.is_early = is_early        # X4
         _finalizers[self] = weakref.ref(owner, self), function, arguments
 
     def __call__(self, _: object = None) -> None:
@@ -68,7 +72,8 @@ class _AtExit:
 
 def _end_process(_: object) -> None:
     _call_each(_endings)
-    _call_each(reversed(list(_finalizers)))
+    newest_first = list(_finalizers)[::-1]
+    _call_each(sorted(newest_first, key=lambda finalizer: not finalizer.is_early))
 
 
 def _other_threads() -> list[threading.Thread]:

@@ -64,12 +64,13 @@ class Link(Generic[_S]):
         self.is_inherited = False
         self._service_type, self._arguments, self._closed_error = service_type, arguments, closed_error
         self._ids = itertools.count(1)
-        self._lock = threading.RLock()      # Guards the attributes above, and the next five.
+        self._lock = threading.RLock()      # Guards the attributes above, and the next six.
         self._calls: dict[int, Call] = {}
         self._unreported: BaseException | None = None       # of the first append that failed, until it is raised
         self._standing: dict[int, bytes] = {}
         self._connection: Connection | None = None
         self._has_thread = False
+        self._accepts_appends = True
         self._electing: threading.Lock | None = None    # Guards the next two. See _election_lock().
         self._owner: Owner | None = None
         self._service: _S | None = None
@@ -125,8 +126,17 @@ class Link(Generic[_S]):
         with uninterrupted, self._lock:
             if self.local is not None:
                 return None
+            if not self._accepts_appends:
+                raise self.closed_error()
             self._send(request_id, call)
         return call
+
+    def finish_appends(self) -> None:
+        """Wait for the appends in flight, before close(). Later ones are refused, or the wait might never end."""
+        with self._lock:
+            self._accepts_appends = False
+        while (oldest := self.oldest_append()) is not None:
+            oldest.wait()
 
     def oldest_append(self) -> Call | None:
         with self._lock:

@@ -316,8 +316,7 @@ def _plain(value: Any) -> Any:
 
 def _close(link: Link[Any], left_by: str | None) -> None:
     try:
-        while (oldest := link.oldest_append()) is not None:
-            oldest.wait()
+        link.finish_appends()
     finally:
         if left_by is not None:
             _log_loss(link)

@@ -45,7 +45,9 @@ class Membership(Generic[_S]):
 
     def close_when_dropped(self, user: object, close: Callable[[], None]) -> Finalizer:
         """Call `close` when `user` is dropped or the program exits. `close` may wait for the owner."""
-        return Finalizer(user, lambda: PROGRAM_THREADS.start(close) if is_background_thread() else close())
+        # After a takeover, the log that `close` waits for is newer than `user`.
+        return Finalizer(user, lambda: PROGRAM_THREADS.start(close) if is_background_thread() else close(),
+                         is_early=True)
 
 
 def _replace_links() -> None:
