@@ -51,6 +51,7 @@ CODEC_NAMES: Final = {1: "NO_COMPRESSION", 2: "SNAPPY", 3: "LZ4", 4: "ZLIB"}
 
 _U32: Final = struct.Struct("<I")
 _CODEC_FIELD: Final = 9
+_SPARE_DESCRIPTORS: Final = 16
 _SEQUENCE = re.compile(r"wal-([0-9]{1,18})\Z")
 _REPAIR: Final = "kudu-storage wal repair --out DIR copies what is intact"
 
@@ -161,6 +162,10 @@ class Segment:
         if fd >= 0:
             os.close(fd)
 
+    def leaves_room_for(self, segment_count: int) -> bool:
+        """Return whether the process can open this many more segments, and still a few other files."""
+        return self.fd + segment_count + _SPARE_DESCRIPTORS < resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+
     def release_if_scarce(self) -> None:
         """Give up the descriptor of a segment with a footer, if the process uses half of its limit on them.
 
@@ -179,7 +184,7 @@ class Segment:
             yield self
             return
         gone = NotFound("the segment was removed or replaced while the log was being read", path=self.path,
-                        advice="try again, or raise the limit on open files (ulimit -n)")
+                        advice="the same again, or a higher limit on open files (ulimit -n)")
         try:
             fd = _open_file(self.path)
         except NotFound:

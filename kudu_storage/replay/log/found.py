@@ -63,11 +63,14 @@ def _open_all(files: list[SegmentFile]) -> tuple[FoundLog, bool]:
                                       "another replica of the tablet"))
         return found, True
     opened: dict[str, Segment] = {}
+    all_fit = True      # The log may be in use, and only an open segment outlasts log GC.
     for file in files:
         segment = _open(file, found)
         if segment is not None:
             opened[file.path] = segment
-            segment.release_if_scarce()
+            all_fit = all_fit and segment.leaves_room_for(len(files) - len(opened))
+            if not all_fit:
+                segment.release_if_scarce()
     found.segments = list(opened.values())
     if any(file.path not in opened and was_removed(file) for file in files):
         return found, False

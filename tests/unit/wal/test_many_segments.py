@@ -11,6 +11,7 @@ from support.files.encryption import KEY, filled_tablet, write_rows
 
 from kudu_storage import Log, Tablet
 from kudu_storage.errors import NotFound
+from kudu_storage.replay.log.found import find_log
 from kudu_storage.wal.reader import list_segments, open_segment
 
 SPARE = 24
@@ -55,6 +56,19 @@ def test_a_tablet_is_replayed_and_bootstrapped(tmp_path: Path) -> None:
         assert "200 rows, checksum" in succeeds("replay", str(root))
         with Tablet.open(root, maintenance="manual") as tablet:
             assert tablet.checksum() == checksum
+
+
+def test_a_replay_outlasts_log_gc_if_all_segments_fit_under_the_limit(tmp_path: Path) -> None:
+    write_log(tmp_path)
+    files = list_segments(tmp_path)
+    with spare_descriptors(len(files) + SPARE), find_log(tmp_path) as found:
+        for file in files:
+            os.unlink(file.path)
+        batch_count = 0
+        for segment in found.segments:
+            with segment.readable() as opened:
+                batch_count += sum(map(len, opened.scan()))
+    assert batch_count == len(PAYLOADS)
 
 
 @pytest.mark.parametrize("is_replaced", [False, True])
