@@ -30,11 +30,12 @@ def read_instance(path: str | os.PathLike[str]) -> Instance:
                     key=wrapped_key_in(message, os.fspath(path)))
 
 
-def write_instance(path: str | os.PathLike[str], instance: Instance, *, disk: Disk | None = None) -> None:
+def write_instance(path: str | os.PathLike[str], instance: Instance, *, disk: Disk | None = None,
+                   mode: int | None = None) -> None:
     """Replace the file durably. Raises DiskError."""
     message = pb.InstanceMetadataPB()
     message.uuid, message.format_stamp = instance.uuid.encode(), instance.format_stamp
     if instance.key is not None:
         message.server_key, message.server_key_iv = instance.key.material.hex(), instance.key.iv.hex()
         message.server_key_version = instance.key.version
-    write_single(path, message, disk=disk)
+    write_single(path, message, disk=disk, mode=mode)

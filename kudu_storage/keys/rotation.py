@@ -58,9 +58,10 @@ class _Journal(NamedTuple):
     root_count: int
     headers: dict[str, bytes]       # by path, relative to the root
 
-    def write(self, root: Path, disk: Disk) -> None:
+    def write(self, instance: Path, disk: Disk) -> None:
         body = json.dumps(self, default=bytes.hex).encode()
-        replace_file(str(root / JOURNAL), b"%08x%s" % (crc32c(body), body), disk=disk, verbatim=True)
+        replace_file(str(instance.parent / JOURNAL), b"%08x%s" % (crc32c(body), body), disk=disk, verbatim=True,
+                     mode=_mode_of(instance))
 
     @classmethod
     def read(cls, root: Path) -> _Journal:
@@ -102,7 +103,7 @@ def rotate_key(roots: ServerRoots, old: KeyProvider | None, new: KeyProvider, *,
         journals = [_Journal(wrapped, len(instances), _new_headers(path, old_key, ServerKey(secret), disk))
                     for path in instances]
         for path, journal in zip(instances, journals, strict=True):
-            journal.write(path.parent, disk)
+            journal.write(path, disk)
         _apply_journals(instances, disk)
         return sum(len(journal.headers) for journal in journals)
 
@@ -227,10 +228,12 @@ def _apply_journals(instances: Sequence[Path], disk: Disk) -> None:
 
 
 def _store_key(instance: Path, key: WrappedKey, disk: Disk) -> None:
-    mode = instance.stat().st_mode
-    write_instance(instance, replace(read_instance(instance), key=key), disk=disk)
-    if instance.stat().st_mode != mode:     # The command's umask need not be the server's.
-        instance.chmod(stat.S_IMODE(mode))
+    write_instance(instance, replace(read_instance(instance), key=key), disk=disk, mode=_mode_of(instance))
+
+
+def _mode_of(instance: Path) -> int:
+    """Return the permissions for a file with the wrapped key, since the command's umask need not be the server's."""
+    return stat.S_IMODE(instance.stat().st_mode)
 
 
 def _write_header(path: str, header: bytes, disk: Disk) -> None:

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import stat
 import struct
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -196,20 +197,20 @@ def _imports_first(files: Iterable[Any]) -> list[Any]:
 
 # -- writing -----------------------------------------------------------------------------------------------------------
 def write_single(path: str | os.PathLike[str], message: Message, *, durable: bool = True,
-                 disk: Disk | None = None) -> None:
+                 disk: Disk | None = None, mode: int | None = None) -> None:
     """Atomically replace `path` with a container of this one message.
 
     With `durable`, the bytes and the name are on disk on return. Raises DiskError, and then the old file stays.
     """
-    write_container(path, message.DESCRIPTOR.full_name, [serialize(message)], durable=durable, disk=disk)
+    write_container(path, message.DESCRIPTOR.full_name, [serialize(message)], durable=durable, disk=disk, mode=mode)
 
 
 def write_container(path: str | os.PathLike[str], type_name: str, records: Iterable[bytes], *,
-                    durable: bool = True, disk: Disk | None = None) -> None:
+                    durable: bool = True, disk: Disk | None = None, mode: int | None = None) -> None:
     """Like `write_single`, for any number of serialized messages of one of our own types."""
     name = os.fspath(path)
     replace_file(name, container_bytes(type_name, records), durable=durable, disk=disk,
-                 verbatim=type_name in _PLAINTEXT_TYPES)
+                 verbatim=type_name in _PLAINTEXT_TYPES, mode=mode)
 
 
 def container_bytes(type_name: str, records: Iterable[bytes]) -> bytes:
@@ -244,10 +245,11 @@ def serialize(message: Message) -> bytes:
 
 
 def replace_file(path: str, data: bytes, *, durable: bool = True, disk: Disk | None = None,
-                 verbatim: bool = False) -> None:
+                 verbatim: bool = False, mode: int | None = None) -> None:
     """Atomically replace `path`: write `NAME.kudutmp.XXXXXX` beside it through `disk`, sync it, and rename it.
 
-    In an encrypted directory the file is encrypted, unless `verbatim`. Raises DiskError, with the system's `errno`.
+    In an encrypted directory the file is encrypted, unless `verbatim`. `mode` sets its permissions regardless of the
+    umask, and raises OSError if it cannot. Other failures raise DiskError, with the system's `errno`.
     """
     if not verbatim:
         data = stored_form(data, path)
@@ -258,6 +260,8 @@ def replace_file(path: str, data: bytes, *, durable: bool = True, disk: Disk | N
     descriptor = disk.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
     try:
         try:
+            if mode is not None and stat.S_IMODE(os.stat(temporary).st_mode) != mode:
+                os.chmod(temporary, mode)
             disk.write(descriptor, data, 0, path)
             if durable:
                 disk.sync(descriptor, path)

@@ -16,7 +16,7 @@ from kudu_storage.errors import DiskError, MissingKey
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.keys import read_key_file
-from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.keys.rotation import JOURNAL, rotate_key
 
 ROOT = Path("root")
 ROTATE = ("fs", "rotate_key", "root", "--encryption_key_file=old", "--new_encryption_key_file=new")
@@ -34,10 +34,18 @@ def write_log(key: bytes | None) -> None:
         log.append(b"entry").wait()
 
 
-def test_rotation_keeps_the_permissions_of_the_instance_file() -> None:
+def test_files_with_the_wrapped_key_have_the_instance_files_permissions_throughout_a_rotation() -> None:
+    modes = set()
+
+    class WatchedRenames(Disk):
+        def rename(self, source: str, target: str) -> None:
+            modes.add((Path(target).name, os.stat(source).st_mode & 0o777))
+            super().rename(source, target)
+
     write_log(KEY)
     (instance := ROOT / "kudu-storage.instance").chmod(0o400)
-    succeeds(*ROTATE)
+    rotate_key(server_roots(ROOT), ClusterKey(KEY), ClusterKey(OTHER_KEY), disk=WatchedRenames())
+    assert modes == {(instance.name, 0o400), (JOURNAL, 0o400)}
     assert instance.stat().st_mode & 0o777 == 0o400
 
 
