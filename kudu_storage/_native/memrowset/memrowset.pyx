@@ -16,6 +16,7 @@ from kudu_storage._native.rows.decoded_row cimport CELL_SET, CELL_UNSET
 from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, LimitExceeded
 
 cdef enum:
+    NEAR_BYTES_MAX = 512        # Rows that follow each other this closely count as sequential.
     LAYOUT_COUNT_MAX = 0xFFF0
     STORED_BYTES_MAX = 0x7FFFFFFF       # of one row or version: offsets in it are 32-bit
     SKIPPED_LEAVES_MAX = 512            # that a cursor passes while it holds the mutex
@@ -695,11 +696,16 @@ cdef void _copy_leaf(RowCursor* cursor) noexcept nogil:
 cdef inline void _expect_rows(const RowCursor* cursor) noexcept nogil:
     """Rows lie in the order of their arrival: in any other each is a wait for memory, unless all are asked for at once."""
     cdef const uint8_t* row
+    cdef size_t previous = 0
     cdef uint32_t i
     for i in range(cursor.count):
         row = arena_at(cursor.arena, cursor.rows[i])
-        kudu_load(<int64_t*> row)       # A CPU drops most of so many prefetches, unless loads pace them.
+        if <size_t> row - previous <= NEAR_BYTES_MAX:
+            prefetch(row)
+        else:
+            kudu_load(<int64_t*> row)   # A CPU drops most of so many scattered prefetches, unless loads pace them.
         prefetch(row + CACHE_LINE_BYTES)
+        previous = <size_t> row
 
 
 cdef bint cursor_next_leaf(RowCursor* cursor) noexcept nogil:
