@@ -260,8 +260,8 @@ def replace_file(path: str, data: bytes, *, durable: bool = True, disk: Disk | N
     descriptor = disk.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
     try:
         try:
-            if mode is not None and stat.S_IMODE(os.stat(temporary).st_mode) != mode:
-                os.chmod(temporary, mode)
+            if mode is not None and stat.S_IMODE(os.fstat(descriptor).st_mode) != mode:
+                os.fchmod(descriptor, mode)
             disk.write(descriptor, data, 0, path)
             if durable:
                 disk.sync(descriptor, path)
