@@ -169,8 +169,8 @@ class Segment:
     def release_if_scarce(self) -> None:
         """Give up the descriptor of a segment with a footer, if the process uses half of its limit on them.
 
-        Code that keeps all segments of a log calls this on each, and reads them through readable(). An open descriptor
-        is better otherwise, because it outlasts log GC.
+        The segment is then read through readable(). Only an open descriptor outlasts log GC, so the reader of a log
+        that may be in use first checks with leaves_room_for() whether it can keep them all.
         """
         # A file gets the lowest free descriptor, so its number shows how many were in use.
         if self.closed and self.fd >= resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2:
@@ -184,7 +184,7 @@ class Segment:
             yield self
             return
         gone = NotFound("the segment was removed or replaced while the log was being read", path=self.path,
-                        advice="the same again, or a higher limit on open files (ulimit -n)")
+                        advice="reading the log again, or raising the limit on open files (ulimit -n)")
         try:
             fd = _open_file(self.path)
         except NotFound:
