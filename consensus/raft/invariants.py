@@ -76,7 +76,9 @@ def _check_leader(s: State) -> None:
     index = s.commit_index
     if index >= lead.first_index:
         # Recount the majority (R8, R13). It can fall short only if the config changed after the commit.
-        have = sum(s.durability.index >= index if v == s.me else lead.progress[v].match_index >= index for v in voters)
-        assert have >= majority_size(len(voters)) or s.configs.active.opid_index > lead.first_index or any(
-            p.doubts or p.emptied_seq for p in lead.progress.values()), (
+        # An acknowledgement counts even if the peer's replica has since been deleted, emptied or copied.
+        acknowledged = {p.peer_id: max(p.match_index, p.former_match_index) for p in lead.progress.values()}
+        acknowledged[s.me] = s.durability.index
+        have = sum(acknowledged[voter] >= index for voter in voters)
+        assert have >= majority_size(len(voters)) or s.configs.active.opid_index > lead.first_index, (
             f"R13: {index} is committed with {have} of {len(voters)}")

@@ -43,15 +43,17 @@ class Progress:
     """One peer, as its leader sees it."""
 
     __slots__ = ("acked_seq", "admits", "advanced", "appended_index", "awaited_seq", "contact_us", "doubts",
-                 "emptied_seq", "filling_seq", "heard_seq", "in_flight", "in_flight_bytes", "incarnation", "is_lost",
-                 "is_ours", "last_error", "match_index", "next_index", "paused", "peer_committed", "peer_id",
-                 "quiescing", "reported_health", "resting", "rewound_seq", "running_us", "sending", "sent_commit",
-                 "sent_floor", "sent_seq", "sent_us", "time_floor", "wanted_time", "withholds_until_us")
+                 "emptied_seq", "filling_seq", "former_match_index", "heard_seq", "in_flight", "in_flight_bytes",
+                 "incarnation", "is_lost", "is_ours", "last_error", "match_index", "next_index", "paused",
+                 "peer_committed", "peer_id", "quiescing", "reported_health", "resting", "rewound_seq", "running_us",
+                 "sending", "sent_commit", "sent_floor", "sent_seq", "sent_us", "time_floor", "wanted_time",
+                 "withholds_until_us")
 
     def __init__(self, peer_id: str, next_index: int, now_us: int) -> None:
         self.peer_id = peer_id
         self.sending = Sending.PROBE
         self.match_index = 0
+        self.former_match_index = 0   # the highest match_index before it was lowered; only invariants.py reads it
         self.next_index = next_index
         self.paused = False           # until the next heartbeat: the last attempt failed or is in flight
         self.filling_seq = 0          # the Replicate for which the driver has not yet fed Sent, or 0
@@ -144,7 +146,7 @@ class Progress:
             # the recorded match_index.
             self.doubts += 1
             if self.doubts > 1:
-                self.match_index = next_index - 1
+                self._lower_match_index(next_index - 1)
             next_index = self.match_index + 1
         same = next_index == self.next_index and not self.in_flight
         self._restart(next_index)
@@ -165,7 +167,7 @@ class Progress:
         self.emptied_seq = newest_seq
         if incarnation != self.incarnation:
             self.incarnation, self.appended_index, self.admits = incarnation, 0, 0
-        self.match_index = 0
+        self._lower_match_index(0)
         self.failed()
 
     def needs_copy(self) -> None:
@@ -174,9 +176,13 @@ class Progress:
 
     def copied(self, next_index: int) -> None:
         self.sending = Sending.PROBE
-        self.match_index = 0
+        self._lower_match_index(0)
         self._restart(next_index)
         self.paused = False
+
+    def _lower_match_index(self, index: int) -> None:
+        self.former_match_index = max(self.former_match_index, self.match_index)
+        self.match_index = index
 
     def _restart(self, next_index: int) -> None:
         self.next_index = next_index

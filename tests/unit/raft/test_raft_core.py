@@ -24,9 +24,10 @@ from consensus.raft.configuration import changed, survivors
 from consensus.raft.durability import Durability
 from consensus.raft.effects import Replicate, Role, Send
 from consensus.raft.election import Election, Mode, Outcome
-from consensus.raft.inputs import ChangeConfig, LogDurable, Propose, Sent, Start, StepDown, Tick, Transfer
+from consensus.raft.inputs import ChangeConfig, CopyDone, LogDurable, Propose, Sent, Start, StepDown, Tick, Transfer
 from consensus.raft.messages import UpdateRequest, UpdateResponse, VoteResponse
 from consensus.raft.quorum import majority_size, majority_value
+from consensus.raft.refusals import UpdateError
 from consensus.raft.safe_time import SafeTimes
 from consensus.raft.terms import Terms
 from consensus.raft.timing import election_wait_us
@@ -202,6 +203,20 @@ def replicated(core: Raft, seq: int) -> int:
     core.step(UpdateResponse("b", 1, last, last, 0, seq=seq), now_us, 0.0, 7)
     assert core.state.commit_index == last.index
     return seq
+
+
+def test_a_commit_stays_valid_when_the_replica_that_acknowledged_it_is_deleted() -> None:
+    core, seq = leader_of_two(Timing())
+    now_us, nothing = core.state.now_us, OpId(0, 0)
+    core.step(UpdateResponse("b", 1, nothing, nothing, 0, error=UpdateError.TOMBSTONED, seq=seq + 1), now_us, 0.0, 8)
+    core.step(CopyDone("b"), now_us, 0.0, 9)
+    assert core.state.leadership.progress["b"].match_index == 0
+    core.check()
+    core.step(Propose(1, 1, 100, 100), now_us, 0.0, 100)
+    core.step(LogDurable(core.state.durability.batch), now_us, 0.0, 101)
+    core.state.commit_index += 1
+    with pytest.raises(AssertionError, match="2 is committed with 1 of 2"):
+        core.check()
 
 
 @pytest.mark.parametrize(("round_trip_us", "delay_us"), [(300, 2000), (7000, 7000), (90_000, 20_000)])
