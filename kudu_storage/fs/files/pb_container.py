@@ -17,7 +17,7 @@ Reads entire files, with blocking I/O. May not touch: sockets, tablets, logs.
 """
 from __future__ import annotations
 
-import contextlib
+import errno
 import os
 import stat
 import struct
@@ -54,6 +54,7 @@ _PLAINTEXT_TYPES: Final = ("kudu.InstanceMetadataPB", "kudu.DirInstanceMetadataP
 _DESCRIPTIONS_MAX: Final = 32
 _DESCRIPTION_BYTES_MAX: Final = 128 << 10
 _descriptions: Final[dict[bytes, Any]] = {}     # it only grows, so threads need no lock
+_leftovers: Final[dict[str, list[str]]] = {}    # by directory, the temporary files that could not be removed
 _MessageT = TypeVar("_MessageT", bound="Message")
 
 
@@ -269,8 +270,10 @@ def replace_file(path: str, data: bytes, *, durable: bool = True, disk: Disk | N
             disk.close(descriptor)
         disk.rename(temporary, path)
     except BaseException:
-        _remove_quietly(disk, temporary)
+        _remove_temporary(disk, directory, temporary)
         raise
+    for leftover in _leftovers.pop(directory, ()):
+        _remove_temporary(disk, directory, leftover)
     if durable:
         disk.sync_dir(directory)
 
@@ -287,7 +290,10 @@ def sync_directory(directory: str) -> None:
         raise DiskError(f"cannot sync the directory: {error.strerror}", path=directory) from error
 
 
-def _remove_quietly(disk: Disk, path: str) -> None:
-    # The error that brought us here is the one to report.
-    with contextlib.suppress(DiskError):
+def _remove_temporary(disk: Disk, directory: str, path: str) -> None:
+    """If the disk fails, the next successful replace_file() in the directory tries again."""
+    try:
         disk.unlink(path)
+    except DiskError as error:
+        if error.errno != errno.ENOENT:
+            _leftovers.setdefault(directory, []).append(path)

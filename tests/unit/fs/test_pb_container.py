@@ -217,6 +217,17 @@ def test_a_failed_write_leaves_the_old_file_and_nothing_else(tmp_path: Path, fai
     assert [p.name for p in tmp_path.iterdir()] == ["f"]
 
 
+def test_a_temporary_file_that_could_not_be_removed_is_removed_by_a_later_write(tmp_path: Path) -> None:
+    disk = RecordingDisk()
+    disk.fail("write", 1, errno.EIO)
+    disk.fail("unlink", 1, errno.EIO)
+    with pytest.raises(DiskError, match="cannot write"):
+        write_single(tmp_path / "f", block(1), disk=disk)
+    assert len(os.listdir(tmp_path)) == 1
+    write_single(tmp_path / "g", block(2), disk=disk)
+    assert os.listdir(tmp_path) == ["g"]
+
+
 def test_a_missing_directory_is_a_disk_error(tmp_path: Path) -> None:
     with pytest.raises(DiskError):
         write_single(tmp_path / "nowhere" / "f", block(1))
