@@ -156,7 +156,7 @@ class ClientConnection(Calling):
             kind = HostUnknown if is_unknown and not dialer.addresses else ConnectionLost
             self._end(kind(f"cannot connect to {self.peer_text}: {os_text(error)}"))
             return
-        if self.state is not State.CONNECTING:
+        if self.state is not State.CONNECTING or self.error is not None:    # It was aborted or has just timed out.
             sock.close()
             return
         try:

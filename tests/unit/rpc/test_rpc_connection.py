@@ -205,6 +205,26 @@ def test_deadline_counts_while_the_connection_is_made() -> None:
     run(main())
 
 
+def test_a_socket_that_connects_just_as_the_timeout_expires_is_closed() -> None:
+    class SlowDialer:
+        async def connect(self):
+            await self.connected
+            self.near, self.far = socket.socketpair()
+            return self.near, "127.0.0.1"
+
+    async def main() -> None:
+        loop, dialer, client = asyncio.get_running_loop(), SlowDialer(), ClientConnection(no_idle(connect_s=5))
+        dialer.connected = loop.create_future()
+        loop.call_later(5, dialer.connected.set_result, None)
+        client.open("server", 7050, dialer)
+        with pytest.raises(NegotiationFailed, match=r"connecting to .* longer than 5 s"):
+            await client.opened()
+        dialer.far.close()
+        assert dialer.near.fileno() == -1
+
+    run(main())
+
+
 def test_deadlines_never_fire_early_and_share_one_timer() -> None:
     async def main() -> None:
         loop = asyncio.get_running_loop()
