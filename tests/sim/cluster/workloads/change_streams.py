@@ -3,6 +3,8 @@ from __future__ import annotations
 
 import random
 from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import islice
 
 from support.models.mirror import Mirror
@@ -39,7 +41,7 @@ def follow_changes(run: Run, rng: random.Random) -> None:
             mirror = mirrors[table.id]
             oldest_s = now() if mirror.checkpoint is None else _taken_s(Checkpoint(mirror.checkpoint))
             try:
-                with consumer.call("a change stream", table).judged():
+                with consumer.call("a change stream", table).judged(), _restarted_if_unsafe(run, mirror):
                     _consume(user, table, own, mirror)
             except HistoryDiverged as error:        # no fault loses a committed operation
                 raise Violation(f"a change stream reports lost writes\n{table}: {error}") from None
@@ -49,8 +51,18 @@ def follow_changes(run: Run, rng: random.Random) -> None:
                     raise Violation(f"a checkpoint expires within the history\n{table}: {error}") from None
                 run.counts["checkpoints that expired"] += 1
                 mirror.checkpoint = None
-            except KuduNotSupported:        # the soak has a server of Apache Kudu
-                mirror.checkpoint = None
+
+
+@contextmanager
+def _restarted_if_unsafe(run: Run, mirror: Mirror) -> Iterator[None]:
+    """The soak has a server of Apache Kudu, to which a stream sends no diff scan that could crash it."""
+    try:
+        yield
+    except KuduNotSupported as error:
+        if "newest column" not in str(error) or not any(getattr(one, "kudu", None) for one in run.cluster.tservers):
+            raise
+        run.counts["streams that refused to crash Kudu"] += 1
+        mirror.checkpoint = None
 
 
 def _consume(user: User, table: Table, handle: kudu.Table, mirror: Mirror) -> None:
