@@ -37,6 +37,7 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import COPYING, READY, write_superblock
 from kudu_storage.protos import pb
 from kudu_storage.tablet_copy_files.copied_files import remove_log
+from kudu_storage.tablet_copy_files.journal import CopyJournal
 from kudu_storage.tablet_copy_files.rules import DELETED, TOMBSTONED, consensus_metadata, emptied, state_of
 
 _log = logging.getLogger(logger_name(__name__))
@@ -185,7 +186,7 @@ class ReplicaFiles:
             self.remove(tablet_id, DELETED if stored.data_state == DELETED else TOMBSTONED, None)
 
     def remove(self, tablet_id: str, state: str, last: OpId | None, *, frees_space: bool = False) -> None:
-        """Delete a closed replica's blocks and log. May be repeated.
+        """Delete a closed replica's blocks and log, and the journal of an unfinished copy. May be repeated.
 
         Args:
             state: TOMBSTONED keeps the metadata that is needed to vote. DELETED keeps nothing.
@@ -208,6 +209,7 @@ class ReplicaFiles:
                 remove_log(f"{self._logs}/{tablet_id}", self._disk)
                 write_superblock(path, superblock, disk=self._disk)
         remove_log(f"{self._logs}/{tablet_id}", self._disk)
+        CopyJournal(path, self._disk).remove()
         if superblock is not None and self._delete_blocks(tablet_id, superblock) and state == TOMBSTONED:
             del superblock.orphaned_blocks[:]
             write_superblock(path, superblock, disk=self._disk)

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from kudu_storage.fs.file_system import check_file_system
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import READY
 from kudu_storage.fs.tenancy import open_tenant
+from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
 from kudu_storage.tablet_copy_files.rules import DELETED, TOMBSTONED, emptied
 
 NEW, LAST = "e" * 32, OpId(3, 77)
@@ -70,6 +72,19 @@ def test_a_replica_stays_intact_or_is_removed_entirely(state: str, tmp_path: Pat
         return str(stored.data_state)
 
     assert outcomes(tmp_path, lambda files: files.remove(tablet_id, state, LAST), judge) == ({READY, state}, {state})
+
+
+@pytest.mark.parametrize("state", [TOMBSTONED, DELETED])
+def test_the_journal_of_an_unfinished_copy_is_removed_with_its_replica(state: str, tmp_path: Path) -> None:
+    filled(tmp_path, rounds=1).close()
+    (other,) = restarted(tmp_path).values()
+    other.superblock.tablet_id = NEW.encode()
+    with closing(CopiedFiles.open(server_roots(tmp_path), NEW)) as copy:
+        copy.begin("5" * 32, other.superblock, [1], 1)
+    (journal,) = tmp_path.rglob("*.copy")
+    with open_tenant(server_roots(tmp_path)) as tenant:
+        ReplicaFiles(server_roots(tmp_path), tenant.blocks).remove(NEW, state, None)
+    assert not journal.exists()
 
 
 def test_a_new_replica_is_complete_or_absent(tmp_path: Path) -> None:
