@@ -102,6 +102,9 @@ class Call:
             return "the only master's disk"
         if code == statuses.CONFIGURATION_ERROR and "no leader master found" in message:
             return "a master that the client does not know"
+        if code == statuses.NOT_AUTHORIZED and "certificate has expired" in message:
+            life_s = flag_of(self._run, "master", "ipki_server_cert_expiration_seconds")
+            return "a wrong clock" if 2 * self._run.world.clock_error_s_max > life_s else None
         if "set_fault_tolerant()" in message:      # the advice for a scan that cannot move to another replica
             if code != statuses.NOT_FOUND:
                 return "a lost connection"
