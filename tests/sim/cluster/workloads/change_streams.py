@@ -55,11 +55,11 @@ def follow_changes(run: Run, rng: random.Random) -> None:
 
 @contextmanager
 def _restarted_if_unsafe(run: Run, mirror: Mirror) -> Iterator[None]:
-    """The soak has a server of Apache Kudu, to which a stream sends no diff scan that could crash it."""
+    """A stream sends no diff scan that could crash a server of Apache Kudu."""
     try:
         yield
     except KuduNotSupported as error:
-        if "newest column" not in str(error) or not any(getattr(one, "kudu", None) for one in run.cluster.tservers):
+        if "newest column" not in str(error) or not run.has_kudu:
             raise
         run.counts["streams that refused to crash Kudu"] += 1
         mirror.checkpoint = None
