@@ -43,7 +43,7 @@ class Call:
         self._began_s = now()
         self._processes = [server.process for server in run.cluster.tservers if server.is_running]
         self.may_read_followers = False
-        self.has_failed = False
+        self.has_failed = self._has_timed_out = False
 
     @contextlib.contextmanager
     def judged(self) -> Iterator[Call]:
@@ -66,6 +66,7 @@ class Call:
             note(f"{self._what} fails because of {excuse}: {message}")
             self._run.counts[f"errors excused by {excuse}"] += 1
         self.has_failed = True
+        self._has_timed_out |= code == statuses.TIMED_OUT
 
     def _excuse_by_ddl(self, code: int, message: str) -> str | None:
         if (table := self._table) is None:
@@ -96,6 +97,8 @@ class Call:
 
     def _excuse_by_faults(self, code: int, message: str) -> str | None:
         if code == statuses.TIMED_OUT:
+            if self._has_timed_out and "write_rows_max" in self._run.plan.settings.knobs:
+                return "a timeout"      # The batches of one flush are sent one after another, and share its deadline.
             is_affected = self._run.trouble.has_affected(self._began_s, self._needed_hosts(message))
             return "a timeout" if is_affected or not clocks_were_right(self._run) else None
         if code == statuses.IO_ERROR and "the master cannot write its catalog" in message:
