@@ -60,11 +60,12 @@ def _checked(promise: _Promise, function: Callable[..., Any]) -> Callable[..., A
     @functools.wraps(function)
     def checked(first: Any, *arguments: Any) -> Any:
         path = Path(promise.path(first))
+        # The files are listed first, because another thread may sync and rename a new segment at any time.
+        inodes = _inodes(path.glob(promise.covers)) if promise.covers else ()
         before = _unsynced(path)
         result = function(first, *arguments)
         left, thread = _unsynced(path), kernel.journal_thread()
         own = [entry for entry in left - before if entry.thread == thread and entry.change not in promise.may_return]
-        inodes = _inodes(path.glob(promise.covers)) if promise.covers else ()
         earlier = [entry for entry in left & before
                    if entry.change == Change.CHANGED and entry.inode in inodes and not _cuts_off_zeros(entry)]
         with checking():
