@@ -7,6 +7,7 @@ from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcpy, memset
 
+from kudu_storage._native.base.buffer_pool cimport pool_grow
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free, buffer_room
 from kudu_storage._native.columns.block cimport (
     KIND_BINARY, ColumnBlock, block_new, block_release, block_retain,
@@ -411,6 +412,18 @@ cdef class DeltaRun:
 
 
 # -- cells to write ----------------------------------------------------------------------------------------------------
+cdef inline int _reserve_from_pool(ByteBuffer* buffer, size_t more) noexcept nogil:
+    """Like buffer_reserve(). A block gives its buffers to the pool, which would fill up if they came from elsewhere."""
+    cdef size_t capacity = max(2 * buffer.capacity, buffer.size + more)
+    cdef uint8_t* grown
+    if more > buffer.capacity - buffer.size:
+        grown = pool_grow(buffer.data, buffer.size, &capacity)
+        if grown == NULL:
+            return -1
+        buffer.data, buffer.capacity = grown, capacity
+    return 0
+
+
 cdef class DeltaCells:
     """Collects the cells of a delta file that is being written.
 
@@ -434,9 +447,9 @@ cdef class DeltaCells:
         if self.ends.size == 0:
             end = 0
             buffer_append(&self.ends, <const uint8_t*> &end, sizeof(int32_t))
-        out = buffer_room(&self.bytes, 2 * MVARINT_BYTES_MAX + size)
-        if out == NULL:
+        if _reserve_from_pool(&self.bytes, 2 * MVARINT_BYTES_MAX + size) or _reserve_from_pool(&self.ends, sizeof(int32_t)):
             return -1
+        out = self.bytes.data + self.bytes.size
         self.bytes.size += put_mvarint(out, row)
         self.bytes.size += put_mvarint(self.bytes.data + self.bytes.size, timestamp)
         memcpy(self.bytes.data + self.bytes.size, change, size)

@@ -10,6 +10,7 @@ import pytest
 from support.files.blocks import one_column
 
 from kudu_storage._native.base import buffer_pool
+from kudu_storage._native.deltas.change_list import DeltaCells
 
 MIB = 1 << 20
 ROWS = 20_000       # of 8 bytes: above what is too small to be kept
@@ -43,6 +44,17 @@ def test_a_released_blocks_buffers_serve_the_next_one() -> None:
     assert buffer_pool.kept_bytes() < 8 * ROWS
     del block
     assert buffer_pool.kept_bytes() == kept
+
+
+@pytest.mark.usefixtures("keeps")
+def test_blocks_of_deltas_reuse_the_buffers_that_they_give_to_the_pool() -> None:
+    cells, kept = DeltaCells(undo=False), []
+    for _ in range(3):
+        for row in range(ROWS):
+            cells.add(row, 1, b"\x02")      # a DELETE
+        cells.take()
+        kept.append(buffer_pool.kept_bytes())
+    assert kept[2] == kept[1]
 
 
 def test_no_two_blocks_share_a_buffer() -> None:
