@@ -9,6 +9,7 @@ import contextlib
 import random
 from collections.abc import Iterator
 
+from consensus.raft.progress import Health
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from sim.cluster.admin import command, holding_redundancy, insist
 from sim.cluster.cluster import Server
@@ -170,20 +171,26 @@ def lose_unsynced_log(run: Run, rng: random.Random) -> None:
         note(f"cut the power of {server}")
         server.cut_power(rng)
         insist(run, "see the survivors of a power loss catch up",
-               lambda: _lagging_tablets(Census(cluster), census.states[server].uuid))
+               lambda: _lagging_tablets(Census(cluster), census.states[server].uuid, run.is_calm))
         if rng.random() < 0.5:
             interrupt_startup(run, rng, server)
         start(server)
 
 
-def _lagging_tablets(census: Census, absent_uuid: str) -> list[str]:
-    """Those that have the absent server as a member, and another member that lacks committed operations."""
+def _lagging_tablets(census: Census, absent_uuid: str, is_calm: bool) -> list[str]:
+    """Those that have the absent server as a member, and another member that lacks committed operations.
+
+    A member that has fallen behind log GC can be replaced only after the absent server is back, as in Kudu. That is
+    safe once no fault can stop the leader.
+    """
     def has_caught_up(tablet_id: str, uuids: set[str], leader: str) -> bool:
         rafts = {uuid: replica.raft for uuid in uuids if (replica := census.replica(uuid, tablet_id)) and replica.raft}
         lead = rafts.get(leader)
         if lead is None or lead.leader_id != leader or len(rafts) < len(uuids):
             return False
-        return all(raft.last.term == lead.term and raft.last.index >= lead.commit_index for raft in rafts.values())
+        lost = {peer.peer_id for peer in lead.peers if is_calm and peer.health is Health.FAILED_UNRECOVERABLE}
+        return all(raft.last.term == lead.term and raft.last.index >= lead.commit_index
+                   for uuid, raft in rafts.items() if uuid not in lost)
 
     return [tablet_id for tablet_id, tablet in census.tablets.items() if absent_uuid in tablet.members
             and not has_caught_up(tablet_id, set(tablet.members) - {absent_uuid}, tablet.leader)] \
