@@ -68,6 +68,12 @@ class Census:
         replica = self.replica(uuid, tablet_id)
         return replica.raft if replica and replica.raft and replica.raft.leader_id == uuid else None
 
+    def unregistered(self) -> list[str]:
+        """The running tablet servers that the leader master does not know. There must be a leader."""
+        known = probe(self.servers[self.tablets[MASTERS_TABLET].leader], _registered) or ()
+        return [str(server) for uuid, server in self.servers.items()
+                if server.kind == "tserver" and uuid.encode() not in known]
+
     def problems(self) -> Iterator[str]:
         """What keeps the cluster from being fully replicated."""
         yield from (f"{server} does not run" for server in self._expected if server not in self.states)

@@ -14,7 +14,7 @@ from sim.cluster.world import now
 
 @check(order=5)
 def cluster_heals(run: Run) -> None:
-    """All servers run, all tablets are fully replicated, and no other replica has failed or keeps data."""
+    """All servers run and register, all tablets are fully replicated, and no other replica fails or keeps data."""
     def problems() -> list[str]:
         nonlocal kind
         census = Census(run.cluster)
@@ -22,6 +22,8 @@ def cluster_heals(run: Run) -> None:
             kind, found = "a server stays down", list(census.problems())[:1]
         elif found := list(census.problems()):
             kind = "the cluster does not become fully replicated"
+        elif found := census.unregistered():
+            kind = "a tablet server does not register with the leader master"
         else:
             kind, found = "a replica that is no member has failed or keeps its data", list(_leftovers(run, census))
         return found
