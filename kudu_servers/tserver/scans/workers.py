@@ -12,6 +12,9 @@ from collections.abc import Callable
 from queue import SimpleQueue
 from typing import Any, TypeVar
 
+from kudu_servers.tserver.scans.refusals import READ_ERRORS
+from kudu_storage.process.tracebacks import drop_tracebacks
+
 _Result = TypeVar("_Result")
 
 
@@ -67,6 +70,8 @@ class Workers:
             result = None if future.cancelled() else work()
         except Exception as raised:
             error = raised
+            if isinstance(error, READ_ERRORS):
+                drop_tracebacks(error)
         del job, work       # release their references to a tablet before the loop learns that the work is done
         with contextlib.suppress(RuntimeError):     # the loop was closed meanwhile
             self._loop.call_soon_threadsafe(self._finish, future, result, error)
