@@ -54,6 +54,7 @@ def healthy_cluster_is_prompt_and_quiet(run: Run) -> None:
             table = user.create_table(is_replicated=True)
         with _within(_PROMPT_S, "a first write"):
             write_some(user, table, user.open(table), "frame")
+        time.sleep(run.plan.settings.heartbeat_s)       # An alteration would wait for flushes of that write.
         with _within(_PROMPT_S, "an alteration"):
             ddl.change_table(user, table, user.open(table), ddl.add_column)
         with user.open(table).changes() as stream:
