@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import kudu_storage.client as kudu
 from kudu_storage.client import aio
+from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tablet_scan import LATEST
 from sim.cluster.model.rows import Read
 from sim.cluster.model.tables import Table
@@ -20,6 +21,7 @@ from sim.cluster.workloads.users import Placement, Promises, User
 from sim.cluster.workloads.writes import use_asyncio_client, use_queue
 from sim.cluster.workloads.writing import write_some
 
+_SETTLING_S = 120
 _SNAPSHOTS_MAX = 3
 
 
@@ -33,6 +35,7 @@ def new_user(run: Run) -> Iterator[User]:
 def tables_are_as_in_the_model(run: Run) -> None:
     with new_user(run) as user:
         for table in run.model.tables:
+            _wait_until_altered(user, table)
             ddl.check_definition(user, table)
             if table.may_be_dropped:
                 continue
@@ -42,6 +45,15 @@ def tables_are_as_in_the_model(run: Run) -> None:
                 raise Violation(f"a count differs from a scan\n{table}: {counted} instead of {row_count}")
             for snapshot in user.rng.sample(table.snapshots, min(len(table.snapshots), _SNAPSHOTS_MAX)):
                 read_snapshot(user, table, handle, snapshot)
+
+
+def _wait_until_altered(user: User, table: Table) -> None:
+    """An alteration whose client has timed out goes on, and the master returns the old schema until it is done."""
+    async def wait() -> None:
+        await user.client.cluster.catalog.until_altered(table.id, Deadline(_SETTLING_S))
+
+    with user.call("waiting for an alteration").judged(), contextlib.suppress(kudu.KuduNotFound):
+        user.client.run(wait())
 
 
 def _check_replicas(user: User, table: Table, handle: kudu.Table, placement: Placement) -> int:
@@ -61,7 +73,7 @@ def _check_replicas(user: User, table: Table, handle: kudu.Table, placement: Pla
         value = columns.index("value")
         return tablet.id, {host: {row[0]: row[value] for row in rows} for host, rows in found.items()}
 
-    user.run.eventually("the replicas of a tablet do not serve the same rows", problem, 120)
+    user.run.eventually("the replicas of a tablet do not serve the same rows", problem, _SETTLING_S)
     rows = next(iter(found.values()))
     check_rows(user, table, read, columns, rows)
     user.run.counts["replicas compared"] += len(found)
