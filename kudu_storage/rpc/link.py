@@ -54,6 +54,25 @@ class LinkOwner(Protocol):
         """Called when the stream has ended: closed by the peer (None), by an error, or by this side."""
 
 
+class NoOwner:
+    """The owner of a link that was lost.
+
+    A link and its connection refer to each other. That cycle would keep their buffers until a full garbage collection.
+    """
+
+    def room(self) -> memoryview:
+        return memoryview(bytearray())
+
+    def received(self, count: int) -> None:
+        pass
+
+    def drained(self) -> None:
+        pass
+
+    def lost(self, error: Exception | None) -> None:
+        pass
+
+
 class Link(Protocol):
     """The byte stream that a connection needs. Tests provide their own."""
 
@@ -220,3 +239,4 @@ class SocketLink(Stream):
         self._drop_all()
         self._sock.close()
         self._owner.lost(error)
+        self.hand_over(NoOwner())

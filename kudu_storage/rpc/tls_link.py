@@ -18,7 +18,7 @@ from kudu_storage._native.base.follow_ups import follow_up
 from kudu_storage.common.limits import KIB
 from kudu_storage.rpc.core.framing import Buffer
 from kudu_storage.rpc.core.stream import Outgoing
-from kudu_storage.rpc.link import Link, LinkOwner
+from kudu_storage.rpc.link import Link, LinkOwner, NoOwner
 from kudu_storage.rpc.negotiation.tls import TlsSession
 
 # Bytes that are encrypted at once, and that may be queued in the underlying link before encryption pauses.
@@ -121,6 +121,7 @@ class TlsLink:
     def lost(self, error: Exception | None) -> None:
         self._stop()
         self._owner.lost(error)
+        self.hand_over(NoOwner())
 
     def _stop(self) -> None:
         """Stop encrypting, because the TLS session raises once it has sent its close_notify or met an error."""

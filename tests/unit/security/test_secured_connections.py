@@ -1,6 +1,7 @@
 """Whom a server with a keyring lets in, and as who: over real sockets, with real TLS and a real KDC."""
 from __future__ import annotations
 
+import gc
 import http.server
 import json
 import subprocess
@@ -33,6 +34,7 @@ from kudu_storage.errors import (
 from kudu_storage.rpc import ConnectionOptions, Credentials, EncryptionPolicy, RpcCode
 from kudu_storage.rpc.negotiation import Terms
 from kudu_storage.rpc.negotiation.kerberos import ByKerberos
+from kudu_storage.rpc.server import ServerConnection
 
 ALICE = {"username": "alice"}
 ENCRYPTED = ConnectionOptions(encryption_policy=EncryptionPolicy.REQUIRED)
@@ -47,6 +49,21 @@ def test_each_authentication_method_works_in_both_tls_modes_and_versions(wrapped
                                ("token", "alice", ConnectionOptions("claimed", credentials=alices)),
                                ("certificate", server.identity.user, introduced().calling(claims))):
         assert visit(server, options) == ((user, way, ""), (way, version, wrapped))
+
+
+@pytest.mark.parametrize("options", [None, ENCRYPTED], ids=["plain", "encrypted"])
+def test_a_server_frees_a_closed_connection_without_the_garbage_collector(options):
+    def count():
+        return sum(type(one) is ServerConnection for one in gc.get_objects())
+
+    server = introduced()
+    gc.disable()
+    try:
+        before = count()
+        visit(server, options)
+        assert count() <= before
+    finally:
+        gc.enable()
 
 
 def test_encryption_that_is_required_or_disabled_holds_in_both_directions():
