@@ -40,6 +40,9 @@ _OPEN_FILES_WANTED: Final = 8192        # a tablet takes a few, and so does each
 _EXECUTOR_THREADS: Final = 16
 # Each RPC in flight has about ten objects. With Python's default, a burst of RPCs starts collections that free nothing.
 _YOUNG_OBJECTS_MAX: Final = 5000
+# Older generations are collected after this many collections of the next younger one. With Python's default of ten,
+# deleted replicas and closed connections to peers would wait for hours.
+_YOUNGER_COLLECTIONS_MAX: Final = 2
 _log = logging.getLogger(logger_name(__name__))
 
 
@@ -53,7 +56,7 @@ def run_until_signal(server: Server, flags: Flags, name: str) -> None:
     with _logging(flags, writers):
         _raise_open_files_limit()
         gc.freeze()     # modules stay for good, so full collections need not look at them
-        gc.set_threshold(_YOUNG_OBJECTS_MAX)
+        gc.set_threshold(_YOUNG_OBJECTS_MAX, _YOUNGER_COLLECTIONS_MAX, _YOUNGER_COLLECTIONS_MAX)
         with asyncio.Runner(loop_factory=ServerLoop) as runner:
             runner.run(_serve(server, writers))
         _log.info("the server has stopped")
