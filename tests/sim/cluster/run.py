@@ -44,7 +44,7 @@ class Run:
         redundancy: Held by the one action at a time that destroys or removes copies of data.
     """
 
-    has_kudu = False        # Only the soak runs servers of Apache Kudu.
+    kudu_hosts: frozenset[str] = frozenset()    # These run servers of Apache Kudu, which only the soak has.
 
     def __init__(self, plan: Plan, directory: Path, end: Callable[[str | None], NoReturn]) -> None:
         """end: is called with the first violation, or with None if there was none."""

@@ -63,7 +63,7 @@ class Round(Run):
 
     def __init__(self, plan: Plan, network: Network, cluster: Cluster) -> None:
         self.world, self.cluster, self.client_hosts = network, cluster, [network.own_host]
-        self.has_kudu = any(server.kudu for server in cluster.servers)
+        self.kudu_hosts = frozenset(server.host.name for server in cluster.servers if server.kudu)
         self.violations: list[str] = []
         logs = [cluster.directory / "timeline", *(server.log_path for server in cluster.servers if not server.kudu)]
         self._log_offsets = {path: path.stat().st_size if path.exists() else 0 for path in logs}

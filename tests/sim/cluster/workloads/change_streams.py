@@ -59,7 +59,7 @@ def _restarted_if_unsafe(run: Run, mirror: Mirror) -> Iterator[None]:
     try:
         yield
     except KuduNotSupported as error:
-        if "newest column" not in str(error) or not run.has_kudu:
+        if "newest column" not in str(error) or not run.kudu_hosts:
             raise
         run.counts["streams that refused to crash Kudu"] += 1
         mirror.checkpoint = None

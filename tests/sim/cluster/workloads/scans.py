@@ -62,9 +62,12 @@ def back_up_snapshots(run: Run, rng: random.Random) -> None:
 def _scan_diff(user: User, table: Table, handle: kudu.Table) -> None:
     start, end = sorted(user.rng.sample(table.snapshots, 2), key=lambda snapshot: snapshot.timestamp)
     for tablet, holds in user.tablets(handle):
+        server = user.rng.choice(tablet.replicas)
+        if server.address.host in user.run.kudu_hosts:
+            continue        # It returns garbage or crashes after the newest column was dropped (docs/differences.md).
         with contextlib.suppress(Unserved):
-            rows = scan_replica(handle, tablet, user.rng.choice(tablet.replicas), _COLUMNS, read_mode=AT_SNAPSHOT,
-                                order_mode=_ORDERED, snap_start_timestamp=start.timestamp, snap_timestamp=end.timestamp)
+            rows = scan_replica(handle, tablet, server, _COLUMNS, read_mode=AT_SNAPSHOT, order_mode=_ORDERED,
+                                snap_start_timestamp=start.timestamp, snap_timestamp=end.timestamp)
             table.check_diff(start, end, holds, rows)
             user.run.counts["calls: a diff scan"] += 1
 

@@ -91,7 +91,7 @@ class _TypedTable:
         rng, values = self._user.rng, self._values("at")
         partitioning = kudu.Partitioning().set_range_partition_columns("at")
         middle, last = {"at": rng.choice(values[1:-1])}, {"at": values[-1]}
-        if self._user.run.has_kudu and self._types["at"] == "varchar":
+        if self._user.run.kudu_hosts and self._types["at"] == "varchar":
             last = None     # Kudu's master would exclude it from the range. See docs/differences.md.
         match rng.randrange(4):
             case 0:
