@@ -98,7 +98,7 @@ CORE = [
     Mutation("origin.O3", "an emptied member is readmitted before its demotion is committed", "readmission.py",
              "if is_voter or s.commit_index < p.appended_index:", "if is_voter:", "emptied_member_is_taken_back"),
     Mutation("origin.O3", "an emptied member's earlier acknowledgements still count", "progress.py",
-             "        self.match_index = 0\n        self.failed()\n", "        self.failed()\n", "lost_acknowledgement"),
+             "        self._lower_match_index(0)\n        self.failed()\n", "        self.failed()\n", "lost_acknowledgement"),
     Mutation("origin.O4", "a leader of another group is followed", "follower_role.py", "if _is_of_another_group(s, request):", "if False:",
              "", "tests/unit/raft/test_raft_group_id.py", ""),
     Mutation("R11", "a leader starts an election", "vote_protocol.py",
