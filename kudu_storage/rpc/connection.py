@@ -450,7 +450,7 @@ class ClientConnection(Calling):
         calls, self._calls = self._calls, {}
         self._early.clear()
         self._early_bytes = 0
-        self._deadlines.clear()
+        self._deadlines.close()
         if not self._opened.done():
             self._opened.set_exception(self.error or ConnectionClosed(f"the connection to {self.peer_text} was closed"))
             self._opened.exception()    # no caller has to wait for it

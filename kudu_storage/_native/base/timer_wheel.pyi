@@ -28,3 +28,5 @@ class TimerWheel:
         """Stop watching a key. The timer stays set, and finds nothing to expire."""
     def clear(self) -> None:
         """Stop watching all keys. The wheel can be used again."""
+    def close(self) -> None:
+        """Stop for good and release `on_expired`, which usually forms a reference cycle with the wheel's owner."""

@@ -43,6 +43,10 @@ cdef class TimerWheel:
         self.by_tick.clear()
         self.arm(INT64_MAX)
 
+    def close(self):
+        self.clear()
+        self.on_expired = None
+
     cdef int arm(self, int64_t tick) except -1:
         """Set the timer for a tick, or cancel it for INT64_MAX."""
         if self.timer is not None:
@@ -61,4 +65,5 @@ cdef class TimerWheel:
                 break
             expired.extend(self.by_tick.pop(tick))
         for key in expired:
-            self.on_expired(key)
+            if self.on_expired is not None:
+                self.on_expired(key)

@@ -32,6 +32,7 @@ from kudu_storage.errors import (
     Unsupported,
 )
 from kudu_storage.rpc import ConnectionOptions, Credentials, EncryptionPolicy, RpcCode
+from kudu_storage.rpc.connection import ClientConnection
 from kudu_storage.rpc.negotiation import Terms
 from kudu_storage.rpc.negotiation.kerberos import ByKerberos
 from kudu_storage.rpc.server import ServerConnection
@@ -52,9 +53,9 @@ def test_each_authentication_method_works_in_both_tls_modes_and_versions(wrapped
 
 
 @pytest.mark.parametrize("options", [None, ENCRYPTED], ids=["plain", "encrypted"])
-def test_a_server_frees_a_closed_connection_without_the_garbage_collector(options):
+def test_both_sides_free_a_closed_connection_without_the_garbage_collector(options):
     def count():
-        return sum(type(one) is ServerConnection for one in gc.get_objects())
+        return sum(type(one) in (ClientConnection, ServerConnection) for one in gc.get_objects())
 
     server = introduced()
     gc.disable()
