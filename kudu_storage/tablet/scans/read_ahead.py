@@ -37,7 +37,6 @@ class Channel:
 
     def fill(self, sources: Iterator[Source]) -> None:
         """Run one producer, which queues all blocks of these sources."""
-        error: BaseException | None = None
         group: list[ColumnBlock] = []
         size = 0
         try:
@@ -50,10 +49,10 @@ class Channel:
                             return
                         group, size = [], 0
             self._put(group)
-        except BaseException as raised:     # again by take()
-            error = raised
+        except BaseException as error:      # take() raises it again.
+            self._fail(error)
         finally:
-            self._end(error)
+            self._end()
 
     def _put(self, group: list[ColumnBlock]) -> bool:
         """Queue a group of blocks, waiting for room. Returns False if the consumer has closed the queue."""
@@ -65,10 +64,14 @@ class Channel:
                 self._changed.notify_all()
             return not self._closed
 
-    def _end(self, error: BaseException | None) -> None:
+    def _fail(self, error: BaseException) -> None:
+        with self._changed:
+            if self._error is None and not self._closed:
+                self._error = error
+
+    def _end(self) -> None:
         with self._changed:
             self._producers -= 1
-            self._error = self._error or error
             self._changed.notify_all()
 
     def take(self) -> ColumnBlock | None:
@@ -89,6 +92,7 @@ class Channel:
     def close(self) -> None:
         with self._changed:
             self._closed = True
+            self._error = None      # Its traceback refers to this queue, and the cycle would keep the scan's rowsets.
             self._groups.clear()
             self._changed.notify_all()
 
@@ -108,11 +112,12 @@ class _WorkQueue:
             return next(self._sources)
 
 
-def _started(work: Sequence[Callable[[], None]]) -> list[threading.Thread]:
-    threads = [threading.Thread(target=one, name="kudu-storage scan", daemon=True) for one in work]
-    for thread in threads:
+def _start(workers: list[threading.Thread], work: Callable[[], None], count: int) -> None:
+    """Add each thread to `workers` as it starts, so that the caller can join it if a later one fails to start."""
+    for _ in range(count):
+        thread = threading.Thread(target=work, name="kudu-storage scan", daemon=True)
         thread.start()
-    return threads
+        workers.append(thread)
 
 
 def in_any_order(sources: Sequence[Source], threads: int) -> Iterator[ColumnBlock]:
@@ -124,8 +129,9 @@ def in_any_order(sources: Sequence[Source], threads: int) -> Iterator[ColumnBloc
         return
     channel = Channel(count * ROOM_GROUPS, count)
     turns = _WorkQueue(sources)
-    workers = _started([lambda: channel.fill(turns)] * count)
+    workers: list[threading.Thread] = []
     try:
+        _start(workers, lambda: channel.fill(turns), count)
         while (block := channel.take()) is not None:
             yield block
     finally:
@@ -154,7 +160,7 @@ class ReadAhead:
 
     def start(self) -> None:
         if self._threads > 1:
-            self._workers = _started([self._work] * self._threads)
+            _start(self._workers, self._work, self._threads)
 
     def _work(self) -> None:
         while (turn := self._claim()) is not None:

@@ -1,0 +1,54 @@
+"""What the threads of an embedded scan leave behind when the scan fails."""
+from __future__ import annotations
+
+import gc
+import itertools
+import threading
+import weakref
+from types import SimpleNamespace
+
+import pytest
+
+from kudu_storage.errors import DiskError
+from kudu_storage.tablet.scans.read_ahead import GROUP_BYTES, in_any_order, in_order
+
+pytestmark = pytest.mark.parametrize("read", [in_any_order, in_order])
+
+
+def test_a_read_error_frees_its_rowset_without_the_garbage_collector(read):
+    has_begun = threading.Event()
+
+    class RowSet:
+        def blocks(self):
+            has_begun.set()
+            raise DiskError("cannot open: Too many open files")
+
+    def wait_for_the_other():
+        has_begun.wait()
+        return iter(())
+
+    rowset = RowSet()
+    watched, blocks = weakref.ref(rowset), read([wait_for_the_other, rowset.blocks], 2)
+    del rowset
+    gc.disable()
+    try:
+        with pytest.raises(DiskError):
+            list(blocks)
+        assert watched() is None
+    finally:
+        gc.enable()
+
+
+def test_the_first_thread_ends_if_the_second_cannot_start(read, monkeypatch):
+    started, start = [], threading.Thread.start
+
+    def start_only_one(thread):
+        if started:
+            raise RuntimeError("can't start new thread")
+        started.append(thread)
+        start(thread)
+
+    monkeypatch.setattr(threading.Thread, "start", start_only_one)
+    with pytest.raises(RuntimeError, match="new thread"):
+        next(read([lambda: itertools.repeat(SimpleNamespace(cell_bytes=GROUP_BYTES))] * 2, 2))
+    assert not started[0].is_alive()
