@@ -77,8 +77,11 @@ class Call:
             named = [column for column in self._columns if column in message]
             if any(("column", column) not in table.certain for column in named):
                 return "a dropped or renamed column"
-            if self.may_read_followers and any(column.startswith("added") for column in named):
-                return "a follower that lacks a new column"
+            if any(column.startswith("added") for column in named):
+                if self.may_read_followers:
+                    return "a follower that lacks a new column"
+                if not self._is_strict and self._run.kudu_hosts:
+                    return "Kudu's master, which does not wait for the leader to add a column"
         return None
 
     def _excuse_by_age(self, code: int, message: str) -> str | None:
