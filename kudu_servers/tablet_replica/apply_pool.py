@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar
 
 # The minimum applies even with few CPUs, because a thread may wait for the disk during a key lookup.
 _THREADS_MIN: Final = 4
+_START_RETRY_S: Final = 0.1
 _Result = TypeVar("_Result")
 
 
@@ -36,10 +37,19 @@ class ApplyPool:
     def submit(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
         """Run `work` in a thread, then call `done` from the loop with its result or exception."""
         self._in_flight += 1
-        if len(self._threads) < min(self._in_flight, self._threads_max):
-            self._threads.append(threading.Thread(target=self._serve, name=f"kudu-storage {self._name}", daemon=True))
-            self._threads[-1].start()
+        self._add_thread_if_needed()
         self._work.put((work, done))
+
+    def _add_thread_if_needed(self) -> None:
+        if len(self._threads) < min(self._in_flight, self._threads_max) and self._fd >= 0:
+            thread = threading.Thread(target=self._serve, name=f"kudu-storage {self._name}", daemon=True)
+            try:
+                thread.start()
+            except RuntimeError:    # The process is at its limit on threads, so the work waits in the queue.
+                if not self._threads:
+                    self._loop.call_later(_START_RETRY_S, self._add_thread_if_needed)
+            else:
+                self._threads.append(thread)
 
     def _serve(self) -> None:
         while self._serve_one():

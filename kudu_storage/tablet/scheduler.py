@@ -154,9 +154,9 @@ class Scheduler:
                 raise InvalidArgument("the maintenance manager was stopped")
             if self._member_of(tablet) is not None:
                 raise InvalidArgument(f"tablet {tablet.tablet_id} is already registered with the maintenance manager")
+            self._start_threads()
             self._members[id(tablet)] = RegisteredTablet(tablet.tablet_id, weakref.ref(tablet),
                                                          due=self._clock.now())
-            self._start_threads()
             if len(self._members) <= LOOK_COUNT or not len(self._members) % LOOK_COUNT:     # a look takes that many
                 self._wake()
 
@@ -581,8 +581,8 @@ class Scheduler:
     def _start_threads(self) -> None:
         while len(self._threads) < self._thread_count:
             thread = threading.Thread(target=self._work, name="kudu-storage-maintenance", daemon=True)
-            self._threads.add(thread)
             thread.start()
+            self._threads.add(thread)
 
     def _wake(self) -> None:
         self._woken = True

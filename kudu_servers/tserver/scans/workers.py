@@ -33,8 +33,13 @@ class Workers:
         """Queue work for a tablet. It is skipped if its future is cancelled before it starts."""
         if len(self._threads) < min(len(self._unfinished) + 1, self._thread_count_max):
             thread = threading.Thread(target=self._serve, name="kudu-storage scan", daemon=True)
-            thread.start()
-            self._threads.append(thread)
+            try:
+                thread.start()
+            except RuntimeError:    # The process is at its limit on threads, so the pool makes do with those it has.
+                if not self._threads:
+                    raise
+            else:
+                self._threads.append(thread)
         future: asyncio.Future[_Result] = self._loop.create_future()
         self._unfinished[future] = tablet_id
         self._jobs.put((work, future))

@@ -7,6 +7,8 @@ import threading
 from contextlib import closing
 from functools import partial
 
+import pytest
+from support.thread_limit import thread_limit
 from support.waiting import in_loop
 
 from kudu_servers.tablet_replica.apply_pool import ApplyPool
@@ -42,5 +44,19 @@ def test_a_receiver_that_raises_does_not_keep_the_next_one_waiting():
         with closing(ApplyPool(loop, "tested")) as pool:
             pool.submit(int, {}.pop)
             assert await outcome(pool, list) == [] and type(await logged) is KeyError
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("threads", [0, 1])
+def test_work_is_done_although_a_thread_could_not_start(threads: int) -> None:
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        results = [loop.create_future() for _ in range(3)]
+        with closing(ApplyPool(loop, "tested")) as pool:
+            with thread_limit(threads):
+                for result in results:
+                    pool.submit(lambda: "applied", result.set_result)
+            assert await asyncio.gather(*results) == ["applied"] * 3
 
     asyncio.run(main())

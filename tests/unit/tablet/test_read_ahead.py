@@ -8,6 +8,7 @@ import weakref
 from types import SimpleNamespace
 
 import pytest
+from support.thread_limit import thread_limit
 
 from kudu_storage.errors import DiskError
 from kudu_storage.tablet.scans.read_ahead import GROUP_BYTES, in_any_order, in_order
@@ -39,16 +40,7 @@ def test_a_read_error_frees_its_rowset_without_the_garbage_collector(read):
         gc.enable()
 
 
-def test_the_first_thread_ends_if_the_second_cannot_start(read, monkeypatch):
-    started, start = [], threading.Thread.start
-
-    def start_only_one(thread):
-        if started:
-            raise RuntimeError("can't start new thread")
-        started.append(thread)
-        start(thread)
-
-    monkeypatch.setattr(threading.Thread, "start", start_only_one)
-    with pytest.raises(RuntimeError, match="new thread"):
+def test_the_first_thread_ends_if_the_second_cannot_start(read):
+    with thread_limit(1) as started, pytest.raises(RuntimeError, match="new thread"):
         next(read([lambda: itertools.repeat(SimpleNamespace(cell_bytes=GROUP_BYTES))] * 2, 2))
     assert not started[0].is_alive()

@@ -20,6 +20,7 @@ from support.tablet.maintained import (
     rowset,
     tablet,
 )
+from support.thread_limit import thread_limit
 
 import kudu_storage.tablet.scheduler as scheduler_module
 from kudu_storage.errors import DiskError, InvalidArgument, MemoryBackpressure, TabletClosed
@@ -863,3 +864,12 @@ def test_an_idle_tablet_is_flushed_under_memory_pressure(clock: ManualClock) -> 
     assert tablets[0].ran == [scheduler.run_one()]
     scheduler.unregister(tablets[0])
     assert (scheduler.used_bytes, scheduler.peak_bytes) == (0, 100 * MIB)
+
+
+def test_maintenance_runs_after_a_shortage_of_threads_has_passed(threaded: Scheduler) -> None:
+    has_run = threading.Event()
+    one = FakeTablet(OLD, lambda _: bool(has_run.set()))
+    with thread_limit(0), pytest.raises(RuntimeError, match="new thread"):
+        threaded.register(one)
+    threaded.register(one)
+    assert has_run.wait(WAIT_S)

@@ -4,6 +4,8 @@ from __future__ import annotations
 import asyncio
 import weakref
 
+from support.thread_limit import thread_limit
+
 from kudu_servers.tserver.scans.workers import Workers
 from kudu_storage.errors import DiskError
 
@@ -19,5 +21,15 @@ def test_a_read_error_does_not_keep_its_scan_and_so_the_blocks_of_old_rowsets() 
         del scan
         await workers.close()
         assert isinstance(reading.exception(), DiskError) and watched() is None
+
+    asyncio.run(main())
+
+
+def test_scans_share_a_thread_if_no_other_can_start() -> None:
+    async def main() -> None:
+        workers = Workers(4)
+        with thread_limit(1):
+            assert await asyncio.gather(*(workers.run("tablet", lambda: "rows") for _ in range(3))) == ["rows"] * 3
+        await workers.close()
 
     asyncio.run(main())
