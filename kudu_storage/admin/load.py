@@ -97,6 +97,8 @@ def write_load(client: Connected, table: TableInfo, load: Load, kind: str, timeo
             reports[thread] = write_frame(client, table, stream, kind, timeout_s=timeout_s, error_limit=errors_max)
         except KuduStorageError as error:
             done.failures.append(error)
+        except Exception as error:      # Otherwise the load would count as complete without this thread's rows.
+            done.failures.append(KuduStorageError(f"writer thread {thread} failed: {error!r}"))
 
     reports: dict[int, WriteReport] = {}
     threads = [threading.Thread(target=write, args=(thread,), name=f"load {thread}", daemon=True)

@@ -80,3 +80,12 @@ def test_a_table_is_read_without_its_rows_being_printed(cluster: MiniCluster) ->
 def test_failures_exit_with_1(cluster: MiniCluster, arguments: tuple[str, ...]) -> None:
     theirs, ours = both(cluster, "perf", *arguments)
     assert ours.returncode == theirs.returncode == 1 and ours.stderr
+
+
+def test_a_load_fails_if_a_writer_thread_runs_out_of_memory(cluster, monkeypatch):
+    def fail(*_, **__):
+        raise MemoryError
+
+    monkeypatch.setattr("kudu_storage.admin.load.write_frame", fail)
+    done = run_ours("perf", "loadgen", cluster.master_address, "-table_name=ours", "-num_threads=1")
+    assert done.returncode == 1 and "writer thread 0 failed: MemoryError" in done.stderr
