@@ -8,6 +8,8 @@ import os
 
 cdef extern from "<sys/socket.h>":
     ssize_t c_send "send"(int fd, const void* data, size_t size, int flags)
+    int shutdown(int fd, int how)
+    enum: SHUT_RDWR
     enum: MSG_DONTWAIT
     enum: MSG_NOSIGNAL
 
@@ -40,3 +42,7 @@ def send_numbers(int fd, bytes header not None, uint64_t first, uint64_t second,
     # Linux takes a message of this size into a Unix socket whole or not at all.
     if _send(fd, message, size + sizeof(numbers)) == 0:
         raise BlockingIOError()
+
+
+def shut_down(int fd):
+    shutdown(fd, SHUT_RDWR)

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from kudu_storage.shared._sending import send_numbers, send_some
+from kudu_storage.shared._sending import send_numbers, send_some, shut_down
 from kudu_storage.shared.messages import ANNOUNCEMENT, HEADER, NUMBERS, take_messages
 from kudu_storage.shared.threads import Socket, Threads
 
@@ -83,9 +83,10 @@ class Connection:
 
     def end(self) -> None:
         """Make both ends stop receiving, after the messages that they have already been sent."""
-        with self._lock, contextlib.suppress(OSError):
+        with self._lock:
             if os.getpid() == self._pid:
-                self._socket.shutdown(socket.SHUT_RDWR)
+                # gevent's shutdown() would cancel a waiting receive(), and unread announcements would be lost.
+                shut_down(self._socket.fileno())
 
     def close(self) -> None:
         with self._lock:

@@ -283,6 +283,37 @@ def test_greenlets_share_a_log_that_was_opened_before_or_after_the_patch(tmp_pat
     assert (done.stdout, done.stderr) == ("200 200\n", "")
 
 
+SENDS_TO_A_DEAD_OWNER = """
+import subprocess, sys
+from kudu_storage import Log
+dies_after_a_write = f'''
+import os, signal
+from kudu_storage import Log
+log = Log.open({sys.argv[1]!r}, create=True, shared=True)
+print(flush=True)
+next(entry for entry in log.tail(1) if entry.index == 2)
+os.kill(os.getpid(), signal.SIGKILL)
+'''
+owner = subprocess.Popen([sys.executable, "-c", dies_after_a_write], stdout=subprocess.PIPE)
+owner.stdout.readline()
+from gevent import monkey
+monkey.patch_all(os=False, signal=False, subprocess=False)
+with Log.open(sys.argv[1], shared=True) as guest:
+    guest.append(b"a").wait()
+    guest.append(b"b")
+    owner.wait()        # No greenlet runs meanwhile, so the announcement stays in the socket.
+    guest.append(b"c").wait()
+    print(*(bytes(entry.payload).decode() for entry in guest.read()))
+"""
+
+
+def test_a_greenlet_that_sends_to_a_dead_owner_does_not_make_an_append_repeat(tmp_path):
+    pytest.importorskip("gevent")
+    done = subprocess.run([sys.executable, "-c", SENDS_TO_A_DEAD_OWNER, tmp_path], capture_output=True, text=True,
+                          timeout=120)
+    assert done.stdout == "a b c\n", done.stderr
+
+
 TABLET_GREENLETS = """
 from gevent import monkey
 monkey.patch_all()
