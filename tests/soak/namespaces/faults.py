@@ -19,6 +19,11 @@ def _last(run: Run, rng: random.Random) -> None:
     run.wait(rng.choice((1, 4, 10, 25)))
 
 
+def _isolatable(run: Run) -> list[Server]:
+    """Not Kudu's tablet server, which serves stale snapshots once it is deposed without knowing it (KUDU-1188)."""
+    return [server for server in run.cluster.servers if not (server.kudu and server.kind == "tserver")]
+
+
 @contextlib.contextmanager
 def _down(run: Run, rng: random.Random, signal_number: signal.Signals) -> Iterator[list[Server]]:
     with run.claim(rng, [server for server in run.cluster.servers if not server.is_spared]) as servers:
@@ -47,7 +52,7 @@ def replace_container(run: Run, rng: random.Random) -> None:
 
 @fault()
 def pause_process(run: Run, rng: random.Random) -> None:
-    with run.claim(rng, run.cluster.servers) as servers:
+    with run.claim(rng, _isolatable(run)) as servers:
         for server in servers:
             note(f"{server} is paused")
             with paused([server.process.pid] if server.process.is_alive else []):
@@ -58,7 +63,7 @@ def pause_process(run: Run, rng: random.Random) -> None:
 @fault(weight=2)
 def drop_packets(run: Run, rng: random.Random) -> None:
     """Between one server and some or all other hosts, in one direction or both, all packets or a few."""
-    network, server = run.world, rng.choice(run.cluster.servers)
+    network, server = run.world, rng.choice(_isolatable(run))
     others = [host for host in network.hosts if host is not server.host]
     others, percent = rng.sample(others, rng.choice((1, 3, len(others), len(others)))), rng.choice((100, 100, 10))
     inbound, outbound = [(server.host, others)], [(host, [server.host]) for host in others]

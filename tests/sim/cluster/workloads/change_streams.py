@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import random
+import re
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,7 +13,7 @@ from support.models.mirror import Mirror
 import kudu_storage.client as kudu
 from kudu_storage.changes import Checkpoint
 from kudu_storage.common.hybrid_time import to_micros
-from kudu_storage.errors import CheckpointExpired, HistoryDiverged, KuduNotSupported
+from kudu_storage.errors import CheckpointExpired, ClusterError, HistoryDiverged
 from sim.cluster.admin import flag_of
 from sim.cluster.model.rows import Read
 from sim.cluster.model.tables import RANGE_WIDTH, Snapshot, Table
@@ -55,13 +56,13 @@ def follow_changes(run: Run, rng: random.Random) -> None:
 
 @contextmanager
 def _restarted_if_unsafe(run: Run, mirror: Mirror) -> Iterator[None]:
-    """A stream sends no diff scan that could crash a server of Apache Kudu."""
+    """After the newest column is dropped, a stream refuses to scan Apache Kudu, or gets garbage if it has begun."""
     try:
         yield
-    except KuduNotSupported as error:
-        if "newest column" not in str(error) or not run.kudu_hosts:
+    except ClusterError as error:
+        if not run.kudu_hosts or not re.search("newest column|invalid value <redacted> for column is_del", str(error)):
             raise
-        run.counts["streams that refused to crash Kudu"] += 1
+        run.counts["streams that met a dropped column on Kudu"] += 1
         mirror.checkpoint = None
 
 
