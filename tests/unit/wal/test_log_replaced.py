@@ -143,7 +143,13 @@ def test_a_replacement_is_not_visible_until_it_is_written(tmp_path: Path) -> Non
         log.append_many([b"1", b"2", b"3"]).wait()
         # What is queued is written some time later: whatever is read now is one history or the other, never a mixture.
         log.append_replicate(replicate(2, 2, payload=b"two"), replace=True)
-        assert [bytes(e) for e in log.read()] in ([b"1", b"2", b"3"], [b"1", b"two"])
+        histories, read = ([b"1", b"2", b"3"], [b"1", b"two"]), []
+        try:
+            read.extend(map(bytes, log.read()))
+        except NotYetWritten:       # It was written during the read.
+            assert read in [history[:len(read)] for history in histories]
+        else:
+            assert read in histories
         log.flush()
         assert [bytes(e) for e in log.read()] == [b"1", b"two"]
 
