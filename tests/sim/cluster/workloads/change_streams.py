@@ -60,7 +60,7 @@ def _restarted_if_unsafe(run: Run, mirror: Mirror) -> Iterator[None]:
     try:
         yield
     except ClusterError as error:
-        if not run.kudu_hosts or not re.search("newest column|invalid value <redacted> for column is_del", str(error)):
+        if not run.kudu_hosts or not re.search("newest column|Corruption: .* IS_DELETED NOT NULL", str(error)):
             raise
         run.counts["streams that met a dropped column on Kudu"] += 1
         mirror.checkpoint = None
