@@ -459,7 +459,7 @@ class Log(LogConsumers, LogAppender):
                 expires, when the log is closed, and in a thread that is left over after the program has ended.
 
         Raises:
-            NotYetWritten: Entries already returned were truncated or replaced, or the log has become shorter.
+            NotYetWritten: Entries already returned were truncated or replaced.
             LogPoisoned: A write or sync failed. Iteration can also raise the errors of `read()`.
         """
         return LogFollower(self, from_index, timeout)
