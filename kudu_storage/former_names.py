@@ -47,6 +47,7 @@ CURRENT_NAMES: Final = {
     "kudu_storage.common.schema_rules": "kudu_storage.schema.rules",
     **_moved("kudu_storage.common", "kudu_storage.process",
              "extras own_process process_end process_lock shadowing tracebacks weak_members"),
+    "kudu_storage.backup.remote": "kudu_storage.object_stores.paths",
     "kudu_storage.changes.stream": "kudu_storage.changes.iterator",
     "kudu_storage.client.administration": "kudu_storage.admin",
     "kudu_storage.client.event_loop": "kudu_storage.rpc.event_loop",

@@ -24,7 +24,6 @@ from kudu_storage.backup.copy_state import STATE_TABLE
 from kudu_storage.backup.manifest import FileSum, Manifest
 from kudu_storage.backup.metadata import Metadata, encode_metadata
 from kudu_storage.backup.parts import ROW_GROUP_BYTES, PartWriter
-from kudu_storage.backup.remote import Location
 from kudu_storage.backup.rows import Progress, RowCount
 from kudu_storage.backup.snapshots import Snapshot, take_snapshots
 from kudu_storage.backup.staging import Staging, staging_in
@@ -46,6 +45,7 @@ from kudu_storage.errors import (
     KuduInvalidArgument,
     KuduNotFound,
 )
+from kudu_storage.object_stores.paths import Location, root_of
 from kudu_storage.process.extras import import_pyarrow
 
 if TYPE_CHECKING:
@@ -116,7 +116,7 @@ def backup_tables(tables: Iterable[Table], directory: str | os.PathLike[str], *,
     client, timeout_s = tables[0].client, positive_seconds(timeout, "timeout")
     if any(table.client is not client for table in tables):
         raise InvalidArgument("the tables of one backup must have been opened by the same client")
-    root, count = layout.root_of(directory), RowCount(progress)
+    root, count = root_of(directory), RowCount(progress)
     with ExitStack() as stack:
         stagings = [stack.enter_context(staging_in(root, table.id)) for table in tables]
         threads = stack.enter_context(ThreadPoolExecutor(_TABLETS_AT_ONCE, "kudu backup"))

@@ -21,7 +21,6 @@ from typing import Final, TypeVar
 from kudu_storage.backup import layout
 from kudu_storage.backup.manifest import FileSum, Manifest
 from kudu_storage.backup.metadata import Metadata, decode_metadata
-from kudu_storage.backup.remote import Location, RemotePath
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import (
     BadChecksum,
@@ -31,6 +30,7 @@ from kudu_storage.errors import (
     KuduStorageError,
     NotFound,
 )
+from kudu_storage.object_stores.paths import Location, RemotePath
 
 _Parsed = TypeVar("_Parsed")
 _JSON_BYTES_MAX: Final = 256 * MIB      # a tablet takes some 300 bytes

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from kudu_storage.backup import layout
 from kudu_storage.backup.chains import StoredBackup, backups_in, newest_chain
-from kudu_storage.backup.remote import Location
 from kudu_storage.backup.restoring import chain_to_restore
 from kudu_storage.changes.checkpoints import Checkpoint, Position, checkpoint_of
 from kudu_storage.changes.rounds import newest_column_id
@@ -18,6 +17,7 @@ from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
 from kudu_storage.common.hybrid_time import hybrid_time_of, to_micros
 from kudu_storage.errors import CheckpointExpired, KuduInvalidArgument, NotFound
+from kudu_storage.object_stores.paths import Location, root_of
 from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ def backup_checkpoint(directory: str | os.PathLike[str], table_name: str | None 
         DiskError: The backups could not be read.
     """
     at_ms = None if at is None else to_micros(hybrid_time_of(at)) // 1000
-    return checkpoint_after(chain_to_restore(layout.root_of(directory), table_name, at_ms)[-1])
+    return checkpoint_after(chain_to_restore(root_of(directory), table_name, at_ms)[-1])
 
 
 def checkpoint_after(backup: StoredBackup, later: Schema | None = None) -> Checkpoint:

@@ -15,9 +15,9 @@ from itertools import pairwise
 
 from kudu_storage.backup.chains import directories_in
 from kudu_storage.backup.inventory import Entry, State, examine, verify_rows
-from kudu_storage.backup.remote import Location
 from kudu_storage.backup.staging import staging_in
 from kudu_storage.errors import CorruptionError, DirectoryLocked
+from kudu_storage.object_stores.paths import Location
 
 _UNCHANGED = "no backup of this table was deleted"
 

@@ -41,7 +41,6 @@ from kudu_storage.backup.definition import (
     definition_of,
     open_table,
 )
-from kudu_storage.backup.layout import root_of
 from kudu_storage.backup.replaying import Replay
 from kudu_storage.backup.rows import RowCount, write_all
 from kudu_storage.changes import Checkpoint, Deleted, RangeAdded, RangeDropped, SchemaChanged, Upserted
@@ -49,6 +48,7 @@ from kudu_storage.client.change_stream import refusing_replaced_tablets
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CheckpointExpired, ClusterError, HistoryDiverged, KuduNotFound
+from kudu_storage.object_stores.paths import root_of
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.protos import pb
 from kudu_storage.schema.coverage import ranges_overlap

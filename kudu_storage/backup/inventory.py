@@ -10,8 +10,8 @@ from kudu_storage.admin.patterns import name_filter
 from kudu_storage.backup import layout
 from kudu_storage.backup.chains import Kind, StoredBackup, directories_in, open_backup, table_id_of, table_name_of
 from kudu_storage.backup.parts import read_part
-from kudu_storage.backup.remote import Location
 from kudu_storage.errors import CorruptionError, NotFound, Unsupported
+from kudu_storage.object_stores.paths import Location
 
 
 class State(StrEnum):

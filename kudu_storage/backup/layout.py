@@ -10,15 +10,11 @@ Spark takes every file whose name begins with neither a dot nor an underscore fo
 from __future__ import annotations
 
 import datetime
-import os
 import re
-from pathlib import Path
 from typing import Final
 from urllib.parse import quote_plus, unquote_plus
 
-from kudu_storage.backup.remote import SCHEMES, Location, StoreAddress
 from kudu_storage.common.hybrid_time import from_micros
-from kudu_storage.errors import InvalidArgument
 
 METADATA: Final = ".kudu-metadata.json"
 MANIFEST: Final = ".kudu-storage.json"
@@ -27,22 +23,6 @@ OUR_PART_SUFFIX: Final = ".kudu-storage.parquet"
 TABLE_DIRECTORY: Final = re.compile(r"(?P<id>[0-9a-f]{32})-(?P<name>.+)")
 BACKUP_DIRECTORY: Final = re.compile(r"[1-9][0-9]{0,13}")
 _NAME_BYTES_MAX: Final = 255 - 33       # what a file name has left beside the table's ID
-# A URL, of which pathlib keeps one slash, or a host's directory as scp and rsync write it.
-_ADDRESS: Final = re.compile(r"\s*[\w+.@-]+:/")
-
-
-def root_of(directory: str | os.PathLike[str]) -> Location:
-    """Return the root of the backups. Raises InvalidArgument for what would silently mean another local directory."""
-    text = os.fspath(directory)
-    if not text:
-        raise InvalidArgument("the name of the backups' directory is empty", advice="'.' for the current directory")
-    if text.lower().startswith(tuple(f"{scheme}://" for scheme in SCHEMES)):
-        return StoreAddress.parse(text).open()
-    if found := _ADDRESS.match(text):       # the rest may have a secret
-        raise InvalidArgument(
-            f"backups cannot be kept at an address that begins with {found[0]!r}",
-            advice="a directory on a mounted file system, or a string that begins with s3://, gs:// or hdfs://")
-    return Path(text)
 
 
 def table_directory(table_id: str, table_name: str) -> str:

@@ -13,10 +13,10 @@ from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.backup.julian import from_julian, to_julian
 from kudu_storage.backup.manifest import FileSum
-from kudu_storage.backup.remote import Location, RemotePath
 from kudu_storage.backup.sinks import FileSink, UploadSink
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFormat, DiskError, KuduStorageError
+from kudu_storage.object_stores.paths import Location, RemotePath
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.schema.schema import Schema
 

@@ -17,7 +17,6 @@ from kudu_storage.admin.policy_copy import carry_policy, carry_version_column
 from kudu_storage.backup import layout
 from kudu_storage.backup.chains import StoredBackup, backups_of, intact_before, newest_chain
 from kudu_storage.backup.definition import add_ranges, all_mutable, alter, create_like
-from kudu_storage.backup.remote import Location
 from kudu_storage.backup.replaying import Replay
 from kudu_storage.backup.rows import Progress, RowCount, write_all
 from kudu_storage.changes.iterator import positive_seconds
@@ -25,6 +24,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.hybrid_time import hybrid_time_of, to_micros
 from kudu_storage.errors import ClusterError, CorruptionError, InvalidArgument, KuduNotFound
+from kudu_storage.object_stores.paths import Location, root_of
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.protos import pb
 
@@ -65,7 +65,7 @@ def restore_table(client: Client, directory: str | os.PathLike[str], table_name:
         MissingExtra: pyarrow is not installed.
     """
     at_ms = None if at is None else to_micros(hybrid_time_of(at)) // 1000
-    chain = chain_to_restore(layout.root_of(directory), table_name, at_ms)
+    chain = chain_to_restore(root_of(directory), table_name, at_ms)
     return restore_chain(client, chain, new_table_name=new_table_name, n_replicas=n_replicas,
                          restore_owner=restore_owner, timeout_s=positive_seconds(timeout, "timeout"),
                          count=RowCount(progress))

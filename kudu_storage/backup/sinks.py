@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from kudu_storage.backup.manifest import FileSum
-from kudu_storage.backup.remote import RemotePath
+from kudu_storage.object_stores.paths import RemotePath
 from kudu_storage.process.extras import import_pyarrow
 
 

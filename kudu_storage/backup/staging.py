@@ -19,9 +19,9 @@ from typing import Final, TypeAlias
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.backup import layout
 from kudu_storage.backup.manifest import FileSum
-from kudu_storage.backup.remote import Location, RemotePath
 from kudu_storage.backup.uploading import RemoteStaging
 from kudu_storage.errors import DirectoryLocked, DiskError, KuduStorageError
+from kudu_storage.object_stores.paths import Location, RemotePath
 
 _UNFINISHED: Final = ".unfinished"
 

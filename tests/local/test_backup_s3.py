@@ -19,9 +19,10 @@ from support.waiting import wait_until
 from kudu_servers.local.tables import create_table
 from kudu_storage.backup import backup_table, restore_table, uploading
 from kudu_storage.backup.inventory import examine
-from kudu_storage.backup.layout import METADATA, root_of
+from kudu_storage.backup.layout import METADATA
 from kudu_storage.backup.staging import staging_in
 from kudu_storage.errors import CorruptionError, DirectoryLocked, DiskError
+from kudu_storage.object_stores.paths import root_of
 
 pytestmark = pytest.mark.real_time
 NUMBERS = itertools.count()

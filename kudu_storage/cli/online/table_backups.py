@@ -48,7 +48,8 @@ def backups() -> None:
 def list_(directory: str, patterns: str, form: str) -> None:
     """List the backups in DIR. This checks the names and sizes of their files, but reads no rows."""
     from kudu_storage.backup.inventory import examine, tables_in
-    from kudu_storage.backup.layout import root_of, time_text
+    from kudu_storage.backup.layout import time_text
+    from kudu_storage.object_stores.paths import root_of
 
     root, rows = root_of(directory), []
     for table_id, name in tables_in(root, patterns).items():
@@ -71,7 +72,7 @@ def verify(directory: str, patterns: str) -> None:
     This compares each file with its checksum, decodes its rows, and follows each chain to its full backup.
     """
     from kudu_storage.backup.inventory import State, examine, tables_in
-    from kudu_storage.backup.layout import root_of
+    from kudu_storage.object_stores.paths import root_of
 
     root, has_failed = root_of(directory), False
     for table_id, name in tables_in(root, patterns).items():
@@ -112,7 +113,7 @@ def expire(directory: str, patterns: str, keep_full: int | None, within_s: float
     """
     from kudu_storage.backup.expiry import Retention, expire_backups, expired_backups
     from kudu_storage.backup.inventory import tables_in
-    from kudu_storage.backup.layout import root_of
+    from kudu_storage.object_stores.paths import root_of
 
     if keep_full is None and within_s is None:
         raise click.UsageError("say what to keep, with --keep_full, --keep_within or both")
@@ -147,8 +148,9 @@ def check(masters: tuple[Address, ...], directory: str, patterns: str, margin_s:
     from kudu_storage.backup.continuing import chain_of, has_history, require_history
     from kudu_storage.backup.copy_state import STATE_TABLE
     from kudu_storage.backup.inventory import matching
-    from kudu_storage.backup.layout import root_of, time_text
+    from kudu_storage.backup.layout import time_text
     from kudu_storage.common.report_text import duration_text
+    from kudu_storage.object_stores.paths import root_of
 
     root, has_failed, is_expiring = root_of(directory), False, False
     with connection.client(masters) as client:

@@ -19,6 +19,7 @@ from kudu_storage.backup.restoring import chain_to_restore
 from kudu_storage.cli.online.table_backup import BackupTime
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import BadChecksum, CorruptionError, InvalidArgument, NotFound
+from kudu_storage.object_stores.paths import root_of
 
 pytest.importorskip("pyarrow")
 REPOSITORY = Path(__file__).resolve().parents[3]
@@ -149,9 +150,9 @@ def test_a_time_without_a_zone_is_refused_if_the_local_time_means_another_backup
 def test_an_unsupported_address_is_not_a_local_directory(address):
     for given in (address, Path(address)):
         with pytest.raises(InvalidArgument, match="mounted file system"):
-            layout.root_of(given)
+            root_of(given)
     assert "mounted file system" in restore(address).stderr
-    assert layout.root_of(f"/mnt/{address}").is_absolute()
+    assert root_of(f"/mnt/{address}").is_absolute()
 
 
 def test_an_unset_variable_is_not_the_current_directory():

@@ -9,9 +9,8 @@ from support.commands import refusal
 from support.ports import reserve_address
 from support.servers.s3 import s3_address
 
-from kudu_storage.backup.layout import root_of
-from kudu_storage.backup.remote import StoreAddress
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.object_stores.paths import StoreAddress, root_of
 
 
 @pytest.mark.parametrize(("text", "prefix", "url"), [

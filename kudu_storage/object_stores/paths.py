@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import io
+import os
 import posixpath
 import re
 from collections.abc import Iterator
@@ -23,6 +24,8 @@ SCHEMES: Final = {"s3": "s3", "s3a": "s3", "gs": "gs", "hdfs": "hdfs"}      # wi
 # A second "@", or one after a slash, may be the end of a secret that was not encoded.
 _URL: Final = re.compile(r"(?P<scheme>\w+)://(?P<user>[^@/?#\s]+@)?(?P<host>[\w.-]*)(?P<port>:\d{1,5})?"
                          r"(?P<path>/[^@?#\x00-\x1f]*)?(?P<options>\?[^@#\s]*)?", re.ASCII)
+# A URL, of which pathlib keeps one slash, or a host's directory as scp and rsync write it.
+_ADDRESS: Final = re.compile(r"\s*[\w+.@-]+:/")
 _PUBLIC_OPTIONS: Final = ("region", "scheme", "endpoint_override", "retry_limit_seconds")
 _READ_BYTES: Final = 8 * MIB        # each read is a request
 
@@ -186,3 +189,17 @@ class _Download(io.RawIOBase):
 
 
 Location: TypeAlias = Path | RemotePath
+
+
+def root_of(directory: str | os.PathLike[str]) -> Location:
+    """Return the root of the backups. Raises InvalidArgument for what would silently mean another local directory."""
+    text = os.fspath(directory)
+    if not text:
+        raise InvalidArgument("the name of the backups' directory is empty", advice="'.' for the current directory")
+    if text.lower().startswith(tuple(f"{scheme}://" for scheme in SCHEMES)):
+        return StoreAddress.parse(text).open()
+    if found := _ADDRESS.match(text):       # the rest may have a secret
+        raise InvalidArgument(
+            f"backups cannot be kept at an address that begins with {found[0]!r}",
+            advice="a directory on a mounted file system, or a string that begins with s3://, gs:// or hdfs://")
+    return Path(text)
