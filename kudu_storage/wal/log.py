@@ -62,6 +62,7 @@ from kudu_storage.wal.options import FSYNC, OS, LogOptions, check_log_options, c
 from kudu_storage.wal.reader import list_segments
 from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, SegmentFacts
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
+from kudu_storage.wal.segment_writers import SegmentWriter
 from kudu_storage.wal.tail_reader import LogFollower, wait_written
 
 __all__ = ["Log", "check_log_options"]
@@ -192,7 +193,8 @@ class Log(LogConsumers, LogAppender):
             recovered = _begun_behind(begin, place, recovered)
             header = SegmentHeader(
                 recovered.tablet_id or (tablet_id or secrets.token_hex(16)).encode(), options.codec,
-                recovered.schema if schema is None and recovered.schema is not None else given_schema)
+                recovered.schema if schema is None and recovered.schema is not None else given_schema,
+                SegmentWriter.after(recovered.sequence, recovered.writer))
             writer = _make_writer(directory, options, header, recovered, Truncations())
             return cls(directory, options, header, recovered, writer)
         except BaseException:
@@ -592,6 +594,7 @@ class Log(LogConsumers, LogAppender):
 
     def _replace_writer(self) -> None:
         end = dataclasses.replace(self._recovered, last_timestamp=int(self._writer.last_timestamp))
+        self._header = dataclasses.replace(self._header, writer=SegmentWriter.after(end.sequence, end.writer))
         writer = _make_writer(self._directory, self._options, self._header, end, self._reading.truncations,
                               int(self._writer.term))
         writer.follows_tokens = self._writer.follows_tokens

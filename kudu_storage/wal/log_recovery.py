@@ -42,6 +42,7 @@ from kudu_storage.wal.reader import FOOTER_MAGIC, Segment, SegmentFile, check_se
 from kudu_storage.wal.retention import SegmentFacts
 from kudu_storage.wal.segment_end import classify_end
 from kudu_storage.wal.segment_rewrite import TEMPORARY_PREFIX, rewrite_segment
+from kudu_storage.wal.segment_writers import SegmentWriter, writer_of
 
 SECTOR_BYTES: Final = 512
 ENTRY_HEADER_BYTES: Final = 16
@@ -60,6 +61,7 @@ class Recovered:
     last_timestamp: int = 0         # the highest of the last segment that has operations
     schema: bytes | None = None     # of the last segment's header: a LogSegmentHeaderPB with nothing else, serialised
     was_closed: bool = True         # its last writer ended with close(), or it is new
+    writer: SegmentWriter | None = None     # of the last segment
 
 
 def recover(directory: str, disk: Disk, *, tablet_id: bytes | None = None) -> Recovered:
@@ -235,7 +237,8 @@ def _settle(directory: str, found: Found, disk: Disk) -> Recovered:
     last, timestamp = found.last_operation()
     return Recovered(tuple(facts), last, newest.header.tablet_id if newest else None, sequence,
                      sum(s.segment.file_size - s.end_offset for s in found.unclosed), timestamp,
-                     _schema_of(newest) if newest else None, not (found.unclosed or found.empty))
+                     _schema_of(newest) if newest else None, not (found.unclosed or found.empty),
+                     writer_of(found.segments[-1].header) if found.segments else None)
 
 
 def facts_of(segment: Segment) -> SegmentFacts:

@@ -40,6 +40,7 @@ from kudu_storage.fs.files.encryption import HEADER_BYTES, FileCipher, apply_cip
 from kudu_storage.fs.files.pb_records import undecryptable
 from kudu_storage.protos import message_class, unknown_fields
 from kudu_storage.wal.report import Problem, error_class
+from kudu_storage.wal.segment_writers import continues
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -466,7 +467,7 @@ def _read_exactly(fd: int, offset: int, size: int, cipher: FileCipher | None) ->
 
 # -- the log as a whole ------------------------------------------------------------------------------------------------
 def check_sequence(segments: Sequence[Segment], unreadable: Collection[int] = ()) -> list[Problem]:
-    """Find gaps, duplicates and renamed files among the segments of one log, given in any order.
+    """Find gaps, duplicates, renamed files and other histories among the segments of one log, given in any order.
 
     `unreadable` has the sequence numbers of files that exist but could not be opened; they are not reported as missing.
 
@@ -484,6 +485,11 @@ def check_sequence(segments: Sequence[Segment], unreadable: Collection[int] = ()
             problems.append(Problem.of(MissingSegment(
                 f"segment {before.sequence} is followed by segment {after.sequence}: {_between(before, after)}",
                 segment=before.sequence + 1, advice="restore the missing segments, or copy the replica from a peer")))
+        elif after.sequence == before.sequence + 1 and not continues(before.header, after.header):
+            problems.append(Problem.of(Contradiction(
+                f"{os.path.basename(after.path)} is from another history of the log than "
+                f"{os.path.basename(before.path)}: a copy of the log was opened for writing, and their segments are "
+                "mixed", segment=after.sequence, advice="move the segments of one history out of the directory")))
     return problems
 
 

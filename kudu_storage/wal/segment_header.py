@@ -10,6 +10,7 @@ from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.wal.segment_writers import SegmentWriter
 
 _SEQUENCE_BYTES_MAX: Final = 11
 _SCHEMA_VERSION_MAX: Final = (1 << 32) - 1
@@ -24,6 +25,7 @@ class SegmentHeader:
     tablet_id: bytes
     codec: int
     schema: bytes
+    writer: SegmentWriter | None = None
 
     def parts(self) -> tuple[bytes, bytes]:
         """Return the bytes before and after the sequence number. Raises InvalidArgument if they do not fit into a
@@ -33,7 +35,8 @@ class SegmentHeader:
         before = pb.LogSegmentHeaderPB(tablet_id=self.tablet_id)
         if self.codec > 1:
             header.compression_codec = self.codec
-        parts = before.SerializePartialToString(), header.SerializePartialToString()
+        extras = b"" if self.writer is None else self.writer.header_field()
+        parts = before.SerializePartialToString(), header.SerializePartialToString() + extras
         if sum(map(len, parts)) > SEGMENT_HEADER_BYTES_MAX - _SEQUENCE_BYTES_MAX:
             raise InvalidArgument(f"a schema of {len(parts[1])} bytes does not fit into a segment header")
         return parts

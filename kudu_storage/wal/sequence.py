@@ -7,10 +7,13 @@ from collections.abc import Sequence
 
 from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.report import Problem
+from kudu_storage.wal.segment_writers import continues
 
 
 def trusted_run(segments: Sequence[Segment]) -> tuple[list[Segment], list[Segment]]:
     """Return the gapless run of segments that starts at the first readable one, in order, and the remaining segments.
+
+    A segment of another history ends the run, as a gap does.
 
     Kudu orders segments by the number in the header, but a header has no checksum. If the file names' numbers are
     consecutive and the headers' are not, the names are used.
@@ -22,7 +25,8 @@ def trusted_run(segments: Sequence[Segment]) -> tuple[list[Segment], list[Segmen
         ordered = sorted(segments, key=lambda s: s.name_sequence or 0)
         numbers = names
     end = 1
-    while end < len(ordered) and numbers[end] == numbers[end - 1] + 1:
+    while end < len(ordered) and numbers[end] == numbers[end - 1] + 1 \
+            and continues(ordered[end - 1].header, ordered[end].header):
         end += 1
     return ordered[:end], ordered[end:]
 

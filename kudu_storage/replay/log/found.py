@@ -84,7 +84,7 @@ def _open_all(files: list[SegmentFile]) -> tuple[FoundLog, bool]:
         found.goes_on_unread = bool(others) or any(sequence > last for sequence in unreadable - blank)
     for segment in others:
         found.passed_over.append(_passed_over(segment.path, segment.sequence, "not_replayed",
-                                              "a segment before it is missing"))
+                                              "it does not continue the segments before it"))
         segment.close()
     return found, True
 

@@ -172,14 +172,14 @@ def test_corruption_is_reported_and_never_returned_as_data(tmp_path: Path) -> No
         bad[rng.randrange(200, len(good) - 60)] ^= 1 << rng.randrange(8)
         with Log.open(tmp_path) as log:
             path.write_bytes(bad)
-            for index in rng.sample(range(1, 61), 20):
+            for index in rng.sample(range(1, 61), 60):
                 try:
                     entry = log.get(index)
                     assert bytes(entry) == expected[index]
                 except CorruptionError:
                     reported += 1
         path.write_bytes(good)
-    assert reported > 100
+    assert reported >= 300
 
 
 def test_open_files_and_memory_are_bounded_in_the_process(tmp_path: Path) -> None:

@@ -1,0 +1,57 @@
+"""Tells whether two consecutive segments are of one history of their log. Opens nothing.
+
+Two copies of a log that are both written use the same sequence numbers, terms and indexes again. So each writer draws a
+random id, and its segment headers carry that id and the id of the writer that it continues (docs/formats/wal.md).
+Segments that Kudu or a release before 0.5.0 wrote have no writer, and fit any neighbour.
+"""
+from __future__ import annotations
+
+import secrets
+import struct
+from typing import NamedTuple
+
+from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage.protos import pb
+
+
+class SegmentWriter(NamedTuple):
+    """One opening of a log for writing. `previous_id` wrote the segment before `first_sequence`; 0 means unknown."""
+
+    id: int
+    first_sequence: int
+    previous_id: int
+
+    @classmethod
+    def after(cls, sequence: int, previous: SegmentWriter | None) -> SegmentWriter:
+        """Return a new writer that continues a log after the segment `sequence`, which `previous` wrote."""
+        return cls(secrets.randbits(64) or 1, sequence + 1, 0 if previous is None else previous.id)
+
+    @property
+    def _checksum(self) -> int:
+        return crc32c(struct.pack("<3Q", *self))
+
+    def header_field(self) -> bytes:
+        """Return the bytes that add this writer to a serialized LogSegmentHeaderPB."""
+        writer = pb.SegmentWriterPB(id=self.id, first_sequence=self.first_sequence, previous_id=self.previous_id,
+                                    checksum=self._checksum)
+        return pb.SegmentHeaderExtrasPB(writer=writer).SerializeToString()
+
+
+def writer_of(header: pb.LogSegmentHeaderPB) -> SegmentWriter | None:
+    """Return the writer that a segment's header records, or None if it has none or that field is corrupt."""
+    from google.protobuf.message import DecodeError
+
+    try:
+        stored = pb.SegmentHeaderExtrasPB.FromString(header.SerializePartialToString()).writer
+    except DecodeError:
+        return None
+    writer = SegmentWriter(stored.id, stored.first_sequence, stored.previous_id)
+    return writer if writer.id and stored.checksum == writer._checksum else None
+
+
+def continues(before: pb.LogSegmentHeaderPB, after: pb.LogSegmentHeaderPB) -> bool:
+    """Return False if the headers of two consecutive segments prove that they are of different histories."""
+    earlier, later = writer_of(before), writer_of(after)
+    if earlier is None or later is None or earlier.id == later.id:
+        return True
+    return later.previous_id == earlier.id and later.first_sequence == after.sequence_number
