@@ -269,6 +269,12 @@ class Contradiction(CorruptionError):
     kind = "contradiction"
 
 
+class OutdatedSuperblock(CorruptionError):
+    """The tablet metadata is older than the log, as when data files are restored and later log segments are kept."""
+
+    kind = "outdated_superblock"
+
+
 class SchemaUntrusted(CorruptionError):
     """The schema in a segment header, which has no checksum, is confirmed by nothing else in the replica."""
 

@@ -59,6 +59,11 @@ class ProgressLine(StatusLine):
         left = f", {elapsed / share - elapsed:.0f} s left" if share > 0.01 else ""
         self.show(f"{self._label}: {share:4.0%}, {rows} row operations, {rows / elapsed:,.0f}/s{left}")
 
+    def show_step(self, step: str, done: int, total: int) -> None:
+        """Report a step of a rebuild other than the replay. `total` counts segments, and is 0 for rowsets."""
+        if self.is_due():
+            self.show(f"{self._label}: {step} " + (f"segment {done} of {total}" if total else f"rowset {done}"))
+
 
 class RowProgress(StatusLine):
     """Shows the rows done, out of the total if that is known, with the rate and the remaining time."""

@@ -2,10 +2,10 @@
 from __future__ import annotations
 
 import json
-import os
 import sys
-from dataclasses import replace
-from functools import partial
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,18 +15,21 @@ from kudu_storage.cli.flags import FlagCommand
 from kudu_storage.cli.hybrid_time import GivenTime, TimeAsGiven
 from kudu_storage.cli.keys import given_provider, require_log_key, with_file_keys
 from kudu_storage.cli.progress import ProgressLine
-from kudu_storage.cli.rebuilding import Rebuilding
 from kudu_storage.cli.roots import with_history_age
 from kudu_storage.cli.row_files import FORMATS, RowFile, row_file, with_csv_options, with_strings_as_binary
-from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound
+from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError
 from kudu_storage.fs.files.layout import TabletFiles
-from kudu_storage.fs.files.server_keys import key_for_reading, not_encrypted
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.replay.log_replay import Replay, replay_files
-from kudu_storage.replay.places import data_roots_in, tablets_in
+from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
+from kudu_storage.replay.places import chosen_tablets, data_roots_in
+from kudu_storage.replay.read_replica import ReadReplica
 
 if TYPE_CHECKING:
     from kudu_storage.fs.blocks import BlockManager
+    from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress
+    from kudu_storage.wal.archive.continuation import Archive
+
+_Read = tuple[Replay, ReadReplica | None]
 
 
 @click.command(cls=FlagCommand)
@@ -34,6 +37,8 @@ if TYPE_CHECKING:
 @click.argument("tablet", required=False)
 @click.option("--at", "given_time", type=TimeAsGiven(), metavar="TIMESTAMP",
               help="Apply only operations before this hybrid time.")
+@click.option("--archive", metavar="ARCHIVE",
+              help="Directory or URL of archived segments that continue the WAL in DIR, which is a backup.")
 @click.option("--fs_data_dirs", "--fs-data-dirs", default="", metavar="DIRS",
               help="Comma-separated data directories. Default: those in DIR.")
 @click.option("--log-only", "--log_only", is_flag=True, help="Replay only the WAL and ignore the flushed rows.")
@@ -56,19 +61,23 @@ if TYPE_CHECKING:
 @click.option("--uuid", metavar="UUID",
               help="With --rebuild, the UUID of the replicas' server, if there is no instance file.")
 @click.option("--new-identity", "--new_identity", is_flag=True,
-              help="With --rebuild, write new tablets that are their own only voters. This is implied by --at, by "
-                   "--table-name, and for segments without any metadata.")
+              help="With --rebuild, write new tablets that are their own only voters. This is implied by --archive, "
+                   "--at and --table-name, and for segments without any metadata.")
 @click.option("--table-name", "--table_name", metavar="NAME",
               help="With --rebuild, the name of the new table. Default: the name that the files record, if any.")
 @click.option("--allow-short-log", "--allow_short_log", is_flag=True,
-              help="With --rebuild and --at, accept a log that ends before that time, as an idle tablet's does.")
+              help="With --rebuild, accept a log that ends before --at, as an idle tablet's does, or in an archived "
+                   "segment that was not closed.")
+@click.option("--old_encryption_key_file", "--old-encryption-key-file", "old_key_files", multiple=True, metavar="FILE",
+              help="File that holds a cluster key which was rotated since the backup. It can be repeated.")
 @click.option("--quiet", is_flag=True, help="Do not show progress.")
 @with_file_keys
 def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs_data_dirs: str, log_only: bool,
            history_seconds: int | None, fs_metadata_dir: str, include_pending: bool, exclude_pending: bool,
            row_format: str | None, out: Path | None, csv_raw: bool, csv_bom: bool, report: str | None,
            rebuild_out: Path | None, uuid: str | None, new_identity: bool, table_name: str | None, quiet: bool,
-           strings_as_binary: bool, allow_short_log: bool) -> None:
+           strings_as_binary: bool, allow_short_log: bool, archive: str | None,
+           old_key_files: tuple[str, ...]) -> None:
     """Rebuild the rows of one or all tablets under DIR.
 
     DIR is a server's WAL root, a directory that holds wals/, consensus-meta/ and tablet-meta/, or the directory of one
@@ -80,6 +89,9 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
     metadata and a WAL that starts where the old one ends. A replica with an incomplete history is skipped, and the
     report says what is missing. Segments without metadata are enough if they go back to operation 1. They become a new
     tablet, which cannot join the old one's peers, and so does a replica that is rebuilt as of --at.
+
+    With --archive, DIR is a backup, and its WAL is continued with the archived segments. A gap, or a segment of another
+    history, is refused by name. The backup of a log of plain entries is rebuilt as a log.
     """
     if log_only and fs_data_dirs:
         raise click.UsageError("specify either --log-only or --fs_data_dirs, not both")
@@ -89,8 +101,10 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
                            ("--table-name", table_name is not None)):
         if is_given and rebuild_out is None:
             raise click.UsageError(f"{flag} requires --rebuild")
-    if allow_short_log and (rebuild_out is None or given_time is None):
-        raise click.UsageError("--allow-short-log requires --rebuild and --at")
+    if allow_short_log and (rebuild_out is None or (given_time is None and archive is None)):
+        raise click.UsageError("--allow-short-log requires --rebuild and --at or --archive")
+    if old_key_files and given_provider() is None:
+        raise click.UsageError("--old_encryption_key_file requires the current key, such as --encryption_key_file")
     at = None
     if given_time is not None:
         if rebuild_out is not None and (doubt := given_time.doubt()):
@@ -105,44 +119,108 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
     to_stdout = rows is not None and rows.path is None
     if to_stdout and report == "json":
         raise click.UsageError("rows and the report would both go to standard output: give --out FILE for the rows")
-    tablets = _tablets(directory, tablet, fs_data_dirs, fs_metadata_dir)
-    require_log_key(tablets[0].log_dir or tablets[0].wal_dir)
-    if key_for_reading(tablets[0].wal_dir) is None and rebuild_out is not None and given_provider() is not None:
-        raise not_encrypted(str(directory))     # The rebuilt replicas would not be encrypted either.
-    if rows is not None:
-        _one_table(tablets)
-    rebuilding = None
-    if rebuild_out is not None:
-        rebuilding = Rebuilding(rebuild_out, uuid, new_identity, table_name, at, include_pending, exclude_pending,
-                                allow_short_log, err=to_stdout or report == "json")
-        rebuilding.check(tablets)
-    # Rowsets hold later operations, so a rebuild as of an earlier time reads the log alone.
-    log_only = log_only or (rebuilding is not None and at is not None)
-    blocks = None if log_only else _blocks(fs_data_dirs, tablets)
-    results = []
-    for files in tablets:
-        line = ProgressLine(files.tablet_id, quiet=quiet)
-        read = partial(replay_files, files, at=at, include_pending=include_pending, exclude_pending=exclude_pending,
-                       progress=line)
-        try:
-            result = read(blocks=blocks, history_seconds=history_seconds)
-            if result.tablet is None and blocks is not None and not fs_data_dirs:
-                result = _by_log_alone(result, read())
-        finally:
-            line.close()
-        if rebuilding is not None:
-            rebuilding.excuse(result.report, files)
-        _print_report(result, report or "text", err=to_stdout)
-        if rebuilding is None and (outside := result.report.time_note()):
+    options = ReplayOptions(at, include_pending, exclude_pending, history_seconds=history_seconds,
+                            allow_short_log=allow_short_log)
+    with ExitStack() as stack:
+        for path in old_key_files:
+            from kudu_storage.keys import read_key_file, readable_with
+
+            stack.enter_context(readable_with(read_key_file(path)))
+        tablets = chosen_tablets(directory, tablet, fs_data_dirs, fs_metadata_dir)
+        run = _Run(options, rows is not None, report or "text", quiet, has_data_dirs=bool(fs_data_dirs),
+                   err=to_stdout)
+        if rebuild_out is not None:
+            from kudu_storage.replay.rebuilding import Rebuilding, require_keys
+
+            require_keys(tablets[0], given_provider())
+            run.rebuilding = Rebuilding(rebuild_out, options, archive is not None, uuid, new_identity, table_name,
+                                        new_keys=given_provider() if old_key_files else None, progress=run.show_step)
+            try:
+                run.rebuilding.check(tablets)
+            except InvalidArgument as error:
+                raise click.UsageError(error.detail) from None
+        require_log_key(tablets[0].log_dir or tablets[0].wal_dir)
+        if rows is not None:
+            _one_table(tablets)
+        if archive is not None:
+            from kudu_storage.wal.archive.continuation import Archive
+
+            open_archive = Archive if run.rebuilding is None else run.rebuilding.open_archive
+            run.archive = stack.enter_context(open_archive(archive))
+        run.blocks = None if log_only else _blocks(fs_data_dirs, tablets)
+        results = [result for files in tablets if (result := run.one(files)) is not None]
+        if rows is not None:
+            _write(results, rows)
+    sys.exit(1 if run.has_refused or any(result.report.problems for result in results) else 0)
+
+
+@dataclass(slots=True)
+class _Run:
+    """Replays and rebuilds one tablet after another. `err` sends the reports to standard error."""
+
+    options: ReplayOptions
+    keeps_rows: bool
+    report_form: str
+    quiet: bool
+    has_data_dirs: bool
+    err: bool
+    blocks: BlockManager | None = None
+    archive: Archive | None = None
+    rebuilding: Rebuilding | None = None
+    has_refused: bool = False
+    _line: ProgressLine | None = None
+
+    def one(self, files: TabletFiles) -> Replay | None:
+        """Deal with one replica or log, and return its replay if it had one."""
+        self._line = ProgressLine(files.tablet_id, quiet=self.quiet)
+        with closing(self._line):
+            options = replace(self.options.continued(files, self.archive), progress=self._line)
+            if self.rebuilding is not None:
+                return self._rebuild(self.rebuilding, files, options)
+            result, _ = self._replay(run_replay, files, options)
+        self._print_report(result)
+        if outside := result.report.time_note():
             click.echo(f"warning: tablet {files.tablet_id}: {outside}", err=True)
-        if rows is None:
-            result.tablet = None        # let its memory go before the next tablet
-        if rebuilding is not None:
-            rebuilding.run(result.report, files, blocks)
-        results.append(result)
-    if rows is not None:
-        _write(results, rows)
-    sys.exit(1 if any(r.report.problems for r in results) or (rebuilding and rebuilding.has_refused) else 0)
+        return result if self.keeps_rows else Replay(None, result.report)     # Its memory goes before the next tablet.
+
+    def _replay(self, read: Callable[[TabletFiles, BlockManager | None, ReplayOptions], _Read], files: TabletFiles,
+                options: ReplayOptions) -> _Read:
+        whole = read(files, self.blocks, options)
+        if whole[0].tablet is not None or self.blocks is None or self.has_data_dirs:
+            return whole
+        alone = read(files, None, options)
+        return whole if alone[0].tablet is None else (_with_problems_of(whole[0], alone[0]), alone[1])
+
+    def _rebuild(self, rebuilding: Rebuilding, files: TabletFiles, options: ReplayOptions) -> Replay | None:
+        result = None
+        try:
+            done = rebuilding.as_log(files, options)
+            if done is None:
+                result, read = self._replay(rebuilding.replay, files, options)
+                self._print_report(result)
+                done = rebuilding.write(files, result, read, options)
+                del read
+            notes = done.notes
+        except CorruptionError as error:
+            self.has_refused, notes = True, (f"not rebuilt: {error}",)
+        for note in notes:
+            self._say(f"  {note}", err=self.err or self.report_form == "json")
+        if result is not None and self.keeps_rows:      # with the latest columns, as without --rebuild
+            return Replay(self._replay(run_replay, files, options)[0].tablet, result.report)
+        return result and Replay(None, result.report)
+
+    def show_step(self, progress: RebuildProgress) -> None:
+        if self._line is not None:
+            self._line.show_step(progress.step, progress.done, progress.total)
+
+    def _print_report(self, result: Replay) -> None:
+        report = result.report
+        self._say(json.dumps(report.to_json()) if self.report_form == "json" else report.to_text(), err=self.err)
+
+    def _say(self, text: str, *, err: bool) -> None:
+        if self._line is not None:
+            self._line.close()
+        click.echo(text, err=err)
 
 
 def _blocks(fs_data_dirs: str, tablets: list[TabletFiles]) -> BlockManager | None:
@@ -161,40 +239,14 @@ def _blocks(fs_data_dirs: str, tablets: list[TabletFiles]) -> BlockManager | Non
         return None
 
 
-def _by_log_alone(whole: Replay, log: Replay) -> Replay:
+def _with_problems_of(whole: Replay, log: Replay) -> Replay:
     """Return the log-only replay of a replica with unreadable flushed rows, including the problems of those rows."""
-    if log.tablet is None:
-        return whole
     known = {str(problem) for problem in log.report.problems}
     log.report.problems[:0] = [replace(problem,
                                        advice="only the rows that the WAL determines are shown; another replica has "
                                               "all rows")
                                for problem in whole.report.problems if str(problem) not in known]
     return log
-
-
-def _metadata_dir(directory: Path, fs_data_dirs: str, fs_metadata_dir: str) -> Path | None:
-    """Return the server's metadata directory, which may be the first data root, or None if it is DIR itself."""
-    if fs_data_dirs or fs_metadata_dir:
-        from kudu_storage.fs.roots import server_roots
-
-        root = server_roots(directory, fs_data_dirs, fs_metadata_dir).metadata_root
-        return None if root == Path(os.path.abspath(directory)) else root
-    return None
-
-
-def _tablets(directory: Path, tablet: str | None, fs_data_dirs: str, fs_metadata_dir: str) -> list[TabletFiles]:
-    found = tablets_in(directory, metadata_dir=_metadata_dir(directory, fs_data_dirs, fs_metadata_dir))
-    if tablet is not None:
-        chosen = [f for f in found if f.tablet_id == tablet]
-        if not chosen:
-            raise NotFound(f"tablet {tablet} was not found in this directory", path=str(directory),
-                           advice="one of " + ", ".join(f.tablet_id for f in found[:20]) if found else None)
-        return chosen
-    if not found:
-        raise NotFound("no tablet files were found in this directory", path=str(directory),
-                       advice="the directory that holds wals/, or one tablet's directory of wal-* files")
-    return found
 
 
 def _one_table(tablets: list[TabletFiles]) -> None:
@@ -211,11 +263,6 @@ def _one_table(tablets: list[TabletFiles]) -> None:
     if len(tables) > 1:
         raise InvalidArgument(f"these are tablets of {len(tables)} tables: {', '.join(sorted(tables.values()))}",
                               advice="name one TABLET, so that the rows of one table go into one file")
-
-
-def _print_report(result: Replay, form: str, *, err: bool) -> None:
-    text = json.dumps(result.report.to_json()) if form == "json" else result.report.to_text()
-    click.echo(text, err=err)
 
 
 def _write(results: list[Replay], rows: RowFile) -> None:

@@ -15,20 +15,18 @@ O5  refresh() never changes a snapshot, because only timestamps up to the view's
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any
 
 from kudu_storage._native.applying.targets import LiveRows, RowStore
 from kudu_storage._native.base.step_lock import StepLock
-from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.backoff import backoff_s
 from kudu_storage.common.opid import AppliedPoint, OpId
 from kudu_storage.embedded_tablet.read_api import TabletReading
 from kudu_storage.errors import (
@@ -46,6 +44,7 @@ from kudu_storage.fs.blocks.log_manager import LogBlockManager
 from kudu_storage.fs.files.layout import TabletFiles, superblocks_in
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock
+from kudu_storage.replay.files_version import Attempts, FileIdentity, FilesVersion, file_identity
 from kudu_storage.replay.metadata import load_metadata
 from kudu_storage.replay.recovered_rows import RowsToRead, rows_to_read
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
@@ -59,42 +58,6 @@ from kudu_storage.tablet.stores.superblock_extras import stored_term_starts
 from kudu_storage.tablet.stores.view import FlushedRowSet, MemStore, View
 from kudu_storage.tablet_lifecycle.open_checks import check_group, check_ready
 from kudu_storage.wal.log import Log
-
-# A writer that flushes or compacts while the view is taken makes it be taken again.
-_TRIES: Final = 20
-_PAUSE_MAX_S: Final = 0.1
-
-_Identity = tuple[int, int, int]
-
-
-class _Found(NamedTuple):
-    """Identifies a tablet's files, to detect later that they were replaced. None means that a file is gone.
-
-    A starting Kudu server renames the log directory and writes a new one.
-    """
-
-    superblock: _Identity | None
-    log: tuple[str, int] | None
-
-
-def _identity(path: Path | None) -> _Identity | None:
-    """Return a value that changes when the superblock is replaced, or None if the file is gone."""
-    try:
-        found = None if path is None else path.stat()
-    except OSError:
-        return None
-    return None if found is None else (found.st_ino, found.st_mtime_ns, found.st_size)
-
-
-def _find(roots: ServerRoots, tablet_id: str) -> tuple[TabletFiles, _Found]:
-    """Return a tablet's files, with the identities of its superblock and log directory. Raises NotFound."""
-    files = roots.tablet(tablet_id)
-    log = files.log_dir
-    try:
-        directory = None if log is None else (str(log), log.stat().st_ino)
-    except OSError:
-        directory = None
-    return files, _Found(_identity(files.superblock_path), directory)
 
 
 class _Replaced(Exception):
@@ -112,13 +75,13 @@ class SharedBlocks:
         self._roots = roots
         self._lock = threading.Lock()
         self._blocks: LogBlockManager | FileBlockManager | None = None
-        self._superblocks: dict[Path, _Identity | None] = {}
+        self._superblocks: dict[Path, FileIdentity | None] = {}
 
-    def knowing(self, superblock: Path, identity: _Identity | None) -> LogBlockManager | FileBlockManager:
+    def knowing(self, superblock: Path, identity: FileIdentity | None) -> LogBlockManager | FileBlockManager:
         """Return a block manager that has the blocks of this version of a superblock."""
         with self._lock:
             if self._blocks is None or self._superblocks.get(superblock) != identity:
-                before = {path: _identity(path) for path in superblocks_in(self._roots.metadata_root)}
+                before = {path: file_identity(path) for path in superblocks_in(self._roots.metadata_root)}
                 self._blocks = open_block_manager(self._roots.data_roots, read_only=True)
                 self._superblocks = before
             return self._blocks
@@ -130,7 +93,7 @@ class FixedRows(TabletRows):
     is_idle = True
 
     def __init__(self, superblock: Superblock, path: Path, read: RowsToRead, blocks: BlockManager, cache: BlockCache,
-                 found: _Identity | None, *, is_sole_voter: bool) -> None:
+                 found: FileIdentity | None, *, is_sole_voter: bool) -> None:
         tablet = read.tablet
         view = View(tablet.layout, superblock.schema_version,
                     (MemStore(tablet.rows_in_memory, superblock.last_durable_mrs_id + 1),)
@@ -157,7 +120,7 @@ class FixedRows(TabletRows):
         self._blocks.close()
 
     def explained(self, error: KuduStorageError) -> KuduStorageError:
-        if not isinstance(error, UNREADABLE) or _identity(self._superblock_path) == self._found:
+        if not isinstance(error, UNREADABLE) or file_identity(self._superblock_path) == self._found:
             return error
         return ViewOutdated("the tablet's files were rewritten after this view was taken",
                             path=str(self._superblock_path), advice="refresh()")
@@ -193,29 +156,27 @@ def take_rows(roots: ServerRoots, tablet_id: str, cache: BlockCache, history_sec
         shared: Supplies the block manager. Closing the result then closes it for all views.
         committed: An operation that is known to be committed. It counts if the log ends with it (O3).
     """
-    for attempt in range(_TRIES):
-        files, found = _find(roots, tablet_id)
+    tries = Attempts(roots.wal_root)
+    while True:
+        found = FilesVersion.of(files := roots.tablet(tablet_id))
         if files.superblock_path is None:
             raise NotFound("the replica's tablet metadata is missing", path=str(files.wal_dir),
                            advice="fs_metadata_dir if the metadata is elsewhere; otherwise the tablet was deleted")
 
-        def check(found: _Found = found) -> None:
-            if _find(roots, tablet_id)[1] != found:
+        def check(found: FilesVersion = found) -> None:
+            if FilesVersion.of(roots.tablet(tablet_id)) != found:
                 raise _Replaced
 
         try:
             return _read(roots, files, files.superblock_path, found.superblock, cache, history_seconds, check, shared,
                          committed)
         except (KuduStorageError, OSError, _Replaced) as error:
-            if not isinstance(error, _Replaced) and _find(roots, tablet_id)[1] == found:
+            if not isinstance(error, _Replaced) and FilesVersion.of(roots.tablet(tablet_id)) == found:
                 raise
-        with interruptible:
-            time.sleep(backoff_s(0.001, attempt, _PAUSE_MAX_S))
-    raise ViewOutdated(f"the tablet's files were rewritten {_TRIES} times while they were read",
-                       path=str(roots.wal_root), advice="retry when the writer flushes less often")
+        tries.pause()
 
 
-def _read(roots: ServerRoots, files: TabletFiles, path: Path, found: _Identity | None, cache: BlockCache,
+def _read(roots: ServerRoots, files: TabletFiles, path: Path, found: FileIdentity | None, cache: BlockCache,
           history_seconds: int | None, check: Callable[[], None], shared: SharedBlocks | None,
           committed: OpId | None) -> FixedRows:
     """Raises _Replaced, by `check`, where the files do not belong together."""

@@ -10,6 +10,7 @@ from kudu_storage.protos import pb
 from kudu_storage.replay.log.operation_types import ALTER_SCHEMA_OP, WRITE_OP
 from kudu_storage.replay.read_replica import ReadReplica
 from kudu_storage.replay.rowsets_on_disk import is_flushed
+from kudu_storage.replay.superblock_age import age_problem
 from kudu_storage.wal.report import Problem
 
 _PROGRAMS_COLUMNS: Final = ["index"]
@@ -33,7 +34,7 @@ def check_completeness(read: ReadReplica) -> None:
             "missing_operations", read.log.segments[0].sequence, None,
             f"operation {OpId(*orphan_alter)} changed the schema; its request is in an earlier, missing segment, and "
             "no segment header has the resulting schema", "copy the earlier segments from a backup or another replica"))
-    problem = _missing_beginning(read)
+    problem = _missing_beginning(read) or age_problem(read)
     if problem is not None:
         report.problems.append(problem)
 

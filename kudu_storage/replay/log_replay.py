@@ -10,26 +10,30 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from kudu_storage.errors import InvalidArgument, NotFound
+from kudu_storage.errors import DiskError, InvalidArgument, NoSuchBlock, NotFound, ViewOutdated
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.files.layout import TabletFiles, find_tablets
 from kudu_storage.replay.completeness import check_completeness
-from kudu_storage.replay.log.found import find_log
+from kudu_storage.replay.files_version import Attempts, FileIdentity, FilesVersion, file_identity
+from kudu_storage.replay.log.found import FoundLog, find_log
 from kudu_storage.replay.log.log_reader import Progress
 from kudu_storage.replay.metadata import ReplicaMetadata, begin_report, load_metadata
-from kudu_storage.replay.read_replica import read_replica
+from kudu_storage.replay.read_replica import ReadReplica, read_replica
 from kudu_storage.replay.replayed_tablet import ReplayedTablet
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE, open_rowsets, store_problem
 from kudu_storage.replay.shown_rows import shown_rows
+from kudu_storage.wal.reader import list_segments
 from kudu_storage.wal.report import Problem
 
 if TYPE_CHECKING:
     from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
+    from kudu_storage.wal.archive.continuation import Archive, Continuation
 
 
 @dataclass(slots=True)
@@ -90,44 +94,130 @@ def replay_files(files: TabletFiles, *, at: int | None = None, include_pending: 
     `blocks` is the server's block manager, if flushed rows are to be read too; it must stay open as long as the tablet.
     `with_checksum` reads all rows once for the report's row count and checksum, which are otherwise 0.
     """
-    if include_pending and exclude_pending:
-        raise InvalidArgument("specify either include_pending or exclude_pending, not both")
-    started = time.perf_counter()
+    return run_replay(files, blocks, ReplayOptions(at, include_pending, exclude_pending, progress, history_seconds,
+                                                   with_checksum))[0]
+
+
+@dataclass(frozen=True, slots=True)
+class ReplayOptions:
+    """The arguments of replay_files(), and those that a rebuild adds.
+
+    Attributes:
+        continuation: The log to read in place of the replica's own, which is a backup.
+        allow_short_log: Accept that its last segment may be incomplete.
+        stops_at: Leave out the writes and schema changes from `at` on, instead of hiding their rows.
+    """
+
+    at: int | None = None
+    include_pending: bool = False
+    exclude_pending: bool = False
+    progress: Progress | None = None
+    history_seconds: int | None = None
+    with_checksum: bool = True
+    continuation: Continuation | None = None
+    allow_short_log: bool = False
+    stops_at: bool = False
+
+    def __post_init__(self) -> None:
+        if self.include_pending and self.exclude_pending:
+            raise InvalidArgument("specify either include_pending or exclude_pending, not both")
+
+    def continued(self, files: TabletFiles, archive: Archive | None) -> ReplayOptions:
+        """Return the options for a backup whose log the archive continues. Raises as Archive.continuing()."""
+        if archive is None:
+            return self
+        return replace(self, continuation=archive.continuing(files.log_dir or files.wal_dir, until=self.at,
+                                                             server_uuid=load_metadata(files).uuid))
+
+    def archive_problems(self, clean_timestamp: int) -> list[Problem]:
+        """Return the problem that ends the continuation, unless all operations before `at` precede it.
+
+        No operation that follows the continuation is at or below `clean_timestamp`.
+        """
+        archived = self.continuation
+        if archived is None or archived.problem is None or (archived.is_cut and self.allow_short_log):
+            return []
+        return [] if self.at is not None and self.at <= clean_timestamp + 1 else [archived.problem]
+
+
+def run_replay(files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions
+               ) -> tuple[Replay, ReadReplica | None]:
+    """Replay a replica, and return also what was read. Raises as replay().
+
+    Another process may be writing the replica. Its superblock is then one that was current after the segments were
+    opened, so they reach back far enough. A problem counts only if the files are unchanged, or it is found again.
+    """
+    tries, earlier = Attempts(files.wal_dir), None
+    while True:
+        version, end = FilesVersion.of(files), _end_of_log(files)
+        try:
+            result, read = _replay_once(version, blocks, options)
+            problems = result.report.problems
+            # The block manager does not know the blocks that were written after it was opened.
+            lacks_block = earlier is None and any(problem.kind == NoSuchBlock.kind for problem in problems)
+            if not problems or problems == earlier or (
+                    not lacks_block and version.is_current and end == _end_of_log(files)):
+                return result, read
+            earlier = problems
+            del result, read
+        except ViewOutdated:
+            pass
+        tries.pause()
+        if blocks is not None and blocks.read_only:
+            blocks = open_block_manager([directory.path.parent for directory in blocks.directories.all], read_only=True)
+
+
+def _end_of_log(files: TabletFiles) -> list[FileIdentity | None]:
+    """Return a value that changes when the log is appended to."""
+    with suppress(NotFound, DiskError):
+        return [file_identity(Path(file.path)) for file in list_segments(files.log_dir or files.wal_dir)[-1:]]
+    return []
+
+
+def _replay_once(version: FilesVersion, blocks: BlockManager | None, options: ReplayOptions
+                 ) -> tuple[Replay, ReadReplica | None]:
+    started, files = time.perf_counter(), version.files
     metadata = load_metadata(files)
     report = begin_report(files, metadata)
-    report.at = at
-    tablet = _replay(files, metadata, report, blocks, at=at, include_pending=include_pending,
-                     exclude_pending=exclude_pending, progress=progress, history_seconds=history_seconds)
-    if tablet is not None and with_checksum:
+    report.at = options.at
+    with find_log(files.log_dir, options.continuation) as log:
+        if not version.is_current:
+            raise ViewOutdated("the tablet's files were rewritten while they were opened")
+        read = _read(log, metadata, report, blocks, options)
+    tablet = None if read is None else shown_rows(read, files, blocks, at=options.at,
+                                                  history_seconds=options.history_seconds, version=version)
+    if tablet is not None and options.with_checksum:
         try:
             report.rows, report.checksum = tablet.count_and_checksum()
         except UNREADABLE as error:
             report.problems.append(store_problem(error))
             tablet = None
     report.seconds = time.perf_counter() - started
-    return Replay(tablet, report)
+    return Replay(tablet, report), read
 
 
-def _replay(files: TabletFiles, metadata: ReplicaMetadata, report: ReplayReport, blocks: BlockManager | None, *,
-            at: int | None, include_pending: bool, exclude_pending: bool, progress: Progress | None,
-            history_seconds: int | None) -> ReplayedTablet | None:
-    with find_log(files.log_dir) as log:
-        report.take_log(log.passed_over, log.problems)
-        rowsets = None
-        if blocks is not None:
-            rowsets = _open_rowsets(metadata, blocks, report)
-            if rowsets is None:
-                return None
-        read = read_replica(log, metadata.superblock, rowsets, report, with_blooms=include_pending, progress=progress)
+def _read(log: FoundLog, metadata: ReplicaMetadata, report: ReplayReport, blocks: BlockManager | None,
+          options: ReplayOptions) -> ReadReplica | None:
+    report.take_log(log.passed_over, log.problems)
+    rowsets = None
+    if blocks is not None:
+        rowsets = _open_rowsets(metadata, blocks, report)
+        if rowsets is None:
+            return None
+    try:
+        read = read_replica(log, metadata.superblock, rowsets, report, progress=options.progress,
+                            with_blooms=options.include_pending or log.continues_backup,
+                            until=options.at if options.stops_at else None)
         if read is None:
             return None
-        try:
-            read.finish(include_pending=include_pending or (not exclude_pending and read.is_all_committed(metadata)))
-        except UNREADABLE as error:
-            report.problems.append(store_problem(error))
-            return None
-        check_completeness(read)
-        return shown_rows(read, files, blocks, at=at, history_seconds=history_seconds)
+        read.finish(include_pending=options.include_pending
+                    or (not options.exclude_pending and read.is_all_committed(metadata)))
+    except UNREADABLE as error:
+        report.problems.append(store_problem(error))
+        return None
+    check_completeness(read)
+    report.problems += options.archive_problems(read.clean_timestamp)
+    return read
 
 
 def _open_rowsets(metadata: ReplicaMetadata, blocks: BlockManager, report: ReplayReport) -> list[DiskRowSet] | None:

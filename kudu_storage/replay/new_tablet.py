@@ -1,32 +1,48 @@
-"""Rebuilds a replica's rows as a new tablet, for which log segments that go back to operation 1 are enough.
+"""Rebuilds a replica's rows, or those of an earlier time, as a new tablet. Segments back to operation 1 are enough.
 
 I1  The tablet has a new tablet id and table id, and is its own only voter. A replica whose term and vote are lost, or
     that lacks later operations, could break Raft's guarantees in its old group, so it must not be able to join it.
-I2  Every version of every row is kept. With `at`, later writes and schema changes are not replayed at all.
+I2  Every version of every row is kept. With `at`, later writes and schema changes are not replayed at all. If the
+    flushed stores already hold some, the tablet gets the snapshot of that time, and its history begins there.
 I3  Its log begins with operation 2, so that no later replay mistakes that log for the whole history.
-I4  What the files do not record gets a default, and `unknown` says so. rebuild.B1, rebuild.B4 and rebuild.B5 hold.
+I4  What the files do not record gets a default, and `unknown` says so. rebuild.B1 and rebuild.B4 to B6 hold.
 """
 from __future__ import annotations
 
 import os
 import secrets
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.deltas.change_list import DeltaCells
+from kudu_storage._native.rewrites.rowset_merge import as_inserted
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import CorruptionError, InvalidArgument, NotFound, Unsupported
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.consensus_metadata import sole_voter_metadata
 from kudu_storage.fs.file_system import server_instance, superblock_paths
 from kudu_storage.fs.files.layout import TabletFiles
-from kudu_storage.fs.files.server_keys import key_for_reading
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock, from_message, read_superblock, unpartitioned_superblock
 from kudu_storage.protos import pb
-from kudu_storage.replay.rebuild import Rebuilt, verify_rebuilt, write_replica
+from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
+from kudu_storage.replay.read_replica import ReadReplica
+from kudu_storage.replay.rebuild import (
+    Rebuilt,
+    Writing,
+    check_against_log,
+    starts_at_first_operation,
+    verify_rebuilt,
+    write_replica,
+)
 from kudu_storage.replay.recovered_rows import SettledRows, settled_rows
+from kudu_storage.replay.replayed_tablet import ReplayedTablet
+from kudu_storage.replay.rowsets_on_disk import newest_flushed
 from kudu_storage.schema.rules import check_table_name
+from kudu_storage.tablet.stores.auto_increment import store_counter, stored_counter
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT
 from kudu_storage.tablet.stores.superblock_extras import store_history
 
@@ -52,8 +68,8 @@ def rebuild_as_new_tablet(files: TabletFiles, out: str | os.PathLike[str], *, bl
     Args:
         files: The source's files, which are only read.
         out: The WAL root and data root: a directory that is empty, does not exist, or holds any server's file system.
-        blocks: The source's block manager. Without it, or with `at`, the log must go back to operation 1.
-        at: A hybrid time. The tablet gets the schema and rows of just before it.
+        blocks: The source's block manager. Without it, the log must go back to operation 1.
+        at: A hybrid time. The tablet gets the rows of just before it, and their schema if the log tells it.
         table_name: Defaults to the name that the files record, or else `recovered-` and the old tablet id.
         table_id: The id that the new tablets of one table share. Defaults to a new one.
         include_pending, exclude_pending: As for replay().
@@ -63,22 +79,62 @@ def rebuild_as_new_tablet(files: TabletFiles, out: str | os.PathLike[str], *, bl
         InvalidArgument: `out` holds other files, or another table of that name.
         NoSpace, DiskError: No usable tablet is left in `out`.
     """
-    found = settled_rows(files, None if at is not None else blocks, until=at, include_pending=include_pending,
-                         exclude_pending=exclude_pending)
-    name = table_name if table_name is not None else found.table_name or f"recovered-{files.tablet_id}"
+    options = ReplayOptions(at, include_pending, exclude_pending)
+    found = settled_rows(files, *replay_for_new_tablet(files, blocks, options))
+    return write_new_tablet(files, found, out, options, Writing.like(files), table_name=table_name, table_id=table_id,
+                            disk=disk)
+
+
+def replay_for_new_tablet(files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions
+                          ) -> tuple[Replay, ReadReplica | None]:
+    """Replay up to `options.at`. A log with all operations is read alone then, since it has the columns of any time."""
+    is_complete = starts_at_first_operation(files, options.continuation)
+    is_alone = is_complete and (options.at is not None or options.continuation is not None)
+    result, read = run_replay(files, None if is_alone else blocks, replace(options, stops_at=True))
+    if is_complete:
+        result.report.problems[:] = [problem for problem in result.report.problems if problem.kind != "flushed_rowsets"]
+    return result, read
+
+
+def write_new_tablet(files: TabletFiles, found: SettledRows, out: str | os.PathLike[str], options: ReplayOptions,
+                     writing: Writing, *, table_name: str | None, table_id: str | None, disk: Disk | None = None
+                     ) -> NewTablet:
+    """Write and verify the rows of replay_for_new_tablet(). Arguments and errors are as for rebuild_as_new_tablet()."""
+    report, blocks = found.rows.report, found.tablet.block_manager
+    recorded = found.rows.table_name or report.table
+    name = table_name if table_name is not None else recorded or f"recovered-{files.tablet_id}"
     check_table_name(name)
-    message = _superblock(found, name, table_id or secrets.token_hex(16))
-    superblock = from_message(message)
+    # The history of rowsets cannot be cut short, so a time within it is written as a snapshot (I2).
+    cut_at = report.at if report.at is not None and report.at <= newest_flushed(found.rows.rowsets) else None
+    superblock = from_message(_superblock(found, name, table_id or secrets.token_hex(16), cut_at))
     uuid = _server_in(server_roots(out), superblock)
-    expected = found.tablet.count_and_checksum()
-    rows = replace(found.rows, applied=_FIRST, pending=(), transactions={})
+    expected = report.rows, report.checksum
+    if blocks is not None and not any(problem.kind == "lost_tail" for problem in report.problems):
+        check_against_log(files, expected, replace(options, progress=None))
+    rows = replace(found.rows, applied=_FIRST, pending=(), transactions={}, table_name=None)
     done = write_replica(superblock, sole_voter_metadata(uuid, _FIRST.term), uuid, rows, out, blocks=blocks, disk=disk,
-                         key=key_for_reading(files.wal_dir))
+                         writing=writing, snapshot=None if cut_at is None else _SnapshotRows(found.tablet, cut_at))
     verify_rebuilt(done, expected)
-    return NewTablet(done, name, expected[0], tuple(_unknown(found, is_named=table_name is not None, name=name)))
+    return NewTablet(done, name, report.rows,
+                     tuple(_unknown(found, name if table_name is None and recorded is None else None, cut_at)))
 
 
-def _superblock(found: SettledRows, table_name: str, table_id: str) -> pb.TabletSuperBlockPB:
+class _SnapshotRows:
+    """A RowFeed of the rows at a snapshot, which were all inserted just before it."""
+
+    def __init__(self, tablet: ReplayedTablet, at: int) -> None:
+        self._layout, self._at = tablet.layout, at
+        self._blocks = filter(len, tablet.scan(at=at))
+
+    def next(self, undo: DeltaCells, redo: DeltaCells, *, first_row: int,
+             rows_max: int = 0) -> tuple[ColumnBlock, ColumnBlock, int] | None:
+        rows = next(self._blocks, None)
+        if rows is None:
+            return None
+        return rows, as_inserted(rows, self._layout, self._at - 1, undo, first_row=first_row), len(rows)
+
+
+def _superblock(found: SettledRows, table_name: str, table_id: str, cut_at: int | None) -> pb.TabletSuperBlockPB:
     """Return the new tablet's superblock, still with the source's rowsets."""
     tablet_id = secrets.token_hex(16)
     if found.superblock is None:
@@ -87,8 +143,10 @@ def _superblock(found: SettledRows, table_name: str, table_id: str) -> pb.Tablet
     message.CopyFrom(found.superblock.message)
     message.tablet_id, message.table_id, message.table_name = tablet_id.encode(), table_id.encode(), table_name
     message.ClearField("txn_metadata")
+    counter = stored_counter(message)
     message.DiscardUnknownFields()      # the terms of the old group
-    store_history(message, found.tablet.history.mark, ())
+    store_counter(message, counter)
+    store_history(message, cut_at or found.tablet.history.mark, ())
     return message
 
 
@@ -110,15 +168,21 @@ def _server_in(roots: ServerRoots, new: Superblock) -> str:
     return uuid
 
 
-def _unknown(found: SettledRows, *, is_named: bool, name: str) -> list[str]:
-    if found.superblock is not None:
-        return []
-    unknown = ["the partition is unknown, so the tablet covers all keys; if the table had other tablets, it lacks "
-               "their rows",
-               "the table's configuration is unknown, so it has the default history retention"]
-    if not is_named and found.table_name is None:
-        unknown.insert(0, f"the table's name is unknown, so it is named {name}; --table-name sets another")
-    if found.rows.report.pending and not found.rows.report.pending_applied:
-        unknown.append("whether the pending operations were committed is unknown, so the tablet lacks them; "
-                       "--include-pending adds them")
-    return unknown
+def _unknown(found: SettledRows, default_name: str | None, cut_at: int | None) -> Iterator[str]:
+    if default_name is not None:
+        yield f"the table's name is unknown, so it is named {default_name}; --table-name sets another"
+    if found.superblock is None:
+        yield ("the partition is unknown, so the tablet covers all keys; if the table had other tablets, it lacks "
+               "their rows")
+        if found.rows.extra_config is None:
+            yield "the table's configuration is unknown, so it has the default history retention"
+        if found.rows.report.pending and not found.rows.report.pending_applied:
+            yield ("whether the pending operations were committed is unknown, so the tablet lacks them; "
+                   "--include-pending adds them")
+    elif found.rows.report.at is not None and found.tablet.block_manager is not None:
+        if cut_at is not None:
+            yield "the rows come from the history of the flushed stores, so the tablet has no earlier snapshots"
+        version = found.superblock.schema_version
+        if version > found.schema_version or (version and found.rows.report.at <= found.first_timestamp):
+            yield ("the columns of that time are unknown, so the tablet has the later ones of the tablet metadata; "
+                   "only an earlier backup has a column that was dropped since")

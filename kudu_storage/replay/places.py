@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +12,8 @@ from kudu_storage.fs.blocks.directories import DATA, INSTANCE_FILE, open_directo
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles, find_tablets
 from kudu_storage.fs.files.pb_container import as_text
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.wal.missing_log import LOCK_NAME
+from kudu_storage.wal.reader import list_segments
 
 _KINDS: Final = (WALS, CONSENSUS_META, TABLET_META)
 _NAMES_SHOWN: Final = 20
@@ -33,6 +35,31 @@ def tablets_in(folder: Path, *, metadata_dir: Path | None = None) -> list[Tablet
                            advice="name one of them") from error
         raise NotFound(f"no tablets here, only Raft replicas that have a log but no tablet: {names}",
                        path=str(folder), advice=_OF_REPLICAS) from error
+
+
+def chosen_tablets(directory: Path, tablet_id: str | None, fs_data_dirs: str | Sequence[str | os.PathLike[str]],
+                   fs_metadata_dir: str | os.PathLike[str]) -> list[TabletFiles]:
+    """Return one or all replicas under a directory, or the log that it is. Raises NotFound, DiskError."""
+    if (directory / LOCK_NAME).is_file() and directory.absolute().parent.name != WALS and not list_segments(directory):
+        return [TabletFiles(directory.absolute().name, directory.absolute())]       # a log without entries
+    metadata_dir = None
+    if fs_data_dirs or fs_metadata_dir:     # A server's metadata directory may be its first data root.
+        from kudu_storage.fs.roots import server_roots
+
+        root = server_roots(directory, fs_data_dirs, fs_metadata_dir).metadata_root
+        metadata_dir = None if root == Path(os.path.abspath(directory)) else root
+    found = tablets_in(directory, metadata_dir=metadata_dir)
+    if tablet_id is not None:
+        chosen = [files for files in found if files.tablet_id == tablet_id]
+        if not chosen:
+            names = ", ".join(files.tablet_id for files in found[:_NAMES_SHOWN])
+            raise NotFound(f"tablet {tablet_id} was not found in this directory", path=str(directory),
+                           advice=f"one of {names}" if found else None)
+        return chosen
+    if not found:
+        raise NotFound("no tablet files were found in this directory", path=str(directory),
+                       advice="the directory that holds wals/, or one tablet's directory of wal-* files")
+    return found
 
 
 def data_roots_in(tablets: Iterable[TabletFiles]) -> list[Path]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from kudu_storage._native.applying.targets import RowStore, RowStores
@@ -85,10 +86,7 @@ class ReadReplica:
         be open.
         """
         if include_pending and self.replayer.window.pending_count:
-            from kudu_storage.tablet.stores.flushed import note_deaths
-
-            for rowset, store in zip(self.rowsets or (), self.stores, strict=True):
-                note_deaths(rowset, store.live)     # no COMMIT tells where the rows are
+            _note_deaths(self.rowsets or (), self.stores)       # no COMMIT tells where the rows are
         self.driver.finish(include_pending=include_pending)
         replayer, tally, report = self.replayer, self.replayer.tally, self.report
         counts = replayer.counts
@@ -105,6 +103,7 @@ class ReadReplica:
         report.pending_applied = include_pending and bool(report.pending)
         report.unfinished_transactions = {txn_id: "COMMIT_IN_PROGRESS" if began else "OPEN"
                                           for txn_id, began in self.driver.transactions.unfinished().items()}
+        report.has_older_superblock = replayer.named.later_rowset_id >= 0
         report.replaced = counts["replaced"]
         report.row_operations = {n[5:]: counts[n] for n in counts if n.startswith("rows_")}
         report.memory_bytes = self.rows.memory_bytes + sum(r.memory.memory_bytes for r in self.rowsets or ())
@@ -124,7 +123,7 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
         with_blooms: Whether operations without a COMMIT will be applied. Only those need bloom filters, because a
             COMMIT identifies the rowset that has the key.
         pending_bytes_max: The memory limit for waiting operations. Beyond it, they are read again from their segment.
-        until: A hybrid time from which writes and schema changes are left out. It requires that `rowsets` is None.
+        until: A hybrid time from which writes and schema changes are left out. The rowsets may hold later ones.
     """
     schemas = begin_schemas(log.segments, superblock, report.problems)
     if schemas is None:
@@ -137,7 +136,10 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
 
         stores = [store_to_replay(rowset, with_bloom=with_blooms) for rowset in rowsets]
     replayer = Replayer(rows, schemas.layout, named_stores(superblock), pending_bytes_max=pending_bytes_max,
-                        stores=None if rowsets is None else RowStores(stores), until=until)
+                        stores=None if rowsets is None else RowStores(stores), until=until,
+                        before_search=partial(_note_deaths, rowsets or (), stores))
+    if rowsets is not None:
+        replayer.named.flushed_until = newest_flushed(rowsets)      # superblock_age.A3
     transactions = Transactions({} if superblock is None else superblock.message.txn_metadata,
                                 has_rowsets=rowsets is not None, until=until)
     read = ReadReplica(superblock, log, ReplayDriver(replayer, schemas, transactions, log, report.problems), rows,
@@ -154,6 +156,14 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
         if replayer.has_lost_commits:
             _check_reaches_rowsets(read, newest_flushed(rowsets))
     return read
+
+
+def _note_deaths(rowsets: Sequence[DiskRowSet], stores: Sequence[RowStore]) -> None:
+    """Mark the rows that are deleted in the rowsets' files, which only a search in all stores needs to know."""
+    for rowset, store in zip(rowsets, stores, strict=True):
+        from kudu_storage.tablet.stores.flushed import note_deaths
+
+        note_deaths(rowset, store.live)
 
 
 def _check_reaches_rowsets(read: ReadReplica, flushed: int) -> None:

@@ -11,13 +11,16 @@ B3  The new log begins with a NO_OP that has the id of the last applied operatio
     operation's refers to the old replica's stores and cannot be carried over, so it is an error.
 B4  The new stores' ids exceed all those in the old files, as internals/tablet.C4 requires.
 B5  A server finds a tablet by its superblock, which is written last, so an earlier crash leaves no tablet.
+B6  The output is read back and compared with a replay of the source. If the log goes back to operation 1, it is also
+    compared with a replay of the log alone, which assumes nothing about what was flushed.
 """
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -28,33 +31,38 @@ from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import (
+    Contradiction,
     InternalError,
     InvalidArgument,
     KuduStorageError,
     MissingOperations,
     NotFound,
+    OutdatedSuperblock,
     Unsupported,
 )
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, write_consensus_metadata
 from kudu_storage.fs.file_system import format_file_system, server_instance
+from kudu_storage.fs.files.key_providers import WrappedKey
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles, find_tablet
-from kudu_storage.fs.files.server_keys import DirectoryKey, key_for_reading
+from kudu_storage.fs.files.server_keys import key_for_reading
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import READY, Superblock, set_schema, write_superblock
 from kudu_storage.protos import pb
-from kudu_storage.replay.log_replay import replay_files
+from kudu_storage.replay.log_replay import ReplayOptions, replay_files, run_replay
 from kudu_storage.replay.metadata import load_metadata
 from kudu_storage.replay.recovered_rows import PendingOperation, RecoveredRows, recover_rows
 from kudu_storage.tablet.maintenance.compaction import MergeInput, RowSetCompaction, RowSetFiles
-from kudu_storage.tablet.maintenance.rowset_writer import WrittenRowSet, flush_mem_rowset
+from kudu_storage.tablet.maintenance.rowset_writer import RowFeed, WrittenRowSet, flush_mem_rowset, write_rows
 from kudu_storage.tablet.stores.auto_increment import store_counter
 from kudu_storage.tablet.stores.metadata import record_transactions
 from kudu_storage.tablet.writes.log_messages import no_op, no_op_commit
 from kudu_storage.wal.log import Log
+from kudu_storage.wal.log_recovery import first_entries
+from kudu_storage.wal.reader import list_segments
 
 if TYPE_CHECKING:
-    from kudu_storage.fs.blocks.manager import BlockTransaction
+    from kudu_storage.wal.archive.continuation import Continuation
 
 _NO_OP, _WRITE_OP = 1, 3
 _CACHE_BYTES: Final = 64 * MIB
@@ -74,8 +82,27 @@ class Rebuilt:
     pending: int                # operations that follow it
 
 
+@dataclass(frozen=True, slots=True)
+class Writing:
+    """How the output is written.
+
+    Attributes:
+        key: The server key of a new file system, or None for no encryption. An existing one must then be encrypted.
+        on_rowset: Called with the number of each rowset that is begun.
+    """
+
+    key: WrappedKey | None
+    on_rowset: Callable[[int], None] = lambda _: None
+
+    @classmethod
+    def like(cls, files: TabletFiles) -> Writing:
+        """Return the way to write with the source's key."""
+        key = key_for_reading(files.wal_dir)
+        return cls(key and key.wrapped)
+
+
 def rebuild(files: TabletFiles, out: str | os.PathLike[str], *, blocks: BlockManager | None = None,
-            uuid: str | None = None, disk: Disk | None = None) -> Rebuilt:
+            uuid: str | None = None, disk: Disk | None = None, writing: Writing | None = None) -> Rebuilt:
     """Durably write the given replica into a file system in `out`.
 
     Args:
@@ -93,24 +120,24 @@ def rebuild(files: TabletFiles, out: str | os.PathLike[str], *, blocks: BlockMan
         NoSpace, DiskError: No usable replica is left in `out`.
     """
     source = _Source.open(files, uuid)
-    recovered = recover_rows(files, blocks, BlockCache(_CACHE_BYTES))
+    recovered = recover_rows(files, blocks, BlockCache(_CACHE_BYTES), is_rewritten=True)
     source.check(recovered)
-    return write_replica(source.superblock, source.consensus.message, source.uuid, recovered, out, blocks=blocks,
-                         disk=disk, key=key_for_reading(files.wal_dir))
+    return write_replica(source.superblock, source.consensus_for(recovered), source.uuid, recovered, out, blocks=blocks,
+                         disk=disk, writing=writing or Writing.like(files))
 
 
 def write_replica(superblock: Superblock, consensus: pb.ConsensusMetadataPB, uuid: str, recovered: RecoveredRows,
                   out: str | os.PathLike[str], *, blocks: BlockManager | None, disk: Disk | None,
-                  key: DirectoryKey | None) -> Rebuilt:
+                  writing: Writing, snapshot: RowFeed | None = None) -> Rebuilt:
     """Write recovered rows as a replica of server `uuid`. `superblock` lists the rowsets that are read from `blocks`.
 
-    `key` is that of an encrypted source. A new file system gets the same, and an existing one must be encrypted.
+    With `snapshot`, its rows are written instead of those of `recovered`.
     """
     disk, tablet_id = Disk() if disk is None else disk, superblock.tablet_id
-    roots = _roots(out, tablet_id, uuid, key, disk)
+    roots = _roots(out, tablet_id, uuid, writing.key, disk)
     with contextlib.closing(open_block_manager(roots.data_roots, read_only=False, disk=disk)) as new_blocks, \
             _undone_on_failure(roots, tablet_id):
-        rowsets, rowset_blocks = _write_rowsets(superblock, recovered, blocks, new_blocks)
+        rowsets, rowset_blocks = _write_rowsets(superblock, recovered, blocks, new_blocks, writing, snapshot)
         write_consensus_metadata(roots.metadata_root / CONSENSUS_META / tablet_id, consensus, disk=disk)
         first = _begin_log(roots, tablet_id, recovered, disk)
         try:
@@ -125,11 +152,34 @@ def write_replica(superblock: Superblock, consensus: pb.ConsensusMetadataPB, uui
 
 
 def rebuild_checked(files: TabletFiles, out: str | os.PathLike[str], expected: tuple[int, int], *,
-                    blocks: BlockManager | None = None, uuid: str | None = None) -> Rebuilt:
+                    blocks: BlockManager | None = None, uuid: str | None = None,
+                    writing: Writing | None = None) -> Rebuilt:
     """Run rebuild(), then verify that the output has the row count and checksum of the source's replay."""
-    done = rebuild(files, out, blocks=blocks, uuid=uuid)
+    if blocks is not None:
+        check_against_log(files, expected, ReplayOptions())
+    done = rebuild(files, out, blocks=blocks, uuid=uuid, writing=writing)
     verify_rebuilt(done, expected)
     return done
+
+
+def check_against_log(files: TabletFiles, expected: tuple[int, int], options: ReplayOptions) -> None:
+    """Raise Contradiction if the log has all operations, and gives another row count or checksum by itself (B6)."""
+    if not starts_at_first_operation(files, options.continuation):
+        return
+    report = run_replay(files, None, options)[0].report
+    if (report.rows, report.checksum) != expected and all(p.kind == "flushed_rowsets" for p in report.problems):
+        raise Contradiction(f"the flushed stores and the log give {expected[0]} rows with checksum {expected[1]}, but "
+                            f"the log alone gives {report.rows} with {report.checksum}", path=str(files.wal_dir),
+                            advice="--log-only, since the log goes back to operation 1; if the tablet is in use, a "
+                                   "backup of it")
+
+
+def starts_at_first_operation(files: TabletFiles, continuation: Continuation | None) -> bool:
+    """Return whether the log's first segment is readable and begins with operation 1."""
+    with contextlib.suppress(KuduStorageError):
+        for file in continuation.files if continuation else list_segments(files.log_dir or files.wal_dir):
+            return first_entries(file.path).min_replicate_index == 1
+    return False
 
 
 def verify_rebuilt(done: Rebuilt, expected: tuple[int, int]) -> None:
@@ -163,6 +213,21 @@ class _Source:
             raise NotFound("without consensus metadata the replica's term, vote and peers are unknown",
                            path=str(files.cmeta_path or files.wal_dir), advice=_copy("consensus-meta"))
         return cls(files, found.superblock, found.consensus, _server_of(files, found.consensus, found.uuid, uuid))
+
+    def consensus_for(self, recovered: RecoveredRows) -> pb.ConsensusMetadataPB:
+        """Return the consensus metadata. If it is older than the log, only a sole voter can tell what it lacks."""
+        last = recovered.pending[-1] if recovered.pending else recovered.applied
+        if last is None or (last.term <= self.consensus.current_term and not recovered.report.has_older_superblock):
+            return self.consensus.message
+        if [peer.uuid for peer in self.consensus.voters] != [self.uuid] \
+                or "CHANGE_CONFIG_OP" in recovered.report.ops_by_type:
+            raise OutdatedSuperblock("the replica's metadata is older than its log, so it may have forgotten a vote",
+                                     path=str(self.files.cmeta_path),
+                                     advice="--new-identity rebuilds the rows as a new tablet")
+        message = pb.ConsensusMetadataPB()
+        message.CopyFrom(self.consensus.message)
+        message.current_term, message.voted_for = max(last.term, message.current_term), self.uuid
+        return message
 
     def check(self, recovered: RecoveredRows) -> None:
         """Raise if the new log could not represent the source's state (B3)."""
@@ -203,7 +268,7 @@ def _copy(directory: str) -> str:
 
 
 # -- where it goes -----------------------------------------------------------------------------------------------------
-def _roots(out: str | os.PathLike[str], tablet_id: str, uuid: str, key: DirectoryKey | None,
+def _roots(out: str | os.PathLike[str], tablet_id: str, uuid: str, key: WrappedKey | None,
            disk: Disk) -> ServerRoots:
     roots = server_roots(out)
     try:
@@ -211,7 +276,7 @@ def _roots(out: str | os.PathLike[str], tablet_id: str, uuid: str, key: Director
     except NotFound:
         if not roots.wal_root.parent.is_dir():
             raise NotFound("no such directory", path=str(roots.wal_root.parent)) from None
-        format_file_system(roots, uuid=uuid, disk=disk, key=None if key is None else key.wrapped)
+        format_file_system(roots, uuid=uuid, disk=disk, key=key)
         return roots
     if key is not None and server_instance(roots).key is None:
         raise InvalidArgument("the replica is encrypted, but this file system is not", path=str(roots.wal_root),
@@ -247,28 +312,28 @@ def _remove_superblock(roots: ServerRoots, tablet_id: str) -> None:
 
 
 # -- writing -----------------------------------------------------------------------------------------------------------
-def _write_rowsets(source: Superblock, recovered: RecoveredRows, old: BlockManager | None,
-                   new: BlockManager) -> tuple[list[WrittenRowSet], tuple[int, ...]]:
+def _write_rowsets(source: Superblock, recovered: RecoveredRows, old: BlockManager | None, new: BlockManager,
+                   writing: Writing, snapshot: RowFeed | None) -> tuple[list[WrittenRowSet], tuple[int, ...]]:
     """Rewrite each rowset with the deltas from its files and the log, then write the in-memory rows (B2)."""
-    ids = iter(range(_first_rowset_id(source, recovered), 1 << 62))
+    first_id, counts = _first_rowset_id(source, recovered), itertools.count()
+
+    def take_id() -> int:
+        writing.on_rowset((count := next(counts)) + 1)
+        return first_id + count
+
     written: list[WrittenRowSet] = []
     with new.transaction() as transaction:
+        if snapshot is not None:
+            return write_rows(snapshot, recovered.layout.schema, transaction, take_id), transaction.commit()
         for rowset in recovered.rowsets:
             assert old is not None
-            files = RowSetFiles(old, _message_of(source, rowset.id))
-            try:
+            with contextlib.closing(RowSetFiles(old, _message_of(source, rowset.id))) as files:
                 compaction = RowSetCompaction([MergeInput(files, rowset.memory)], recovered.layout,
                                               Snapshot.everything())
-                written += compaction.write(transaction, lambda: next(ids))
-            finally:
-                files.close()
-        written += _write_memory(recovered, transaction, lambda: next(ids))
+                written += compaction.write(transaction, take_id)
+        recovered.rows.freeze()
+        written += flush_mem_rowset(recovered.rows, recovered.layout, Snapshot.everything(), transaction, take_id)
         return written, transaction.commit()
-
-
-def _write_memory(recovered: RecoveredRows, transaction: BlockTransaction, take_id: Any) -> list[WrittenRowSet]:
-    recovered.rows.freeze()
-    return flush_mem_rowset(recovered.rows, recovered.layout, Snapshot.everything(), transaction, take_id)
 
 
 def _message_of(source: Superblock, rowset_id: int) -> pb.RowSetDataPB:
@@ -321,6 +386,10 @@ def _write_superblock(roots: ServerRoots, source: Superblock, recovered: Recover
     states = message.DESCRIPTOR.fields_by_name["tablet_data_state"].enum_type
     message.tablet_data_state = states.values_by_name[READY].number
     set_schema(message, recovered.layout.schema, recovered.schema_version)
+    if recovered.table_name is not None:
+        message.table_name = recovered.table_name
+    if recovered.extra_config is not None:
+        message.extra_config.CopyFrom(recovered.extra_config)
     message.last_durable_mrs_id = max(source.last_durable_mrs_id, recovered.memrowset_id, 0)
     store_counter(message, recovered.auto_counter)
     record_transactions(message, recovered.transactions, is_flushed=True)

@@ -25,11 +25,13 @@ from kudu_storage.replay.replayed_tablet import ReplayedTablet
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import is_flushed, newest_flushed, open_rowsets
 from kudu_storage.replay.shown_rows import layout_at_end, shown_rows
+from kudu_storage.replay.superblock_age import require_current_superblock
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 if TYPE_CHECKING:
     from kudu_storage._native.cfile.block_cache import BlockCache
     from kudu_storage.protos import pb
+    from kudu_storage.replay.log_replay import Replay
 
 _ERRORS: Final = {error.kind: error for error in CorruptionError.__subclasses__()}
 _LEFT_BY_CRASHES: Final = ("torn_tail", "lost_tail")
@@ -78,6 +80,9 @@ class RecoveredRows:
     has_lost_commits: bool = False  # operations without a COMMIT may be in the rowsets (lost_tail.py)
     # The outcomes of multi-row transactions that the log shows and the superblock lacks, by id.
     transactions: Mapping[int, pb.TxnMetadataPB] = field(default_factory=dict)
+    # What ALTERs have set, if the log has some that the superblock lacks.
+    table_name: str | None = None
+    extra_config: pb.TableExtraConfigPB | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,19 +99,27 @@ class RowsToRead:
 
 @dataclass(frozen=True, slots=True)
 class SettledRows:
-    """Rows that begin a new tablet: whatever is not applied to them never will be. `tablet` reads `rows`."""
+    """Rows that begin a new tablet: whatever is not applied to them never will be. `tablet` reads `rows`.
+
+    `schema_version` is that at the end of the replay. The superblock's may be later. `first_timestamp` is that of
+    the log's first operation.
+    """
 
     rows: RecoveredRows
     tablet: ReplayedTablet
     superblock: Superblock | None
-    table_name: str | None
+    schema_version: int
+    first_timestamp: int
 
 
 def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCache,
-                 observe: Observe | None = None, *, pending_bytes_max: int = _PENDING_BYTES_MAX) -> RecoveredRows:
+                 observe: Observe | None = None, *, pending_bytes_max: int = _PENDING_BYTES_MAX,
+                 is_rewritten: bool = False) -> RecoveredRows:
     """Rebuild a tablet's rows from its rowsets and the rest of its log, so that writing can continue.
 
-    Beyond `pending_bytes_max`, pending operations come without their requests.
+    Beyond `pending_bytes_max`, pending operations come without their requests. Only rows that are rewritten as a whole
+    may come from a superblock that is older than the log.
+
     Raises the error of the first problem that intact, unmodified files cannot have, and Unsupported if a multi-row
     transaction is unfinished.
     """
@@ -120,7 +133,11 @@ def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCa
             check_completeness(read)
     read = _sound(read, report, files)
     _require_finished_transactions(read, files)
-    return _recovered(read, report, layout_at_end(read))
+    if not is_rewritten:
+        require_current_superblock(read.replayer.named, str(files.superblock_path))
+    if (layout := layout_at_end(read)) is not read.schemas.layout:
+        read.rows.add_layout(layout)
+    return _recovered(read, report, layout)
 
 
 def _require_finished_transactions(read: ReadReplica, files: TabletFiles) -> None:
@@ -134,37 +151,23 @@ def _require_finished_transactions(read: ReadReplica, files: TabletFiles) -> Non
                                  "rows without it")
 
 
-def settled_rows(files: TabletFiles, blocks: BlockManager | None, *, until: int | None, include_pending: bool,
-                 exclude_pending: bool) -> SettledRows:
-    """Recover all rows that replay() would show, without needing the replica's metadata. Raises as recover_rows().
-
-    `until` is as for read_replica(). Unfinished transactions are omitted.
+def settled_rows(files: TabletFiles, result: Replay, read: ReadReplica | None) -> SettledRows:
+    """Return all rows of a replay, which needs no metadata and omits unfinished transactions. Raises as recover_rows().
     """
-    metadata = load_metadata(files)
-    report = begin_report(files, metadata)
-    with find_log(files.log_dir) as log:
-        report.take_log(log.passed_over, log.problems)
-        read = read_replica(log, metadata.superblock, _open_rowsets(metadata.superblock, blocks, None), report,
-                            until=until)
-        if read is not None:
-            read.finish(include_pending=include_pending or (not exclude_pending and read.is_all_committed(metadata)))
-            check_completeness(read)
-    report.problems[:] = [p for p in report.problems if p.kind not in ("missing_metadata", "flushed_rowsets")]
-    read = _sound(read, report, files)
+    report = result.report
+    read = _sound(read, report, files, excused=("missing_metadata", "flushed_rowsets"))
     # A log that starts at operation 1 determines all rows, even those that a restart has marked as flushed.
     starts_at = read.replayer.starts_at
     if read.rowsets is None and starts_at != 1 and (read.superblock is None or is_flushed(read.superblock)):
         raise MissingOperations("the log does not go back to operation 1: "
                                 + (f"it starts at index {starts_at}" if starts_at else "it has no operations"),
-                                path=str(files.wal_dir), advice="add the earlier segments from a backup, or export "
-                                                                "the rows that can be read with --out")
-    layout = read.schemas.layout if read.rowsets is None else layout_at_end(read)
-    rows = _recovered(read, report, layout)
-    tablet = shown_rows(read, files, blocks)
-    _sound(read, report, files)
+                                path=str(files.wal_dir), advice="add the earlier segments or the data directories, or "
+                                                                "export the rows that can be read with --out")
+    assert result.tablet is not None        # Otherwise the report has a problem.
+    rows = _recovered(read, report, result.tablet.layout)
     newest = max(read.replayer.tally.last_timestamp, newest_flushed(rows.rowsets))
-    return SettledRows(replace(rows, applied_timestamp=newest if until is None else min(newest, until)), tablet,
-                       metadata.superblock, report.table)
+    return SettledRows(replace(rows, applied_timestamp=newest if report.at is None else min(newest, report.at)),
+                       result.tablet, read.superblock, read.schemas.version, read.replayer.tally.first_timestamp)
 
 
 def no_rows(superblock: Superblock) -> RecoveredRows:
@@ -178,8 +181,7 @@ def no_rows(superblock: Superblock) -> RecoveredRows:
 def _recovered(read: ReadReplica, report: ReplayReport, layout: RowLayout) -> RecoveredRows:
     replayer, schemas, superblock = read.replayer, read.schemas, read.superblock
     replayer.note_pending_stores()
-    if layout is not schemas.layout:
-        read.rows.add_layout(layout)
+    is_altered = superblock is None or schemas.version > superblock.schema_version
     return RecoveredRows(
         read.rows, tuple(read.rowsets or ()), layout,
         schemas.version if superblock is None else max(schemas.version, superblock.schema_version),
@@ -188,7 +190,8 @@ def _recovered(read: ReadReplica, report: ReplayReport, layout: RowLayout) -> Re
         OpId(*replayer.applied_opid) if replayer.applied_opid else None, schemas.version, schemas.highest_column_id,
         replayer.named.highest_memrowset_id, replayer.named.highest_rowset_id,
         tuple(replayer.named.delta_store_ids), report, read.clean_timestamp, replayer.auto_counter,
-        replayer.has_lost_commits, read.driver.transactions.unrecorded())
+        replayer.has_lost_commits, read.driver.transactions.unrecorded(),
+        schemas.table_name if is_altered else None, schemas.extra_config if is_altered else None)
 
 
 def rows_to_read(files: TabletFiles, metadata: ReplicaMetadata, blocks: BlockManager, cache: BlockCache, *,
@@ -221,9 +224,10 @@ def _open_rowsets(superblock: Superblock | None, blocks: BlockManager | None, ca
     return None if superblock is None or blocks is None else open_rowsets(superblock, blocks, cache)
 
 
-def _sound(read: ReadReplica | None, report: ReplayReport, files: TabletFiles) -> ReadReplica:
+def _sound(read: ReadReplica | None, report: ReplayReport, files: TabletFiles, *, excused: Sequence[str] = ()
+           ) -> ReadReplica:
     """Return the replica that was read. Raises the first problem that a crash alone does not explain."""
-    problem = next((p for p in report.problems if p.kind not in _LEFT_BY_CRASHES), None)
+    problem = next((p for p in report.problems if p.kind not in (*_LEFT_BY_CRASHES, *excused)), None)
     if problem is not None:
         kind = _ERRORS.get(problem.kind, CorruptionError)
         raise kind(problem.detail, path=str(files.wal_dir), segment=problem.segment, offset=problem.offset,

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from copy import copy
+from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
@@ -16,7 +17,9 @@ from kudu_storage._native.columns.row_checksum import checksum
 from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.errors import InvalidArgument, ViewOutdated
+from kudu_storage.replay.files_version import FilesVersion
+from kudu_storage.replay.rowsets_on_disk import UNREADABLE
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.history import History
 
@@ -59,6 +62,7 @@ class ReplayedTablet:
         rowsets: The flushed rowsets, or None if the rows come from the log alone.
         blocks: The object that keeps their files open.
         history: How far back the flushed rows can be read.
+        version: That of the replica's files. If a writer has replaced them, errors of reading become ViewOutdated.
 
     Raises:
         InvalidArgument: `at` is below the history mark.
@@ -66,7 +70,9 @@ class ReplayedTablet:
 
     def __init__(self, tablet_id: str, rows: MemRowSet, layout: RowLayout, *, at: int | None = None,
                  visible_below: int | None = None, rowsets: Sequence[DiskRowSet] | None = None,
-                 blocks: BlockManager | None = None, history: History | None = None) -> None:
+                 blocks: BlockManager | None = None, history: History | None = None,
+                 version: FilesVersion | None = None) -> None:
+        self._version = version
         self.tablet_id = tablet_id
         self._rowsets = rowsets
         self._blocks = blocks
@@ -91,6 +97,11 @@ class ReplayedTablet:
     def layout(self) -> RowLayout:
         """The layout of the current schema."""
         return self._layout
+
+    @property
+    def block_manager(self) -> BlockManager | None:
+        """The block manager that has the rowsets' files, or None if the rows come from the log alone."""
+        return self._blocks
 
     @property
     def rowsets(self) -> tuple[DiskRowSet, ...]:
@@ -132,8 +143,17 @@ class ReplayedTablet:
             return RowScan([self._rows], layout, [self._bound(at)], batch_rows)
         from kudu_storage.tablet.scans.tablet_scan import scan_stores  # the replay of a log alone starts without it
 
-        return scan_stores(self._rowsets, [self._rows], layout, self._snapshot(at), tablet_schema=self.schema,
-                           ordered=True, batch_rows=batch_rows)
+        return self._explaining(partial(scan_stores, self._rowsets, [self._rows], layout, self._snapshot(at),
+                                        tablet_schema=self.schema, ordered=True, batch_rows=batch_rows))
+
+    def _explaining(self, scan: Callable[[], Iterable[ColumnBlock]]) -> Iterator[ColumnBlock]:
+        try:
+            yield from scan()
+        except UNREADABLE as error:
+            if self._version is None or self._version.is_current:
+                raise
+            raise ViewOutdated("another process has rewritten the tablet's files since they were replayed",
+                               path=error.path, advice="replay it again, or replay a backup") from None
 
     def _snapshot(self, at: int | None) -> Snapshot:
         bound = self._bound(at)
@@ -163,7 +183,8 @@ class ReplayedTablet:
 
         rows = total = 0
         # Scan in key order, so that a row that is live in two stores is detected.
-        for block in scan_stores(self._rowsets, [self._rows], self._layout, self._snapshot(at), ordered=True):
+        scan = partial(scan_stores, self._rowsets, [self._rows], self._layout, self._snapshot(at), ordered=True)
+        for block in self._explaining(scan):
             rows += len(block)
             total += checksum(block)
         return rows, total % 2**64

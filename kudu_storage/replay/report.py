@@ -44,6 +44,7 @@ class ReplayReport:
     at: int | None = None                       # the hybrid time that was asked for
     last_timestamp: int = 0                     # of the log's newest operation; 0: it has none
     origin_timestamp: int = 0                   # of operation 1; 0: the log lacks it; not in the JSON
+    has_older_superblock: bool = False          # whether the log changes rows of rowsets that the superblock lacks
 
     def take_log(self, passed_over: Sequence[SegmentReport], problems: Sequence[Problem]) -> None:
         """Record what was found before any segment was read."""
@@ -70,6 +71,7 @@ class ReplayReport:
             "memory_bytes": self.memory_bytes, "content_bytes": self.content_bytes, "seconds": round(self.seconds, 6),
             "history": None if self.history is None else self.history.to_json(),
             "pending_applied": self.pending_applied, "at": self.at, "last_timestamp": self.last_timestamp,
+            "has_older_superblock": self.has_older_superblock,
             "unfinished_transactions": [{"txn_id": txn_id, "state": state}
                                         for txn_id, state in self.unfinished_transactions.items()],
         }
@@ -133,6 +135,8 @@ class ReplayReport:
         if self.flushed_rowsets:
             lines.append(f"  {len(self.flushed_rowsets)} flushed rowsets: "
                          + ", ".join(str(r["id"]) for r in self.flushed_rowsets))
+        if self.has_older_superblock:
+            lines.append("  the tablet metadata is older than the log, so some changed rows were found by key")
         if self.history is not None and self.history.mark:
             lines.append(f"  {self.history.to_text()}")
         lines += [f"  problem: {problem}" for problem in self.problems]

@@ -15,6 +15,7 @@ from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.replay.completeness import lacks_an_alter
+from kudu_storage.replay.files_version import FilesVersion
 from kudu_storage.replay.read_replica import ReadReplica
 from kudu_storage.replay.replayed_tablet import ReplayedTablet
 from kudu_storage.replay.rowsets_on_disk import age_of_history, history_of
@@ -25,9 +26,9 @@ if TYPE_CHECKING:
 
 
 def shown_rows(read: ReadReplica, files: TabletFiles, blocks: BlockManager | None, *, at: int | None = None,
-               history_seconds: int | None = None) -> ReplayedTablet:
+               history_seconds: int | None = None, version: FilesVersion | None = None) -> ReplayedTablet:
     """Return the tablet, once `read` is finished. Arguments are as for replay(). Raises InvalidArgument if `at` is too
-    old.
+    old. `version` is that of the files when they were read, if another process may be writing them.
     """
     read.rows.freeze()
     visible_below = read.replayer.cut_timestamp
@@ -46,7 +47,8 @@ def shown_rows(read: ReadReplica, files: TabletFiles, blocks: BlockManager | Non
     if read.replayer.problem is not None:           # S2
         bound = read.replayer.applied_timestamp + 1 if read.replayer.applied_timestamp else 0
         visible_below = bound if visible_below is None else min(bound, visible_below)
-    return _with_rowsets(read, read.superblock, read.rowsets, files, blocks, at, visible_below, history_seconds)
+    return _with_rowsets(read, read.superblock, read.rowsets, files, blocks, at, visible_below, history_seconds,
+                         version)
 
 
 def layout_at_end(read: ReadReplica) -> RowLayout:
@@ -58,15 +60,16 @@ def layout_at_end(read: ReadReplica) -> RowLayout:
 
 
 def _with_rowsets(read: ReadReplica, superblock: Superblock, rowsets: Sequence[DiskRowSet], files: TabletFiles,
-                  blocks: BlockManager | None, at: int | None, visible_below: int | None, history_seconds: int | None
-                  ) -> ReplayedTablet:
+                  blocks: BlockManager | None, at: int | None, visible_below: int | None, history_seconds: int | None,
+                  version: FilesVersion | None) -> ReplayedTablet:
     tally = read.replayer.tally
     read.report.history = history_of(
-        superblock, rowsets, tally.last_timestamp, age=age_of_history(superblock, history_seconds),
+        superblock, rowsets, read.log.backup_timestamp or tally.last_timestamp,
+        age=age_of_history(superblock, history_seconds),
         until_micros=_last_collected_micros(files, tally.first_timestamp),
         highest_rowset_id=read.replayer.named.highest_rowset_id)
     return ReplayedTablet(files.tablet_id, read.rows, layout_at_end(read), at=at, visible_below=visible_below,
-                          rowsets=rowsets, blocks=blocks, history=read.report.history)
+                          rowsets=rowsets, blocks=blocks, history=read.report.history, version=version)
 
 
 def _last_collected_micros(files: TabletFiles, first_timestamp: int) -> int:

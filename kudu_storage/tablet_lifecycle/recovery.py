@@ -22,22 +22,25 @@ from kudu_storage.replay.rowsets_on_disk import (
     named_stores,
     newest_flushed,
 )
+from kudu_storage.replay.superblock_age import require_current_superblock
 from kudu_storage.tablet.stores.auto_increment import flushed_counter
 from kudu_storage.tablet.stores.flushed import with_store
 from kudu_storage.tablet.stores.history import Age, History, mark_by_age
 from kudu_storage.tablet.stores.limits import RowLimits
-from kudu_storage.tablet.stores.lineage import Lineage, OperationLog
+from kudu_storage.tablet.stores.lineage import Lineage
 from kudu_storage.tablet.stores.metadata import SchemaChange, SuperblockChange, TabletMetadata
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.superblock_extras import stored_history_mark, stored_term_starts
 from kudu_storage.tablet.stores.view import MemStore, View
 from kudu_storage.tablet.writes.log_messages import alter_commit, no_op_commit, outdated_alter_commit
+from kudu_storage.tablet_lifecycle.log_link import TabletLogLink
+from kudu_storage.wal.log import Log
 
 NO_OP, WRITE_OP, ALTER_SCHEMA_OP, CHANGE_CONFIG_OP = 1, 3, 4, 5
 _log = logging.getLogger(logger_name(__name__))
 
 
-def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, log: OperationLog, *,
+def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, log: Log, *,
             history_seconds: int | None, limits: RowLimits | None, is_numbered: bool = False,
             clock: Callable[[], int] = system_us) -> TabletRows:
     """Build the tablet's rows from the replayed state. Operations without a COMMIT are not applied yet.
@@ -70,6 +73,7 @@ def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMe
         auto_counter=max(recovered.auto_counter,
                          flushed_counter(superblock.message, superblock.schema, recovered.rowsets)))
     metadata.history_source = rows.history_to_store
+    metadata.log_link = TabletLogLink(rows, metadata.message, log.path, metadata.disk)
     if recovered.transactions:      # before a flush or log GC can remove the only record of an outcome
         metadata.commit(SuperblockChange(transactions=recovered.transactions))
     return rows
@@ -101,6 +105,7 @@ def apply_pending(rows: TabletRows, pending: Sequence[PendingOperation], version
     `version` is the schema version before them, according to the log. `how` is passed to LoggedWrites.
     """
     writes: LoggedWrites | None = None      # to the columns as they are
+    named = named_stores(superblock)
     for operation in pending:
         op_id = OpId(operation.term, operation.index)
         change = schema_change_of(operation)
@@ -111,8 +116,9 @@ def apply_pending(rows: TabletRows, pending: Sequence[PendingOperation], version
             writes = None
         elif operation.op_type == WRITE_OP:
             if writes is None:
-                writes = LoggedWrites(rows.applier, named_stores(superblock), **how)
+                writes = LoggedWrites(rows.applier, named, **how)
             commit = writes.apply_request(operation.request or b"", *op_id, operation.timestamp, operation.result)
+            require_current_superblock(named, metadata.path)
         elif operation.op_type in (NO_OP, CHANGE_CONFIG_OP):
             commit = no_op_commit(op_id, operation.op_type)
         elif operation.op_type != ALTER_SCHEMA_OP:

@@ -47,6 +47,7 @@ from kudu_storage.wal.segment_writers import SegmentWriter, writer_of
 SECTOR_BYTES: Final = 512
 ENTRY_HEADER_BYTES: Final = 16
 _PIECE_BYTES: Final = MIB
+_FIRST_BYTES: Final = 1 << 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,6 +245,15 @@ def _settle(directory: str, found: Found, disk: Disk) -> Recovered:
 def facts_of(segment: Segment) -> SegmentFacts:
     """Describe a segment that is no longer written. Raises CorruptionError."""
     return _facts_of_closed(segment) if segment.closed else _facts_of_read(_scan(segment, is_last=False))
+
+
+def first_entries(path: str) -> EntryTally:
+    """Count the first few intact entries of a segment, which show where it begins. Raises as open_segment()."""
+    tally = EntryTally()
+    with open_segment(path) as segment:
+        if (chunk := segment.scanner().next_chunk(_FIRST_BYTES)) is not None:
+            tally.add(chunk)
+    return tally
 
 
 def _facts_of_read(scanned: Scanned) -> SegmentFacts:

@@ -17,12 +17,15 @@ from kudu_storage.wal.reader import Segment
 TEMPORARY_PREFIX: Final = ".kudutmp."
 
 
-def rewrite_segment(segment: Segment, end_offset: int, tail: Iterable[bytes], disk: Disk) -> None:
+def rewrite_segment(segment: Segment, end_offset: int, tail: Iterable[bytes], disk: Disk, *,
+                    target: str | None = None) -> None:
     """Durably and atomically replace what follows `end_offset` with `tail`. Raises DiskError or Truncated.
 
-    The copy of an encrypted segment has a new file key (files/encryption.E1).
+    The copy of an encrypted segment has a new file key (files/encryption.E1). With `target`, the copy gets that path
+    and the key of that directory, and the segment stays.
     """
-    directory = os.path.dirname(segment.path)
+    target = target or segment.path
+    directory = os.path.dirname(target)
     header, cipher = new_file(None if segment.cipher is None else key_for_reading(directory))
     kept = (segment.read(at, min(MIB, end_offset - at))
             for at in range(content_offset(segment.cipher), end_offset, MIB))
@@ -38,7 +41,7 @@ def rewrite_segment(segment: Segment, end_offset: int, tail: Iterable[bytes], di
             disk.sync(fd)
         finally:
             disk.close(fd)
-        disk.rename(temporary, segment.path)
+        disk.rename(temporary, target)
     except DiskError:
         with contextlib.suppress(DiskError):
             disk.unlink(temporary)

@@ -5,6 +5,7 @@ replayed, and writes that a leader sent all go this way.
  A2  judge.pxd decides what becomes of a row.
  A3  A write without a COMMIT gets one: `commit` has its results. What a COMMIT says already is trusted: the row is in the
      store that it names, and what names flushed stores alone is passed over. Nothing is written down then.
+     A row of a rowset that is later than the superblock is changed wherever it is live (named_stores.N3).
  A4  A row is live in one place at most. Without a COMMIT it is looked for in the MemRowSet, then in the one that is being
      flushed, then in the rowsets (key range, bloom filter, key index). A key that is live nowhere is inserted into the
      MemRowSet.
@@ -111,6 +112,8 @@ cdef class Applier:
     cdef NamedStores named          # None: there are none
     cdef StorePlace** named_places  # in `stores`, by the place of a rowset in `named`; NULL: it has no row
     cdef bint is_log_alone          # A8
+    cdef object before_search       # called once before a row is sought in all stores, whose LiveRows it completes; or None
+    cdef uint64_t marked_time       # of the latest write above `named.flushed_until` whose changes are marked as flushed; 0: none
     cdef RowKnowledge absent        # what is known of a key that is nowhere
     cdef MemRowSet spared           # rows of these keys stay as they are; or None
     # Rows found before their turn:

@@ -18,9 +18,12 @@ from kudu_storage._native.deltas.change_list cimport CHANGE_DELETE, change_of_ro
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_left, cursor_of
 from kudu_storage._native.memrowset.memrowset cimport STATE_ABSENT, STATE_LIVE, Position, RowState
 from kudu_storage._native.rows.decoded_row cimport (
-    CELL_SET, DECODE_END, DECODE_NO_MEMORY, DECODE_OK, ROW_VALID, DecodedRow, DecodeStatus, decode_row, sets_changeable,
+    CELL_SET, DECODE_END, DECODE_NO_MEMORY, DECODE_OK, ROW_DELETE, ROW_INSERT, ROW_UPDATE, ROW_UPSERT, ROW_VALID, DecodedRow,
+    DecodeStatus, decode_row, sets_changeable,
 )
-from kudu_storage._native.wal.named_stores cimport RowResult, next_row
+from kudu_storage._native.wal.named_stores cimport (
+    ORDER_EARLIER, ORDER_LATER, ORDER_ROW_MISSING, RowResult, RowSetOrder, next_row, order_of,
+)
 from kudu_storage._native.wal.row_results cimport (
     OUTCOME_FAILED, OUTCOME_FLUSHED, OUTCOME_MUTATED, OUTCOME_NOTHING, OUTCOME_OPEN,
 )
@@ -157,7 +160,7 @@ cdef int _apply_committed(Applier self, const WriteOperation* write) except APPL
     cdef RowResult said
     cdef DecodeStatus decoded
     cdef int64_t number = 0, counter = write.auto_counter
-    cdef int status
+    cdef int status, marked_ops = 0
     self.scratch.row.indirect_bytes = 0
     while True:
         decoded = decode_row(&rows, write.indirect, write.projection, self.info, &self.scratch.row, &counter)
@@ -171,9 +174,20 @@ cdef int _apply_committed(Applier self, const WriteOperation* write) except APPL
         status = _apply_committed_row(self, write, number, &said)
         if status != APPLIED:
             return _stop(self, status, number)
+        if said.outcome == OUTCOME_FLUSHED and (self.scratch.row.op != ROW_UPSERT or sets_changeable(self.info, &self.scratch.row)):
+            marked_ops |= 1 << self.scratch.row.op
         number += 1
     self.auto_counter = max(self.auto_counter, counter)
+    if write.timestamp > self.named.flushed_until and _leaves_deltas(marked_ops):
+        self.marked_time = max(self.marked_time, write.timestamp)
     return APPLIED if next_row(self.named, &results, &said) == 0 else _stop(self, APPLY_RESULT_COUNT, number)
+
+
+cdef inline bint _leaves_deltas(int ops) noexcept nogil:
+    """Whether successful row operations of these types, a bit for each, must show in a flushed store. The _IGNORE types may
+    have done nothing, and a flush leaves out a row that one write has inserted and deleted."""
+    cdef int plain = 1 << ROW_INSERT | 1 << ROW_UPSERT | 1 << ROW_UPDATE
+    return ops == 1 << ROW_DELETE or (ops != 0 and ops & ~plain == 0)
 
 
 cdef inline int _apply_committed_row(Applier self, const WriteOperation* write, int64_t number,
@@ -182,6 +196,8 @@ cdef inline int _apply_committed_row(Applier self, const WriteOperation* write, 
     cdef Found found
     cdef RowKnowledge known = ROW_LIVE
     cdef Verdict verdict
+    cdef int64_t ahead = write.first_ahead + number if write.first_ahead >= 0 else -1
+    cdef bint is_of_later_rowset = False, is_spared = False
     if said.outcome == OUTCOME_FAILED:
         self.totals.failed += 1
         return APPLIED
@@ -194,20 +210,25 @@ cdef inline int _apply_committed_row(Applier self, const WriteOperation* write, 
             return APPLY_INVALID
         self.totals.ignored += 1
         return APPLIED
+    if self.spared is not None:
+        self.spared.find(row, &found.position)
+        is_spared = found.position.found
     if not self.is_log_alone:
-        if said.outcome == OUTCOME_FLUSHED or said.active_count == 0:
+        if order_of(self.named, said.unlisted) != ORDER_EARLIER and not is_spared:
+            is_of_later_rowset = _find_of_unlisted(self, row, said.unlisted, ahead, &found)
+        if said.outcome == OUTCOME_FLUSHED or (said.active_count == 0 and not is_of_later_rowset):
             self.totals.flushed += 1
             return APPLIED
         if said.active_count > 1:
             return APPLY_CONTRADICTION
-    if self.spared is not None:
-        self.spared.find(row, &found.position)
-        if found.position.found:
-            self.totals.unknown += 1
-            return APPLIED
-    if said.rowset >= 0 and not self.is_log_alone:
-        _find_in_named(self, row, self.named_places[said.rowset],
-                       write.first_ahead + number if write.first_ahead >= 0 else -1, &found)
+    if is_spared:
+        self.totals.unknown += 1
+        return APPLIED
+    if is_of_later_rowset:
+        if found.place == PLACE_NONE:
+            return APPLY_CONTRADICTION
+    elif said.rowset >= 0 and not self.is_log_alone:
+        _find_in_named(self, row, self.named_places[said.rowset], ahead, &found)
         if found.place == PLACE_NONE:
             known = ROW_DEAD
     else:
@@ -226,6 +247,28 @@ cdef inline int _apply_committed_row(Applier self, const WriteOperation* write, 
     # A restart marks rows that did nothing as well; only those that did something are in a flushed store.
     self.totals.flushed += said.outcome == OUTCOME_FLUSHED and verdict != VERDICT_NOTHING
     return _carry_out(self, write, row, &found, verdict)
+
+
+cdef bint _find_of_unlisted(Applier self, const DecodedRow* row, int64_t rowset_id, int64_t ahead,
+                            Found* found) except -1 nogil:
+    """Find a row that an unlisted rowset held, and return whether that rowset is later than the superblock. Its place is then
+    PLACE_NONE if this row, or an earlier one of the rowset, is missing."""
+    cdef RowSetOrder before = order_of(self.named, rowset_id)
+    cdef const KeyPlace* place = self.ahead.place(ahead) if ahead >= 0 else NULL
+    if self.before_search is not None:
+        with gil:
+            self.before_search()
+            self.before_search = None
+    # A row was looked for ahead only if its rowset was known to be later by then.
+    _find_row(self, row, ahead if place != NULL and place.store != NULL else -1, found)
+    if before == ORDER_LATER:
+        return True
+    if self.named.judge_unlisted(rowset_id, found.place != PLACE_NONE,
+                                 (<RowStore> found.store.store).rowset_id if found.place == PLACE_STORE else -1) != ORDER_LATER:
+        return False
+    if before == ORDER_ROW_MISSING:
+        found.place = PLACE_NONE
+    return True
 
 
 cdef int _find_in_named(Applier self, const DecodedRow* row, StorePlace* store, int64_t number,

@@ -43,7 +43,7 @@ cdef class LoggedWrites:
     cdef int use_layout(self, RowLayout layout) except -1
     # Raises the error that a status of apply() stands for.
     cdef int raise_trouble(self, int status, int64_t term, int64_t index) except -1
-    cdef int _pass_over(self, Slice results) noexcept nogil
+    cdef int _pass_over(self, Slice results, bint trusts_marks) noexcept nogil
     cdef bint _changes_rowsets(self, Slice results) noexcept nogil
 
 

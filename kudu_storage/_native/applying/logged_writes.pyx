@@ -13,7 +13,7 @@ from kudu_storage._native.rows.decoded_row cimport (
 )
 from kudu_storage._native.rows.write_request cimport WriteRequest, parse_write
 from kudu_storage._native.wal.entry cimport OP_WRITE
-from kudu_storage._native.wal.named_stores cimport NamedStores, RowResult, next_row
+from kudu_storage._native.wal.named_stores cimport ORDER_EARLIER, ORDER_LATER, NamedStores, RowResult, next_row, order_of
 from kudu_storage._native.wal.row_results cimport OUTCOME_FAILED, OUTCOME_FLUSHED, OUTCOME_MUTATED, OUTCOME_NOTHING
 
 from kudu_storage.schema.schema import Schema
@@ -48,7 +48,7 @@ cdef class LoggedWrites:
         # A write that is not decoded still tells which ids were given out before it.
         self.applier.auto_counter = max(self.applier.auto_counter, parsed.auto_counter)
         if write.has_commit and not self.applier.is_log_alone:
-            status = self._pass_over(write.results)
+            status = self._pass_over(write.results, parsed.has_transaction or write.timestamp <= self.applier.named.flushed_until)
             if status != 0:
                 return APPLIED if status > 0 else APPLY_MALFORMED
         if parsed.has_transaction and not self.is_committing:
@@ -58,9 +58,9 @@ cdef class LoggedWrites:
         write.cell_bytes_max, write.key_bytes_max = self.cell_bytes_max, self.key_bytes_max
         return self.applier.apply_write(write)
 
-    cdef int _pass_over(self, Slice results) noexcept nogil:
-        """1: no row of a committed write changed a store that is active, so its rows need not be looked at (G2). 0: some did.
-        -1: the COMMIT is malformed."""
+    cdef int _pass_over(self, Slice results, bint trusts_marks) noexcept nogil:
+        """1: no row of a committed write changed a store that is active, so its rows need not be looked at (G2). 0: some may
+        have. -1: the COMMIT is malformed."""
         cdef Cursor cursor = cursor_of(results.data, results.size)
         cdef Counts* totals = &self.applier.totals
         cdef RowResult said
@@ -70,7 +70,10 @@ cdef class LoggedWrites:
             more = next_row(self.applier.named, &cursor, &said)
             if more <= 0:
                 break
-            if said.active_count and said.outcome == OUTCOME_MUTATED:
+            if said.outcome == OUTCOME_MUTATED and (said.active_count
+                                                    or order_of(self.applier.named, said.unlisted) != ORDER_EARLIER):
+                return 0
+            if said.outcome == OUTCOME_FLUSHED and not trusts_marks:
                 return 0
             failed += said.outcome == OUTCOME_FAILED
             ignored += said.outcome == OUTCOME_NOTHING
@@ -99,7 +102,9 @@ cdef class LoggedWrites:
         row.indirect_bytes = 0
         while next_row(self.applier.named, &results, &said) == 1 \
                 and decode_row(&rows, write.indirect, write.projection, self.applier.info, row, &counter) == DECODE_OK:
-            if said.rowset < 0 or row.fault != ROW_VALID or self.applier.named_places[said.rowset] == NULL:
+            if row.fault == ROW_VALID and order_of(self.applier.named, said.unlisted) == ORDER_LATER:
+                self.applier.ahead.add(NULL, row.key, row.key_size, row.key_prefix)
+            elif said.rowset < 0 or row.fault != ROW_VALID or self.applier.named_places[said.rowset] == NULL:
                 self.applier.ahead.add_none()
             else:
                 self.applier.ahead.add(self.applier.named_places[said.rowset], row.key, row.key_size, row.key_prefix)
@@ -110,7 +115,7 @@ cdef class LoggedWrites:
         cdef Cursor cursor = cursor_of(results.data, results.size)
         cdef RowResult said
         while next_row(self.applier.named, &cursor, &said) == 1:
-            if said.rowset >= 0:
+            if said.rowset >= 0 or order_of(self.applier.named, said.unlisted) == ORDER_LATER:
                 return True
         return False
 

@@ -147,26 +147,31 @@ cdef inline int _unspill(RowSetSource self) except -1 nogil:
     return 0
 
 
-cdef int _advance(RowSetSource self) except -8 nogil:
-    """To the next row, with its key in `scratch`: FINE, DISORDER or NO_MEMORY. At the end block is NULL."""
+cdef inline bint _encode_key_at(const BlockBuffers* block, int64_t at, RowLayout layout, RowScratch scratch) noexcept nogil:
+    """Encode the key of a block's row into `scratch`. False: there is no memory."""
     cdef int32_t i
     cdef const ColumnBuffers* column
+    for i in range(layout.info.key_count):
+        column = &block.columns[i]
+        scratch.row.states[i] = CELL_SET
+        if column.kind == KIND_BINARY:
+            scratch.row.cells[i] = column.data + column.offsets[at]
+            scratch.row.sizes[i] = <uint32_t> (column.offsets[at + 1] - column.offsets[at])
+        else:
+            scratch.row.cells[i] = column.values + at * column.width
+            scratch.row.sizes[i] = column.width
+    return encode_key(&layout.info, &scratch.row)
+
+
+cdef int _advance(RowSetSource self) except -8 nogil:
+    """To the next row, with its key in `scratch`: FINE, DISORDER or NO_MEMORY. At the end block is NULL."""
     self.row += 1
     self.at += 1
     if self.block == NULL or self.at >= self.block.row_count:
         self._next_block()
         if self.block == NULL:
             return FINE
-    for i in range(self.base.layout.info.key_count):
-        column = &self.block.columns[i]
-        self.scratch.row.states[i] = CELL_SET
-        if column.kind == KIND_BINARY:
-            self.scratch.row.cells[i] = column.data + column.offsets[self.at]
-            self.scratch.row.sizes[i] = <uint32_t> (column.offsets[self.at + 1] - column.offsets[self.at])
-        else:
-            self.scratch.row.cells[i] = column.values + self.at * column.width
-            self.scratch.row.sizes[i] = column.width
-    if not encode_key(&self.base.layout.info, &self.scratch.row):
+    if not _encode_key_at(self.block, self.at, self.base.layout, self.scratch):
         return NO_MEMORY
     if self.row and compare_bytes(self.last_key.data, self.last_key.size, self.scratch.row.key,
                                   self.scratch.row.key_size) >= 0:
@@ -437,7 +442,7 @@ cdef int _write_chain(RowSetMerge self, RowSetSource newest, int32_t count, Bloc
         _unspill(<RowSetSource> self.chain[i])
     if _write_undos(self, count, row, undo, kept) < 0:
         return NO_MEMORY
-    if kept and (_emit_key(newest, keys) < 0 or emit_row(newest.history, block, binary_bytes) < 0):
+    if kept and (_emit_key(newest.scratch, keys) < 0 or emit_row(newest.history, block, binary_bytes) < 0):
         return NO_MEMORY
     for i in range(count):
         if (<RowSetSource> self.chain[i]).row & 255 == 255 or count > 1:
@@ -564,13 +569,38 @@ cdef int _copy_change(RowSetMerge self, uint32_t row, const Delta* delta, DeltaC
     return undo.append(row, delta.timestamp, self.change.data, self.change.size)
 
 
-cdef int _emit_key(RowSetSource source, BlockBuffers* keys) noexcept nogil:
+cdef int _emit_key(RowScratch scratch, BlockBuffers* keys) noexcept nogil:
     cdef ColumnBuffers* column = &keys.columns[0]
-    if block_append_bytes(column, source.scratch.row.key, source.scratch.row.key_size) < 0:
+    if block_append_bytes(column, scratch.row.key, scratch.row.key_size) < 0:
         return -1
     keys.row_count += 1
     column.offsets[keys.row_count] = <int32_t> column.data_bytes
     return 0
+
+
+def as_inserted(ColumnBlock rows not None, RowLayout layout not None, uint64_t timestamp, DeltaCells undo not None, *,
+                uint32_t first_row):
+    """Return the encoded keys of rows that have all columns of `layout`, and add to `undo` that they were inserted at `timestamp`."""
+    cdef RowScratch scratch = RowScratch()
+    cdef uint8_t delete = CHANGE_DELETE
+    cdef int64_t at = 0, count = rows.buffers.row_count
+    cdef BlockBuffers* keys
+    if rows.buffers.column_count != layout.info.column_count:
+        raise InvalidArgument("the rows do not have the columns of the tablet")
+    scratch.reserve(layout.info.column_count)
+    keys = block_new(1, max(count, 1))
+    if keys == NULL:
+        raise MemoryError()
+    result = ColumnBlock.wrap(keys, CELL_SCHEMA)
+    if block_init_column(keys, 0, KIND_BINARY, 0, False) < 0:
+        raise MemoryError()
+    with nogil:
+        while at < count and _encode_key_at(rows.buffers, at, layout, scratch) and _emit_key(scratch, keys) == 0 \
+                and undo.append(first_row + <uint32_t> at, timestamp, &delete, 1) >= 0:
+            at += 1
+    if at < count:
+        raise MemoryError()
+    return result
 
 
 # -- what came later ---------------------------------------------------------------------------------------------------

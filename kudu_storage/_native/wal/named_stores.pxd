@@ -1,13 +1,16 @@
 """Checks the stores that a log's COMMITs refer to against the tablet's superblock.
 
  N1  A MemRowSet is flushed when its id is at or below the superblock's last durable one, a delta store when its id is at
-     or below that of its rowset. A rowset that the superblock does not name was compacted: flushed (internals/tablet.C3).
-     A transaction's MemRowSet has no id in that order: it is active until the superblock closes the transaction.
-     This module alone decides it.
+     or below that of its rowset. A transaction's MemRowSet has no id in that order: it is active until the superblock closes
+     the transaction. This module alone decides it.
  N2  The highest ids that were named are kept: new stores get higher ones (internals/tablet.C4).
+ N3  A rowset that the superblock does not list was either compacted before it (internals/tablet.C3) or written after it, in
+     which case its changes are not flushed. Its id does not tell which, but a row that it held does: rows move only from
+     MemRowSets to rowsets, and from rowsets to ones with higher ids. So the rowset is later if and only if replay has the
+     row live in the MemRowSet, or in a rowset with a lower id.
 """
 from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t
+from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
 from libc.string cimport memcmp
 
 from kudu_storage._native.encoding.cursor cimport Cursor, Slice
@@ -15,12 +18,24 @@ from kudu_storage._native.wal.row_results cimport RowOutcome, StoreName, next_re
 
 cdef enum:
     RESULT_BYTES_KNOWN_MAX = 32
+    UNLISTED_KNOWN_MAX = 256    # a verdict that is forgotten is reached again
+
+cdef enum RowSetOrder:
+    ORDER_UNKNOWN = 0
+    ORDER_ROW_MISSING = 1       # unknown, and a row that it held was live nowhere
+    ORDER_EARLIER = 2
+    ORDER_LATER = 3
+
+cdef struct UnlistedRowSet:
+    int64_t id
+    RowSetOrder order
 
 # What a COMMIT says of one row operation.
 cdef struct RowResult:
     RowOutcome outcome
     int32_t active_count        # stores that it changed and that are not flushed
     Py_ssize_t rowset           # of the last of them: its place among the superblock's rowsets, or -1: the MemRowSet
+    int64_t unlisted            # the first rowset, if it changed only rowsets that the superblock does not list; else -1
 
 cdef struct RecordedRowSet:
     int64_t id
@@ -36,6 +51,11 @@ cdef class NamedStores:
     cdef Py_ssize_t closed_count
     cdef int64_t highest_memrowset
     cdef int64_t highest_rowset
+    cdef int64_t highest_listed
+    cdef int64_t lowest_active          # MemRowSet that was named; -1: none
+    cdef UnlistedRowSet[UNLISTED_KNOWN_MAX] unlisted    # by the lowest bits of their ids
+    cdef int64_t later_rowset           # the first that N3 has shown to be later; -1: none
+    cdef public uint64_t flushed_until  # the rows of later writes are looked at even if a restart has marked them as flushed
     # The last OperationResultPB and what it says: rows of one operation, and of many, mostly have the same.
     cdef uint8_t[RESULT_BYTES_KNOWN_MAX] known
     cdef size_t known_bytes             # 0: none
@@ -44,6 +64,17 @@ cdef class NamedStores:
     cdef bint is_active(self, const StoreName* store, Py_ssize_t* rowset) noexcept nogil
     # Takes apart an OperationResultPB: 1, or -1: malformed.
     cdef int read(self, Slice result, RowResult* out) noexcept nogil
+    # N3, for a row of an unlisted rowset. `holder` is the rowset in which the row is live, or -1 for the MemRowSet.
+    cdef RowSetOrder judge_unlisted(self, int64_t rowset_id, bint is_live, int64_t holder) noexcept nogil
+
+
+cdef inline RowSetOrder order_of(NamedStores stores, int64_t rowset_id) noexcept nogil:
+    """What is known so far of an unlisted rowset. A RowResult without one counts as earlier."""
+    cdef const UnlistedRowSet* known
+    if rowset_id < 0:
+        return ORDER_EARLIER
+    known = &stores.unlisted[rowset_id % UNLISTED_KNOWN_MAX]
+    return known.order if known.id == rowset_id else ORDER_UNKNOWN
 
 
 cdef inline int next_row(NamedStores stores, Cursor* results, RowResult* out) noexcept nogil:

@@ -9,6 +9,9 @@ class NamedStores:
         closed_transactions: the ids of the transactions that it records as aborted, or as committed and flushed.
     """
 
+    flushed_until: int
+    """The rows of writes above this timestamp are looked at even if a restart has marked them as flushed."""
+
     def __init__(self, last_durable_mrs_id: int | None = None, rowsets: Collection[tuple[int, int]] = ...,
                  closed_transactions: Collection[int] = ...) -> None: ...
     @property
@@ -20,6 +23,12 @@ class NamedStores:
     @property
     def highest_memrowset_id(self) -> int:
         """The highest id of a MemRowSet that a COMMIT named so far, or -1."""
+    @property
+    def lowest_active_memrowset_id(self) -> int:
+        """The lowest id of an unflushed MemRowSet that a COMMIT named so far, or -1."""
+    @property
+    def later_rowset_id(self) -> int:
+        """The first rowset that a COMMIT named and that was written after the superblock, or -1."""
     @property
     def highest_rowset_id(self) -> int:
         """The highest id of a rowset that a COMMIT named so far, or -1."""

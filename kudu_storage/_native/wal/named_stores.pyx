@@ -1,9 +1,10 @@
 """Checks the stores that a log's COMMITs refer to against the superblock. Declared in named_stores.pxd."""
+from libc.stdint cimport UINT64_MAX
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy
 
 from kudu_storage._native.encoding.cursor cimport Cursor, Slice, cursor_of
-from kudu_storage._native.wal.row_results cimport StoreName, next_store, outcome_of
+from kudu_storage._native.wal.row_results cimport OUTCOME_MUTATED, StoreName, next_store, outcome_of
 
 
 cdef class NamedStores:
@@ -13,7 +14,8 @@ cdef class NamedStores:
         cdef RecordedRowSet* rowset
         self.knows_flushed = last_durable_mrs_id is not None
         self.last_durable_mrs_id = last_durable_mrs_id if self.knows_flushed else 0
-        self.highest_memrowset = self.highest_rowset = -1
+        self.highest_memrowset = self.highest_rowset = self.highest_listed = self.lowest_active = self.later_rowset = -1
+        self.flushed_until = UINT64_MAX
         self.rowsets = <RecordedRowSet*> calloc(len(rowsets) + 1, sizeof(RecordedRowSet))
         self.closed = <int64_t*> calloc(len(closed_transactions) + 1, sizeof(int64_t))
         if self.rowsets == NULL or self.closed == NULL:
@@ -25,6 +27,7 @@ cdef class NamedStores:
             rowset = &self.rowsets[self.rowset_count]
             rowset.id, rowset.last_durable_dms_id, rowset.highest_dms_id = rowset_id, durable, -1
             self.rowset_count += 1
+            self.highest_listed = max(self.highest_listed, rowset.id)
 
     def __dealloc__(self):
         free(self.rowsets)
@@ -48,8 +51,9 @@ cdef class NamedStores:
         cdef StoreName store
         cdef Py_ssize_t rowset
         cdef int more
+        cdef bint is_any_known = False
         out.active_count = 0
-        out.rowset = -1
+        out.rowset = out.unlisted = -1
         if outcome_of(result, &out.outcome) < 0:
             return -1
         while True:
@@ -61,16 +65,35 @@ cdef class NamedStores:
             if self.is_active(&store, &rowset):
                 out.active_count += 1
                 out.rowset = rowset
+                if store.transaction < 0 <= store.memrowset and not 0 <= self.lowest_active <= store.memrowset:
+                    self.lowest_active = store.memrowset
+            if rowset >= 0 or store.rowset < 0 or store.transaction >= 0:
+                is_any_known = True
+            elif out.unlisted < 0:
+                out.unlisted = store.rowset
             if store.transaction < 0:
                 self.highest_memrowset = max(self.highest_memrowset, store.memrowset)
             self.highest_rowset = max(self.highest_rowset, store.rowset)
             if rowset >= 0:
                 self.rowsets[rowset].highest_dms_id = max(self.rowsets[rowset].highest_dms_id, store.delta_store)
+        if is_any_known or out.outcome != OUTCOME_MUTATED:
+            out.unlisted = -1
         if 0 < result.size <= RESULT_BYTES_KNOWN_MAX:
             memcpy(self.known, result.data, result.size)
             self.known_bytes = result.size
             self.known_result = out[0]
         return 1
+
+    cdef RowSetOrder judge_unlisted(self, int64_t rowset_id, bint is_live, int64_t holder) noexcept nogil:
+        cdef RowSetOrder order = ORDER_EARLIER
+        if is_live and holder < rowset_id:
+            order = ORDER_LATER
+            if self.later_rowset < 0:
+                self.later_rowset = rowset_id
+        elif not is_live and rowset_id > self.highest_listed:
+            order = ORDER_ROW_MISSING       # Either the row's DELETE is flushed, or the log lacks its INSERT.
+        self.unlisted[rowset_id % UNLISTED_KNOWN_MAX] = UnlistedRowSet(rowset_id, order)
+        return order
 
     def is_flushed(self, memrowset_id, rowset_id, dms_id):
         cdef StoreName store
@@ -84,6 +107,14 @@ cdef class NamedStores:
     @property
     def highest_memrowset_id(self):
         return self.highest_memrowset
+
+    @property
+    def lowest_active_memrowset_id(self):
+        return self.lowest_active
+
+    @property
+    def later_rowset_id(self):
+        return self.later_rowset
 
     @property
     def highest_rowset_id(self):

@@ -25,6 +25,7 @@ from kudu_storage.fs.files.encryption import FileCipher, read_at
 if TYPE_CHECKING:
     from typing_extensions import Buffer
 
+    from kudu_storage.fs.blocks.directories import DataDirectories
     from kudu_storage.fs.blocks.report import FsReport
 
 BlockState = Literal["open", "finished", "committed", "aborted"]        # of one that is being written
@@ -118,6 +119,9 @@ class BlockManager(Protocol):
 
     @property
     def read_only(self) -> bool: ...
+
+    @property
+    def directories(self) -> DataDirectories: ...
 
     @property
     def report(self) -> FsReport:

@@ -9,16 +9,17 @@ E1  No offset is written twice under one file key: two versions would reveal the
 from __future__ import annotations
 
 import os
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from kudu_storage._native.base.cipher import HEADER_BYTES, MAGIC, FileCipher
 from kudu_storage.errors import MissingKey
-from kudu_storage.fs.files.server_keys import DirectoryKey, key_for_reading, key_for_writing
+from kudu_storage.fs.files.server_keys import DirectoryKey, key_for_writing, keys_for_reading
 
 __all__ = ["HEADER_BYTES", "MAGIC", "FileCipher", "apply_cipher", "cipher_of", "content_offset", "decrypted",
            "encrypted", "new_file", "read_at", "read_cipher", "read_content", "stored_form"]
 
 _Bytes = TypeVar("_Bytes", bytes, memoryview)
+_CONTENT_START: Final = b"kudu"     # of a segment, which shows the right one among an archive's keys
 
 
 def content_offset(cipher: FileCipher | DirectoryKey | None) -> int:
@@ -39,16 +40,20 @@ def cipher_of(start: bytes, path: str, key: DirectoryKey | None = None) -> FileC
     """
     if not start.startswith(MAGIC):
         return None
-    key = key or key_for_reading(os.path.dirname(path))
-    if key is None:
+    cipher, content = None, start[HEADER_BYTES:HEADER_BYTES + len(_CONTENT_START)]
+    for candidate in [key] if key else keys_for_reading(os.path.dirname(path)):
+        cipher = candidate.server_key.cipher_of(start, path)
+        if not any(content) or cipher.apply(content, HEADER_BYTES) == _CONTENT_START:
+            break
+    if cipher is None:
         raise MissingKey("the file is encrypted, but the instance file that holds its key is missing or unreadable",
                          path=path, advice="restore the instance file, or name it with --instance_file")
-    return key.server_key.cipher_of(start, path)
+    return cipher
 
 
 def read_cipher(fd: int, path: str) -> FileCipher | None:
     """Like cipher_of(), for an open file. Also raises OSError."""
-    return cipher_of(os.pread(fd, HEADER_BYTES, 0), path)
+    return cipher_of(os.pread(fd, HEADER_BYTES + len(_CONTENT_START), 0), path)
 
 
 def read_at(fd: int, cipher: FileCipher | None, size: int, offset: int) -> bytes:

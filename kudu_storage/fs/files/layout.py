@@ -28,6 +28,7 @@ CONSENSUS_META: Final = "consensus-meta"
 TABLET_META: Final = "tablet-meta"
 INSTANCE: Final = "instance"
 LOG_INSTANCE: Final = "kudu-storage.instance"       # holds the key of an encrypted log that belongs to no root
+ARCHIVED_KEYS: Final = "keys"        # beside archived segments: an instance file for each key that they have
 RECOVERY_SUFFIX: Final = ".recovery"
 TEMPORARY_INFIX: Final = ".kudutmp"
 # In a directory that was opened with shared=True, while it is open or after a crash. They hold no data.

@@ -36,7 +36,7 @@ from kudu_storage.fs.files.key_providers import (
     KeyProvider,
     WrappedKey,
 )
-from kudu_storage.fs.files.layout import CONSENSUS_META, INSTANCE, LOG_INSTANCE, TABLET_META, WALS
+from kudu_storage.fs.files.layout import ARCHIVED_KEYS, CONSENSUS_META, INSTANCE, LOG_INSTANCE, TABLET_META, WALS
 from kudu_storage.fs.files.pb_records import RecordReader, as_text, parse_message
 from kudu_storage.protos import pb
 
@@ -121,9 +121,29 @@ def find_key(directory: str | os.PathLike[str]) -> DirectoryKey | None:
 
 
 def key_for_reading(directory: str | os.PathLike[str]) -> DirectoryKey | None:
-    """Like find_key(), but falls back on the instance file that was offered."""
+    """Like find_key(), but falls back on the instance file that was offered, and on the keys of an archive."""
+    return next(keys_for_reading(directory), None)
+
+
+def keys_for_reading(directory: str | os.PathLike[str]) -> Iterator[DirectoryKey]:
+    """Yield the keys that a directory's files may have. Only an archive has several, one for each key rotation.
+
+    Raises MissingKey or WrongKey at the end, if a further key cannot be unwrapped.
+    """
     named = (_key_in(offer.instance_file) for offer in tuple(_offers) if offer.instance_file)
-    return find_key(directory) or next(named, None)
+    if key := find_key(directory) or next(named, None):
+        yield key
+        return
+    locked: MissingKey | None = None
+    for path in sorted(Path(directory, ARCHIVED_KEYS).glob("[0-9a-f]" * 64)):
+        try:
+            yield from filter(None, [_key_in(str(path))])
+        except MissingKey as error:
+            locked = error
+    if locked is not None:
+        raise type(locked)("the archived segments need a key that was not given", path=os.fspath(directory),
+                           advice="each key that the log has had since the backup; the earlier ones go into "
+                                  "--old_encryption_key_file or the argument old_keys")
 
 
 def key_for_writing(directory: str | os.PathLike[str]) -> DirectoryKey | None:

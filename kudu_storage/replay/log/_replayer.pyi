@@ -1,3 +1,4 @@
+from collections.abc import Callable
 from typing import TypedDict
 
 from kudu_storage._native.applying.targets import RowStores
@@ -28,7 +29,8 @@ class ProblemFacts(TypedDict):
 class Replayer:
     has_lost_commits: bool
     def __init__(self, rows: MemRowSet, layout: RowLayout, named: NamedStores, *,
-                 stores: RowStores | None = None, pending_bytes_max: int = ..., until: int | None = None) -> None: ...
+                 stores: RowStores | None = None, pending_bytes_max: int = ..., until: int | None = None,
+                 before_search: Callable[[], object] | None = None) -> None: ...
     @property
     def named(self) -> NamedStores: ...
     @property
@@ -55,6 +57,8 @@ class Replayer:
     def event_place(self) -> tuple[int, int]: ...
     @property
     def problem(self) -> ProblemFacts | None: ...
+    @property
+    def marked_timestamp(self) -> int: ...
     @property
     def cut_timestamp(self) -> int | None: ...
     @property

@@ -112,6 +112,7 @@ cdef class Replayer:
         stores: of the rowsets that `named` knows: what the log has beyond their files goes in there. None: rows come from
             the log alone.
         until: writes and schema changes at or above this hybrid time are left out. None: none is.
+        before_search: called before a row is first sought in all of `stores`, to mark the rows that are deleted in their files.
     """
     cdef LoggedWrites writes
     cdef Applier applier                # theirs
@@ -152,7 +153,7 @@ cdef class Replayer:
     cdef int64_t orphan_alter_index
 
     def __cinit__(self, MemRowSet rows not None, RowLayout layout not None, NamedStores named not None, *,
-                  RowStores stores=None, size_t pending_bytes_max=PENDING_BYTES_MAX, until=None):
+                  RowStores stores=None, size_t pending_bytes_max=PENDING_BYTES_MAX, until=None, before_search=None):
         self.until = UINT64_MAX if until is None else until
         self.window = PendingWindow(pending_bytes_max)
         self.named = named
@@ -161,6 +162,7 @@ cdef class Replayer:
             self.applier.place(rows, 0, stores=stores)
         self.writes = LoggedWrites(self.applier)
         self.applier.follow(named, stores is None)
+        self.applier.before_search = before_search
         self.tally = LogTally()
 
     # -- what Python calls -----------------------------------------------------------------------------------------
@@ -319,6 +321,11 @@ cdef class Replayer:
     def auto_counter(self):
         """The highest id of the auto-incrementing column that the applied operations show."""
         return self.applier.auto_counter
+
+    @property
+    def marked_timestamp(self):
+        """That of the latest write above `named.flushed_until` whose changes a restart has marked as flushed, or 0."""
+        return self.applier.marked_time
 
     @property
     def starts_at(self):

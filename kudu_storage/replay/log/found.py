@@ -1,21 +1,29 @@
 """Opens the segments of a replica's log for replay, and reports those that cannot be replayed. Read-only."""
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
+from typing import TYPE_CHECKING
 
-from kudu_storage.errors import BlankSegment, KuduStorageError
+from kudu_storage.errors import BlankSegment, KuduStorageError, NotFound
+from kudu_storage.replay.superblock_age import generation_file
 from kudu_storage.wal.reader import Segment, SegmentFile, check_sequence, list_segments, open_segment, was_removed
 from kudu_storage.wal.report import Problem, SegmentReport, SegmentStatus
 from kudu_storage.wal.sequence import tablet_problems, trusted_run
+
+if TYPE_CHECKING:
+    from kudu_storage.wal.archive.continuation import Continuation
 
 
 @dataclass(slots=True)
 class FoundLog:
     """A log that is open for replay. `segments` are replayed in order, and `passed_over` has the reports of the others.
 
-    `begins_unread` and `goes_on_unread` say whether there are other segments before or after them.
+    `begins_unread` and `goes_on_unread` say whether there are other segments before or after them. `generation` is that
+    of the latest superblock that was written for this log, or 0 (superblock_age.A2). If the log continues a backup's,
+    `backup_timestamp` is that of the backup's last operation.
     """
 
     segments: list[Segment] = field(default_factory=list)
@@ -23,6 +31,9 @@ class FoundLog:
     goes_on_unread: bool = False
     passed_over: list[SegmentReport] = field(default_factory=list)
     problems: list[Problem] = field(default_factory=list)
+    generation: int = 0
+    continues_backup: bool = False
+    backup_timestamp: int = 0
 
     @property
     def size_bytes(self) -> int:
@@ -44,13 +55,25 @@ class FoundLog:
         self.close()
 
 
-def find_log(directory: Path | None) -> FoundLog:
-    """Open the log. `directory` is None if the replica has none. Raises NotFound, DiskError for the directory.
+def find_log(directory: Path | None, continuation: Continuation | None = None) -> FoundLog:
+    """Open the log, or its continuation. `directory` is None if the replica has none.
+
+    Raises NotFound or DiskError for the directory.
     """
+    if continuation is not None:
+        found, is_whole = _open_all(continuation.files)
+        if not is_whole:
+            found.close()
+            raise NotFound("a segment of the backup or of the archive was removed while it was being read")
+        found.continues_backup, found.backup_timestamp = True, continuation.backup_timestamp
+        return found
     while True:
         files = [] if directory is None else list_segments(directory)
         found, is_whole = _open_all(files)
         if is_whole:
+            if directory is not None:
+                with suppress(OSError):     # After the segments are open, so that it covers the log GC before that.
+                    found.generation = generation_file(directory).number
             return found
         found.close()       # the log is in use, and was collected or truncated this moment
 

@@ -8,7 +8,7 @@ from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, KuduStorageError, SchemaUntrusted
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.protos import message_class
+from kudu_storage.protos import message_class, pb
 from kudu_storage.replay.log.schema_evidence import Choice, HeaderSchema, choose_initial, doubts
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.reader import Segment
@@ -16,11 +16,12 @@ from kudu_storage.wal.report import Problem
 
 
 class AlteredSchema(NamedTuple):
-    """The result of an ALTER. `table_name` is None if it is unchanged."""
+    """The result of an ALTER. `table_name` and `extra_config` are None if they are unchanged."""
 
     layout: RowLayout
     version: int
     table_name: str | None
+    extra_config: pb.TableExtraConfigPB | None
 
 
 class LogSchemas:
@@ -30,6 +31,7 @@ class LogSchemas:
         first: The row layout at the log's beginning.
         layout, version: The row layout and schema version at the current position.
         table_name: The name that an ALTER gave the table, or None.
+        extra_config: The configuration that an ALTER gave the table, or None.
         highest_column_id: The highest id in any schema of the log, or -1.
     """
 
@@ -39,6 +41,7 @@ class LogSchemas:
         self.first = self.layout = RowLayout(choice.schema)
         self.highest_column_id = max((_highest_id(header.schema) for header in headers), default=-1)
         self.table_name: str | None = None
+        self.extra_config: pb.TableExtraConfigPB | None = None
         self._choice = choice
         self._seen_versions = {header.version for header in headers}
         if stored_version is not None:
@@ -71,7 +74,8 @@ class LogSchemas:
             raise SchemaUntrusted(f"an ALTER sets schema version {version} after version {self.version}; the log lacks "
                                   f"the change made by operation {OpId(*orphan)}")
         return AlteredSchema(RowLayout(schema), version,
-                             message.new_table_name if message.HasField("new_table_name") else None)
+                             message.new_table_name if message.HasField("new_table_name") else None,
+                             message.new_extra_config if message.HasField("new_extra_config") else None)
 
     def has_version_before(self, version: int) -> bool:
         """Return whether a header or the superblock has a version between the current one and `version`.
@@ -84,6 +88,8 @@ class LogSchemas:
         """Switch to the altered schema."""
         self.layout, self.version = altered.layout, altered.version
         self.table_name = altered.table_name or self.table_name
+        if altered.extra_config is not None:
+            self.extra_config = altered.extra_config
         self._alters.append(altered.layout.schema)
         self.highest_column_id = max(self.highest_column_id, _highest_id(altered.layout.schema))
 

@@ -9,6 +9,8 @@ T3  Blocks that a superblock no longer references are listed in its `orphaned_bl
 T4  If it is unknown which superblock a power loss would leave, nothing more is deleted or replaced. `failed` gives the
     reason until the tablet is reopened.
 T5  Each commit also stores the history mark and the term starts, so no superblock drops history without saying so.
+T6  Each commit also stores its generation and the first operation that it needs from the log, and then tells the log
+    that generation. So replay can tell when an older superblock was put beside the log (replay/superblock_age.py).
 
 Thread-safe, and stays consistent whatever a signal handler raises. Only commit() and delete_orphans() block on disk,
 one at a time; ids and `message` never wait for them. May not touch: the log, except through the given `sync_log`.
@@ -18,7 +20,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Self
+from typing import Any, Protocol, Self
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.step_lock import StepLock
@@ -33,7 +35,7 @@ from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.auto_increment import store_counter
 from kudu_storage.tablet.stores.lineage import TermStart
-from kudu_storage.tablet.stores.superblock_extras import store_history
+from kudu_storage.tablet.stores.superblock_extras import store_generation, store_history
 
 
 # -- changes, as values ------------------------------------------------------------------------------------------------
@@ -223,6 +225,16 @@ def _set_deltas(deltas: Any, block_ids: Iterable[int]) -> None:
 
 
 # -- the superblock ----------------------------------------------------------------------------------------------------
+class LogLink(Protocol):
+    """What a superblock and its log record about each other (T6)."""
+
+    def needed_from(self, superblock: pb.TabletSuperBlockPB) -> int:
+        """Return an index below which the stores of this new superblock lack no change. It takes no lock."""
+
+    def note_generation(self, generation: int) -> None:
+        """Record beside the log that a superblock of this generation is durable. Never raises."""
+
+
 class TabletMetadata:
     """The superblock of one tablet, created from its path, its contents and the block store."""
 
@@ -231,6 +243,7 @@ class TabletMetadata:
         self.path = os.fspath(path)
         # Returns the history mark and the term starts to store (T5). Bootstrap sets it, once the rows exist.
         self.history_source: Callable[[], tuple[int, Sequence[TermStart]]] | None = None
+        self.log_link: LogLink | None = None        # set by bootstrap too
         self._blocks = blocks
         self._disk = Disk() if disk is None else disk
         self._replacing = StepLock("a change of the tablet's metadata")     # one at a time; taken before _lock
@@ -263,6 +276,11 @@ class TabletMetadata:
     def message(self) -> pb.TabletSuperBlockPB:
         """The TabletSuperBlockPB that is on disk (T1). It must not be modified."""
         return self._message
+
+    @property
+    def disk(self) -> Disk:
+        """The Disk that the superblock is written through."""
+        return self._disk
 
     @property
     def failed(self) -> KuduStorageError | None:
@@ -348,6 +366,8 @@ class TabletMetadata:
             changed = apply_change(self._message, change)
             if history is not None:
                 store_history(changed, *history)
+            link = self.log_link
+            generation = 0 if link is None else store_generation(changed, link.needed_from(changed))
             data = container_bytes(TYPE, [serialize(changed)])
             inode = self._inode()
             created = () if transaction is None else transaction.commit()
@@ -359,6 +379,8 @@ class TabletMetadata:
                 self._after_failure(changed != self._message and self._is_in_place(data, inode), created, error)
                 raise
             self._message = changed
+            if link is not None:
+                link.note_generation(generation)
             self._blocks.note_named(named_block_ids(changed))
             self._blocks.discard_blocks()       # those of earlier commits that a shortage has failed
             return changed

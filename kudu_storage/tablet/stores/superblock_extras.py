@@ -28,6 +28,15 @@ def stored_term_starts(superblock: pb.TabletSuperBlockPB) -> list[TermStart]:
     return _term_starts(extras_of(superblock))
 
 
+def store_generation(superblock: pb.TabletSuperBlockPB, log_needed_from: int) -> int:
+    """Count one more version of the superblock, and return that count. Its stores lack no change below the index."""
+    extras = extras_of(superblock)
+    extras.generation += 1
+    extras.log_needed_from = log_needed_from
+    superblock.ParseFromString(extras.SerializeToString())
+    return extras.generation
+
+
 def store_history(superblock: pb.TabletSuperBlockPB, mark: int, term_starts: Iterable[TermStart]) -> None:
     """Raise the history mark to `mark`, and add term starts. Most of those below the mark are dropped."""
     extras = extras_of(superblock)

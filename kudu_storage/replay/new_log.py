@@ -1,0 +1,132 @@
+"""Rebuilds a log of plain entries, as of any time, from a backup and the segments that continue it.
+
+G1  The new log has the same id, indexes and timestamps. It is written under a hidden name, verified, and then renamed.
+G2  Its consumers are at their positions in the backup, or at the log's end if that is earlier. So they get the entries
+    since the backup again, and miss none.
+G3  Encrypted segments are written under new file keys (files/encryption.E1) and one server key, whichever they had.
+"""
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import shutil
+import tempfile
+from bisect import bisect_left
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from google.protobuf.message import DecodeError
+
+from kudu_storage._native.base.disk import Disk
+from kudu_storage.common.hybrid_time import time_text
+from kudu_storage.errors import (
+    BlankSegment,
+    Contradiction,
+    CorruptionError,
+    InvalidArgument,
+    MissingOperations,
+    NotFound,
+)
+from kudu_storage.fs.files.key_providers import WrappedKey
+from kudu_storage.fs.files.layout import TEMPORARY_INFIX, WALS, TabletFiles
+from kudu_storage.protos import pb
+from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
+from kudu_storage.wal.log import Log
+from kudu_storage.wal.log_key import store_log_key
+from kudu_storage.wal.number_file import NumberFile
+from kudu_storage.wal.reader import Segment, SegmentFile, open_segment
+from kudu_storage.wal.segment_rewrite import rewrite_segment
+
+
+@dataclass(frozen=True, slots=True)
+class NewLog:
+    """What was written. `consumers` has the position of each consumer."""
+
+    path: str
+    indexes: range
+    consumers: dict[str, int]
+
+
+def is_plain_log(files: TabletFiles, segments: Sequence[SegmentFile]) -> bool:
+    """Return whether these are the segments of a `Log`: they have no metadata, and begin with a program's own entry."""
+    if files.superblock_path or files.cmeta_path or files.wal_dir.parent.name == WALS:
+        return False
+    with contextlib.suppress(CorruptionError, DecodeError):
+        for file in segments:
+            with open_segment(file.path) as segment:
+                for batch in itertools.chain.from_iterable(segment.scan(1)):
+                    return any(entry.replicate.noop_request.HasField("payload_for_tests")
+                               for entry in pb.LogEntryBatchPB.FromString(batch).entry[:1])
+    return False
+
+
+def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: Path, *, at: int | None, key: WrappedKey | None,
+                check_end: Callable[[int], None], on_segment: Callable[[int, int], None]) -> NewLog:
+    """Durably write segments as a log in `out`, without the entries from `at` on.
+
+    `check_end` gets the timestamp of their last entry, and raises if that is too early.
+
+    Raises:
+        InvalidArgument, NotFound: `out` is not empty, or its parent does not exist.
+        MissingOperations: The log has no entry before `at`.
+        CorruptionError, DiskError: Nothing is left in `out`.
+    """
+    out, disk = out.resolve(), Disk()
+    if not out.parent.is_dir():
+        raise NotFound("no such directory", path=str(out.parent))
+    if out.exists() and (not out.is_dir() or any(out.iterdir())):
+        raise InvalidArgument("a log can be rebuilt only in an empty or new directory", path=str(out))
+    staging = tempfile.mkdtemp(prefix=f".{out.name[:100]}{TEMPORARY_INFIX}.", dir=out.parent)
+    try:
+        shutil.copymode(out if out.exists() else backup, staging)
+        os.chmod(staging, os.stat(staging).st_mode | 0o700)
+        if key is not None:
+            store_log_key(staging, key, disk)
+        for number, file in enumerate(segments, 1):
+            with contextlib.suppress(BlankSegment), open_segment(file.path) as segment:
+                rewrite_segment(segment, _end_of_content(segment), [], disk,
+                                target=os.path.join(staging, os.path.basename(file.path)))
+            on_segment(number, len(segments))
+        for name, position in consumer_files(str(backup)).items():
+            NumberFile(consumer_path(staging, name)).write(position.number, disk)
+        done = _cut_and_verify(staging, str(out), at, check_end)
+        disk.rename(staging, str(out))
+        disk.sync_dir(str(out.parent))
+        return done
+    except CorruptionError as error:
+        if error.path is not None and error.path.startswith(staging):
+            sources = {os.path.basename(file.path): file.path for file in segments}
+            error.path = sources.get(os.path.basename(error.path), str(backup))
+        raise
+    finally:
+        shutil.rmtree(staging, ignore_errors=True)
+
+
+def _end_of_content(segment: Segment) -> int:
+    """Return where a segment's footer ends, or else its entries. Raises CorruptionError."""
+    if segment.closed:
+        return segment.file_size
+    scanner = segment.scanner()
+    while scanner.next_chunk() is not None:
+        pass
+    if error := segment.error_of(scanner):
+        raise error
+    return scanner.offset
+
+
+def _cut_and_verify(directory: str, out: str, at: int | None, check_end: Callable[[int], None]) -> NewLog:
+    with Log.open(directory) as log:
+        indexes = range(log.first_index, log.last.index + 1)
+        check_end(log.get(indexes[-1]).timestamp)
+        if at is not None:
+            first_timestamp = log.get(indexes[0]).timestamp
+            indexes = indexes[:bisect_left(indexes, at, key=lambda index: log.get(index).timestamp)]
+            if not indexes:
+                raise MissingOperations(f"the log has no entry before the requested time {time_text(at)}: its first is "
+                                        f"at {time_text(first_timestamp)}", advice="a later time, or an earlier backup")
+            log.truncate_after(indexes[-1])
+        if (count := sum(map(len, log.payload_blocks()))) != len(indexes):
+            raise Contradiction(f"the rebuilt log has {count} entries instead of {len(indexes)}", path=out)
+        return NewLog(out, indexes, {name: lag.position for name, lag in log.consumers().items()})

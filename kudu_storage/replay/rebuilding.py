@@ -1,0 +1,230 @@
+"""Decides how each replica or log is rebuilt, for `rebuild()` and `replay --rebuild`, and says what was done."""
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from kudu_storage.common.hybrid_time import time_text, to_datetime
+from kudu_storage.errors import (
+    InvalidArgument,
+    KuduStorageError,
+    MissingOperations,
+    WrongKey,
+)
+from kudu_storage.fs.blocks import BlockManager
+from kudu_storage.fs.files.key_providers import KeyProvider
+from kudu_storage.fs.files.layout import TabletFiles
+from kudu_storage.fs.files.server_keys import instance_file_of, key_for_reading, not_encrypted, unlock
+from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
+from kudu_storage.replay.new_log import is_plain_log, rebuild_log
+from kudu_storage.replay.new_tablet import replay_for_new_tablet, write_new_tablet
+from kudu_storage.replay.read_replica import ReadReplica
+from kudu_storage.replay.rebuild import Writing, rebuild_checked
+from kudu_storage.replay.recovered_rows import settled_rows
+from kudu_storage.replay.report import ReplayReport
+from kudu_storage.wal.archive.continuation import Archive
+from kudu_storage.wal.reader import list_segments
+from kudu_storage.wal.report import error_class
+
+
+class RebuildProgress(NamedTuple):
+    """How far one step of a rebuild is. `total` is 0 if it is not known.
+
+    "fetching" counts archived segments, "replaying" bytes of the log, and "writing" rowsets or segments.
+    """
+
+    step: Literal["fetching", "replaying", "writing"]
+    done: int
+    total: int
+
+
+@dataclass(frozen=True, slots=True)
+class RebuildResult:
+    """A tablet or log that was rebuilt and verified.
+
+    Attributes:
+        path: The directory to open.
+        tablet_id: The id of the rebuilt tablet, or None for a log.
+        table_name: The name of its table, or None for a log.
+        count: The number of rows of a tablet, or of entries of a log.
+        last_time: The time of the last operation that was read, or None if there is none. Later ones are lost.
+        notes: The sentences that `kudu-storage replay --rebuild` prints.
+    """
+
+    path: str
+    tablet_id: str | None
+    table_name: str | None
+    count: int
+    last_time: datetime | None
+    notes: tuple[str, ...]
+
+
+@dataclass(slots=True)
+class Rebuilding:
+    """Rebuilds the replicas of one directory in `out`. `new_keys` gives the output its key, instead of the source."""
+
+    out: Path
+    options: ReplayOptions
+    has_archive: bool = False
+    uuid: str | None = None
+    new_identity: bool = False
+    table_name: str | None = None
+    new_keys: KeyProvider | None = None
+    progress: Callable[[RebuildProgress], None] = lambda _: None
+    _table_ids: dict[str, str] = field(default_factory=dict)        # the new id of each old table
+
+    def check(self, tablets: Sequence[TabletFiles]) -> None:
+        """Raise InvalidArgument if the options do not fit these replicas."""
+        if self.uuid is not None and any(map(self._is_new, tablets)):
+            raise InvalidArgument("--uuid does not apply to a tablet that gets a new identity")
+        if (self.options.include_pending or self.options.exclude_pending) and not all(map(self._is_new, tablets)):
+            raise InvalidArgument("a replica that keeps its identity keeps its pending operations in its log, so "
+                                  "--include-pending and --exclude-pending require --new-identity")
+        if self.table_name is not None and len(set(map(_table_of, tablets))) > 1:
+            raise InvalidArgument(f"--table-name names one table, but these {len(tablets)} tablets are not known to "
+                                  "be of one table: name one TABLET")
+
+    def _is_new(self, files: TabletFiles) -> bool:
+        return self.new_identity or self.has_archive or self.options.at is not None or self.table_name is not None \
+            or (files.superblock_path is None and files.cmeta_path is None)
+
+    def open_archive(self, location: str | os.PathLike[str]) -> Archive:
+        """Open an archive, whose downloads need space beside the output. Raises as Archive."""
+        parent = self.out.absolute().parent
+        return Archive(location, scratch_parent=parent if os.access(parent, os.W_OK) else None,
+                       on_download=lambda done, total: self.progress(RebuildProgress("fetching", done, total)))
+
+    def as_log(self, files: TabletFiles, options: ReplayOptions) -> RebuildResult | None:
+        """Rebuild a log of plain entries, or return None for the log of a tablet. Raises as write()."""
+        archived = options.continuation
+        segments = archived.files if archived else [] if files.log_dir is None else list_segments(files.log_dir)
+        if not is_plain_log(files, segments):
+            return None
+        if self.table_name is not None or options.include_pending or options.exclude_pending:
+            raise InvalidArgument("a log of plain entries has no table name and no pending operations")
+        report = ReplayReport(files.tablet_id, at=options.at)
+
+        def check_end(timestamp: int) -> None:
+            report.last_timestamp = timestamp
+            report.problems += options.archive_problems(timestamp)
+            _require_no_problem(report, files)
+            self._require_time(report, files)
+
+        new = rebuild_log(files.wal_dir, segments, self.out, at=options.at, check_end=check_end,
+                          key=self._writing(files, options).key,
+                          on_segment=lambda done, total: self.progress(RebuildProgress("writing", done, total)))
+        return _result(report, new.path, None, None, len(new.indexes), [
+            f"rebuilt in {new.path} as a log with the entries {new.indexes[0]} to {new.indexes[-1]}",
+            *_end_notes(report, options),
+            *(f"the consumer {name} continues at entry {position}" for name, position in new.consumers.items())])
+
+    def replay(self, files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions
+               ) -> tuple[Replay, ReadReplica | None]:
+        """Replay a replica for write(). Raises MissingOperations if its history does not reach the requested time."""
+        if not self._is_new(files):
+            return run_replay(files, blocks, options)[0], None
+        try:
+            return replay_for_new_tablet(files, blocks, options)
+        except InvalidArgument as error:
+            raise MissingOperations(error.detail, path=str(files.wal_dir),
+                                    advice="a later time, or an earlier backup with its archive") from error
+
+    def write(self, files: TabletFiles, result: Replay, read: ReadReplica | None, options: ReplayOptions
+              ) -> RebuildResult:
+        """Write what replay() has returned. Raises CorruptionError if that is incomplete, and the errors of writing."""
+        report, writing = result.report, self._writing(files, options)
+        if not self._is_new(files):
+            return self._as_itself(files, result, writing)
+        found = settled_rows(files, result, read)
+        self._require_time(report, files)
+        new = write_new_tablet(files, found, self.out, options, writing, table_name=self.table_name,
+                               table_id=self._table_ids.setdefault(_table_of(files), secrets.token_hex(16)))
+        done = new.rebuilt
+        return _result(report, done.path, done.tablet_id, new.table_name, new.rows, [
+            f"rebuilt in {done.path} (server {done.server_uuid}) as the new tablet {done.tablet_id} of table "
+            f"{new.table_name}: {new.rows} rows, {done.rowsets} rowsets, {done.bytes} bytes",
+            *_end_notes(report, options), "it is its own only voter, and cannot join the old tablet's peers",
+            *new.unknown])
+
+    def _writing(self, files: TabletFiles, options: ReplayOptions) -> Writing:
+        key = Writing.like(files).key
+        if key is None and options.continuation and options.continuation.files:     # The backup may have no file yet.
+            archived = key_for_reading(os.path.dirname(options.continuation.files[-1].path))
+            key = archived and archived.wrapped
+        return Writing(self.new_keys.generate() if self.new_keys and key else key,
+                       lambda number: self.progress(RebuildProgress("writing", number, 0)))
+
+    def _require_time(self, report: ReplayReport, files: TabletFiles) -> None:
+        outside = report.time_note()
+        if outside and not (report.ends_before_at and self.options.allow_short_log):
+            advice = "if no segment is missing, --allow-short-log rebuilds it as of its last operation"
+            raise MissingOperations(outside, path=str(files.wal_dir), advice=advice if report.ends_before_at else None)
+
+    def _as_itself(self, files: TabletFiles, result: Replay, writing: Writing) -> RebuildResult:
+        report = result.report
+        _require_no_problem(report, files)
+        assert result.tablet is not None
+        blocks, result.tablet = result.tablet.block_manager, None       # Its memory goes before the second replay.
+        done = rebuild_checked(files, self.out, (report.rows, report.checksum), blocks=blocks, uuid=self.uuid,
+                               writing=writing)
+        after = f" and {done.pending} pending operations" if done.pending else ""
+        return _result(report, done.path, done.tablet_id, report.table, report.rows, [
+            f"rebuilt in {done.path} (server {done.server_uuid}): {done.rowsets} rowsets, {done.bytes} bytes; "
+            f"its log begins with operation {done.first}{after}; rows and checksum are the same"])
+
+
+def require_keys(files: TabletFiles, provider: KeyProvider | None) -> None:
+    """Raise unless the keys that are offered open the source. `provider` is the one that must open the output.
+
+    A key that this process has unwrapped before does not count (files/server_keys.Y2).
+    """
+    directory = files.log_dir or files.wal_dir
+    try:
+        unlock([instance_file_of(directory)], None)
+    except WrongKey as error:
+        error.advice = ("the key that it had; if that was rotated since, it goes into --old_encryption_key_file or the "
+                        "argument old_keys")
+        raise
+    if key_for_reading(directory) is None and provider is not None:
+        raise not_encrypted(str(directory))     # The output would not be encrypted either.
+
+
+def _require_no_problem(report: ReplayReport, files: TabletFiles) -> None:
+    """Raise the report's first problem, unless it is a torn tail."""
+    for problem in report.problems:
+        if problem.kind == "missing_metadata":
+            problem = replace(problem,
+                              advice="--new-identity rebuilds the rows as a new tablet, which needs no metadata")
+        if problem.kind != "torn_tail":
+            raise error_class(problem.kind)(problem.detail, path=str(files.wal_dir), segment=problem.segment,
+                                            offset=problem.offset, advice=problem.advice)
+
+
+def _end_notes(report: ReplayReport, options: ReplayOptions) -> Iterator[str]:
+    if outside := report.time_note():
+        yield outside
+    elif report.at is None and report.last_timestamp:
+        yield f"the last operation in the log is at {time_text(report.last_timestamp)}"
+    if options.continuation is not None and (others := options.continuation.other_timelines):
+        yield f"the archive also has other histories of this log, which do not continue the backup: {', '.join(others)}"
+
+
+def _result(report: ReplayReport, path: str, tablet_id: str | None, table_name: str | None, count: int,
+            notes: Sequence[str]) -> RebuildResult:
+    last_time = to_datetime(report.last_timestamp) if report.last_timestamp else None
+    return RebuildResult(path, tablet_id, table_name, count, last_time, tuple(notes))
+
+
+def _table_of(files: TabletFiles) -> str:
+    """Return the id of a replica's table. A replica without a readable superblock counts as a table of its own."""
+    if files.superblock_path is not None:
+        with contextlib.suppress(KuduStorageError):
+            return read_superblock(files.superblock_path).table_id
+    return files.tablet_id

@@ -1,0 +1,264 @@
+"""Finds the archived segments that continue a backup's log. Read-only, except that it downloads from a remote store.
+
+V1  The backup's last segment is a prefix of the archived one with its number, which takes its place. Each further
+    segment has the next number, and a writer that continues the one before (wal/segment_writers.py).
+V2  The first segment that breaks V1 ends the continuation, with a problem that names it.
+V3  A starting Kudu server rewrites its log under new numbers. Such segments replace the backup's if they reach back as
+    far, and hold its last operation with the same term and timestamp.
+V4  If several timelines continue the backup, only the user knows which one is meant.
+"""
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, Self
+
+from kudu_storage._native.wal.entry import EntryTally
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import (
+    Contradiction,
+    CorruptionError,
+    InvalidArgument,
+    MissingSegment,
+    NotFound,
+    Truncated,
+)
+from kudu_storage.fs.files.layout import ARCHIVED_KEYS, WALS, segment_name, segment_sequence
+from kudu_storage.object_stores.paths import Location, root_of
+from kudu_storage.protos import pb
+from kudu_storage.wal.archive.layout import parse_timeline
+from kudu_storage.wal.log_recovery import Found, first_entries, surveyed
+from kudu_storage.wal.reader import Segment, SegmentFile, open_segment, renamed
+from kudu_storage.wal.report import Problem
+from kudu_storage.wal.segment_writers import continues, writer_of
+
+_OnDownload = Callable[[int, int], None]
+_OTHER_HISTORY: Final = "the archive that was written after this backup, or the backup that belongs to this archive"
+
+
+@dataclass(slots=True)
+class Continuation:
+    """A backup's log with the archived segments that follow it.
+
+    Attributes:
+        files: The segments to replay, in order.
+        backup_timestamp: That of the backup's last operation, or 0.
+        problem: Why `files` end before the archive does, or None. Earlier times are not affected.
+        is_cut: Whether that problem only means that the last segment may be incomplete.
+        other_timelines: The archive's other histories of the log.
+    """
+
+    files: list[SegmentFile]
+    backup_timestamp: int
+    problem: Problem | None = None
+    is_cut: bool = False
+    other_timelines: list[str] = field(default_factory=list)
+
+
+class _Timeline:
+    """One directory of segments. A remote one is downloaded file by file into a directory that `scratch` makes."""
+
+    def __init__(self, location: Location, scratch: Callable[[], Path], on_download: _OnDownload) -> None:
+        self.location = location
+        self.segments = {sequence: file for file in location.iterdir()
+                         if (sequence := segment_sequence(file.name)) is not None}
+        self._scratch, self._on_download = scratch, on_download
+        self._local = location if isinstance(location, Path) else None
+
+    def path_of(self, sequence: int) -> str:
+        """Return the local path of a segment that the timeline has."""
+        if self._local is None:
+            self._local = self._scratch()
+            (self._local / ARCHIVED_KEYS).mkdir()
+            for key in (self.location / ARCHIVED_KEYS).iterdir():
+                (self._local / ARCHIVED_KEYS / key.name).write_bytes(key.read_bytes())
+        path = self._local / self.segments[sequence].name
+        if not isinstance(self.location, Path) and not path.exists():
+            with self.segments[sequence].open("rb") as source, path.open("wb") as target:
+                shutil.copyfileobj(source, target, MIB)
+            self._on_download(sequence, max(self.segments))
+        return str(path)
+
+    def name_of(self, sequence: int) -> str:
+        return str(self.location / segment_name(sequence))
+
+
+class Archive:
+    """An archive that is being read. Downloaded segments are kept under `scratch_parent` until close().
+
+    `on_download` gets the number of each downloaded segment, and that of the last one.
+    Raises InvalidArgument, NotFound, DiskError or MissingExtra.
+    """
+
+    def __init__(self, location: str | os.PathLike[str], *, scratch_parent: Path | None = None,
+                 on_download: _OnDownload = lambda *_: None) -> None:
+        self._root = root_of(location)
+        if not self._root.is_dir():
+            raise NotFound("the archive does not exist", path=str(self._root))
+        self._scratch_parent, self._on_download = scratch_parent, on_download
+        self._downloads: list[str] = []
+
+    def close(self) -> None:
+        while self._downloads:
+            shutil.rmtree(self._downloads.pop(), ignore_errors=True)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def continuing(self, log_directory: Path, *, server_uuid: str | None, until: int | None) -> Continuation:
+        """Return a backup's log with its continuation, which may stop once it has all operations before `until`.
+
+        Raises:
+            NotFound: The archive has nothing of this log.
+            InvalidArgument: Several timelines continue the backup.
+            CorruptionError: The backup's own log is corrupt.
+            MissingKey, DiskError.
+        """
+        with surveyed(str(log_directory), None) as backup:
+            known = [*backup.segments, *backup.empty]
+            tablet_id = known[0].header.tablet_id.decode("ascii", "replace") if known else None
+            found = {str(timeline.location): _continue(backup, timeline, until)
+                     for timeline in self._timelines(tablet_id, server_uuid)}
+            own = [segment.path for segment in backup.segments]
+        longer = [name for name, one in found.items() if [file.path for file in one.files] != own]
+        if len(longer) > 1:
+            raise InvalidArgument(f"{len(longer)} histories in the archive continue this backup", path=str(self._root),
+                                  advice="one of them as the archive: " + ", ".join(longer))
+        chosen = longer[0] if longer else min(found, key=lambda name: found[name].problem is None)
+        found[chosen].other_timelines = [name for name in found if name != chosen]
+        return found[chosen]
+
+    def _timelines(self, tablet_id: str | None, server_uuid: str | None) -> list[_Timeline]:
+        """The archive may be one timeline, hold timelines, or hold a directory of them for each server."""
+        parents = [self._root, self._root / WALS, *([self._root / server_uuid] if server_uuid else [])]
+        places: list[Location] = [self._root]
+        if all(segment_sequence(file.name) is None for file in self._root.iterdir()):
+            places = [child for parent in parents if parent.is_dir() for child in parent.iterdir()
+                      if (name := parse_timeline(child.name)) and tablet_id in (None, name[0]) and child.is_dir()]
+            places.sort(key=str)
+        timelines = [one for place in places if (one := _Timeline(place, self._scratch, self._on_download)).segments]
+        if not timelines:
+            raise NotFound(f"the archive has no segments of {f'tablet {tablet_id}' if tablet_id else 'any log'}",
+                           path=str(self._root), advice="the directory or URL that the option archive had")
+        return timelines
+
+    def _scratch(self) -> Path:
+        self._downloads.append(tempfile.mkdtemp(prefix=".kudutmp.archive.", dir=self._scratch_parent))
+        return Path(self._downloads[-1])
+
+
+def _continue(backup: Found, timeline: _Timeline, until: int | None) -> Continuation:
+    result = Continuation([SegmentFile(segment.path, segment.sequence) for segment in backup.segments],
+                          backup.last_operation()[1])
+    sequence = _nearest(backup, timeline)
+    try:
+        if _is_rewritten(backup, timeline):
+            _require_last_operation(backup, timeline)
+            result.files, before, sequence = [], None, min(timeline.segments)
+        else:
+            before = backup.segments[-1] if backup.segments else None
+            sequence = 1 if before is None else before.sequence
+            if before is not None and sequence not in timeline.segments and before.closed:
+                sequence += 1
+        while sequence <= max(timeline.segments):
+            before = _next_segment(backup, before, timeline, sequence)
+            if result.files and result.files[-1].sequence == sequence:
+                result.files.pop()
+            result.files.append(SegmentFile(before.path, sequence))
+            # An encrypted segment that was closed on a full disk has no footer.
+            if not before.closed and (before.cipher is None or sequence == max(timeline.segments)):
+                result.is_cut = sequence == max(timeline.segments)
+                raise Truncated("it has no footer, so it was cut short, or copied while it was being written",
+                                advice="restore that segment")
+            if until is not None and (first_entries(before.path).min_timestamp or 0) >= until + from_micros(AHEAD_US_MAX):
+                break
+            sequence += 1
+    except CorruptionError as error:
+        result.problem = Problem(error.kind, None, None, f"{timeline.name_of(sequence)}: {error.detail}", error.advice)
+    return result
+
+
+def _next_segment(backup: Found, before: Segment | None, timeline: _Timeline, sequence: int) -> Segment:
+    """Return an archived segment, which is closed again. Raises CorruptionError if it breaks V1."""
+    if sequence not in timeline.segments:
+        raise MissingSegment("this segment is missing from the archive",
+                             advice="restore it, or use a later backup or an earlier time")
+    with open_segment(timeline.path_of(sequence)) as segment:
+        if error := renamed(segment):
+            raise error
+        if before is None:
+            return segment
+        if segment.header.tablet_id != before.header.tablet_id:
+            raise Contradiction("the segment belongs to another tablet or log", advice=_OTHER_HISTORY)
+        if sequence == before.sequence:
+            _require_prefix(backup, segment)
+        elif not continues(before.header, segment.header):
+            raise Contradiction(f"the segment is from another history of the log than {segment_name(before.sequence)}",
+                                advice=_OTHER_HISTORY)
+        return segment
+
+
+def _require_prefix(backup: Found, archived: Segment) -> None:
+    """Raise CorruptionError unless an archived segment begins with the entries of the backup's last one."""
+    own = backup.segments[-1]
+    end = own.end_offset if own.closed else backup.unclosed[-1].end_offset
+    if own.header == archived.header and archived.end_offset < end and not archived.closed:
+        raise Truncated("the segment is shorter than the backup's copy of it", advice="restore that segment")
+    with own.readable() as opened:
+        is_prefix = own.header == archived.header and own.first_offset == archived.first_offset \
+            and archived.end_offset >= end and all(
+                opened.read(at, size := min(MIB, end - at)) == archived.read(at, size)
+                for at in range(own.first_offset, end, MIB))
+    if not is_prefix:
+        raise Contradiction("the segment is from another history of the log than the backup", advice=_OTHER_HISTORY)
+
+
+def _is_rewritten(backup: Found, timeline: _Timeline) -> bool:
+    """Return whether Kudu wrote the timeline, and it begins no later than the backup's log (V3)."""
+    if not backup.segments:
+        return False
+    with open_segment(timeline.path_of(_nearest(backup, timeline))) as segment:
+        if writer_of(segment.header) is not None:
+            return False
+    own = next(filter(None, (first_entries(segment.path).min_replicate_index for segment in backup.segments)), None)
+    archived = first_entries(timeline.path_of(min(timeline.segments))).min_replicate_index
+    return own is not None and archived is not None and archived <= own
+
+
+def _nearest(backup: Found, timeline: _Timeline) -> int:
+    """Return the archived segment whose number is nearest to the backup's end. Older ones need not be intact."""
+    end = backup.segments[-1].sequence if backup.segments else 1
+    return min(timeline.segments, key=lambda sequence: (sequence < end, abs(sequence - end)))
+
+
+def _require_last_operation(backup: Found, timeline: _Timeline) -> None:
+    """Raise Contradiction unless a rewritten log has the backup's last operation (V3)."""
+    index = backup.last_operation()[0].index
+    own = _operation_in((segment.path for segment in reversed(backup.segments)), index)
+    if _operation_in(map(timeline.path_of, sorted(timeline.segments)), index) != own:
+        raise Contradiction(f"the archive lacks the backup's last operation, {backup.last_operation()[0]}, so it is "
+                            "incomplete or from another history of the log", advice=_OTHER_HISTORY)
+
+
+def _operation_in(paths: Iterable[str], index: int) -> tuple[int, int] | None:
+    """Return the term and timestamp of an index in the first of these segments that has it, or None."""
+    for path in paths:
+        found = None
+        with open_segment(path) as segment:
+            for chunk in segment.scan():
+                (tally := EntryTally()).add(chunk)
+                if (tally.min_replicate_index or 0) <= index <= (tally.max_replicate_index or 0):
+                    batches = map(pb.LogEntryBatchPB.FromString, chunk)
+                    operations = (entry.replicate for batch in batches for entry in batch.entry)
+                    found = [found, *((op.id.term, op.timestamp) for op in operations if op.id.index == index)][-1]
+        if found is not None:
+            return found
+    return None
