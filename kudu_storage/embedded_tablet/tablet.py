@@ -75,10 +75,11 @@ from kudu_storage.tablet_lifecycle.maintained import MaintainedTablet, Scheduler
 from kudu_storage.tablet_lifecycle.open_checks import check_group
 from kudu_storage.wal.log import Log, check_log_options
 from kudu_storage.wal.log_directory import ensure_directory
-from kudu_storage.wal.options import check_shared
+from kudu_storage.wal.options import ARCHIVE_TIMEOUT, check_archive, check_shared
 
 _log = logging.getLogger(__name__)
-_LOG_OPTIONS = frozenset({"durability", "segment_size", "compression", "queue_size", "cache_size", "retention"})
+_LOG_OPTIONS = frozenset({"durability", "segment_size", "compression", "queue_size", "cache_size", "retention",
+                          "archive", "archive_timeout"})
 _TABLET_OPTIONS = frozenset({"block_cache_size", "rowset_size", "maintenance", "history_seconds", "max_cell_size",
                              "max_key_size", "ttl", "version_column", "key"})
 _MAINTENANCE = ("background", "manual")
@@ -217,8 +218,8 @@ class Tablet(TabletReading):
             version_column (str): The column by which late or repeated upserts are ignored. A new table stores it, and
                 an existing one must already have it; see the alterer's `set_version_column()`.
 
-        The options `durability`, `segment_size`, `compression`, `queue_size`, `cache_size` and `retention` configure
-        the log, as in `Log.open()`.
+        The options `durability`, `segment_size`, `compression`, `queue_size`, `cache_size`, `retention`, `archive` and
+        `archive_timeout` configure the log, as in `Log.open()`.
 
         Raises:
             NotFound: The tablet or its metadata does not exist.
@@ -252,6 +253,7 @@ class Tablet(TabletReading):
             if options.get("ttl") is not None:
                 raise InvalidArgument("cannot expire rows with read_only=True", path=str(roots.wal_root),
                                       advice="pass ttl where the tablet is opened for writing")
+            check_archive(options.get("archive"), ARCHIVE_TIMEOUT, read_only=True)
             settings = _Settings.of(options)
             view = ReadOnlyTablet(roots, choose(roots, tablet_id, table_name).tablet_id,
                                   cache_bytes=settings.block_cache_bytes, history_seconds=settings.history_seconds)
@@ -789,8 +791,11 @@ def _open_shared(roots: ServerRoots, fs_metadata_dir: _Path, options: Mapping[st
                      fs_metadata_dir=str(roots.metadata_root) if fs_metadata_dir else "")
     if (ttl := Ttl.of(arguments.pop("ttl", None))) is not None:
         arguments["ttl"] = tuple(ttl)
+    log_options = check_log_options(**_log_options(options))
+    if log_options.archive is not None:
+        arguments.update(log_options.archive.arguments)
     tablet: Tablet = importlib.import_module("kudu_storage.shared.tablet").SharedTablet(
-        directory, arguments, check_log_options(**_log_options(options)), _Settings.of(options).limits.cell_bytes)
+        directory, arguments, log_options, _Settings.of(options).limits.cell_bytes)
     if is_new:      # The owner may have formatted the directories just now.
         roots.unlock(provider_of(options.get("key")))
     return tablet

@@ -7,7 +7,7 @@ from typing import Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.fs.files.key_providers import WrappedKey
-from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
+from kudu_storage.fs.files.pb_container import as_text, container_bytes, read_single, write_single
 from kudu_storage.fs.files.server_keys import wrapped_key_in
 from kudu_storage.protos import pb
 
@@ -33,9 +33,18 @@ def read_instance(path: str | os.PathLike[str]) -> Instance:
 def write_instance(path: str | os.PathLike[str], instance: Instance, *, disk: Disk | None = None,
                    mode: int | None = None) -> None:
     """Replace the file durably. Raises DiskError."""
+    write_single(path, _message_of(instance), disk=disk, mode=mode)
+
+
+def instance_bytes(instance: Instance) -> bytes:
+    """Return the content of an instance file."""
+    return container_bytes(TYPE, [_message_of(instance).SerializeToString()])
+
+
+def _message_of(instance: Instance) -> pb.InstanceMetadataPB:
     message = pb.InstanceMetadataPB()
     message.uuid, message.format_stamp = instance.uuid.encode(), instance.format_stamp
     if instance.key is not None:
         message.server_key, message.server_key_iv = instance.key.material.hex(), instance.key.iv.hex()
         message.server_key_version = instance.key.version
-    write_single(path, message, disk=disk, mode=mode)
+    return message

@@ -5,6 +5,7 @@
 """
 from __future__ import annotations
 
+import importlib
 import io
 import os
 import posixpath
@@ -32,20 +33,21 @@ _READ_BYTES: Final = 8 * MIB        # each read is a request
 
 @dataclass(frozen=True, slots=True)
 class StoreAddress:
-    """A parsed URL. `prefix` is what comes before pyarrow's paths in messages."""
+    """A parsed URL. `prefix` is what comes before pyarrow's paths in messages, and `public` has no secret."""
 
     prefix: str
     url: str = field(repr=False)
     secrets: tuple[str, ...] = field(repr=False)
+    public: str
 
     @classmethod
-    def parse(cls, text: str) -> StoreAddress:
+    def parse(cls, text: str, contents: str = "backups") -> StoreAddress:
         """Parse a URL without contacting its store. Raises InvalidArgument."""
         found = _URL.fullmatch(text)
         scheme = found and SCHEMES.get(found["scheme"].lower())
         if not found or not scheme or (scheme != "hdfs" and (found["port"] or not found["host"])):
             raise InvalidArgument(
-                "the address of the backups is malformed, and is not shown because it may have a secret",
+                f"the address of the {contents} is malformed, and is not shown because it may have a secret",
                 advice="s3://BUCKET/PATH, gs://BUCKET/PATH or hdfs://HOST:PORT/PATH; write / in a secret as %2F and @ "
                        "as %40, and name your own server with ?endpoint_override=HOST:PORT")
         _, user, host, port, path, options = found.groups("")
@@ -53,15 +55,20 @@ class StoreAddress:
         hidden = [url, *user[:-1].split(":", 1), *(option.split("=", 1)[-1] for option in options[1:].split("&")
                                                    if option.partition("=")[0] not in _PUBLIC_OPTIONS)]
         secrets = sorted({form for one in hidden if one for form in (one, unquote(one))}, key=len, reverse=True)
-        return cls(f"hdfs://{host}{port}" if scheme == "hdfs" else f"{scheme}://", url, tuple(secrets))
+        return cls(f"hdfs://{host}{port}" if scheme == "hdfs" else f"{scheme}://", url, tuple(secrets),
+                   f"{scheme}://{host}{port}{path.rstrip('/')}")
+
+    @staticmethod
+    def import_file_systems() -> Any:
+        """Return the module pyarrow.fs. Raises MissingExtra."""
+        import_pyarrow()
+        return importlib.import_module("pyarrow.fs")
 
     def open(self) -> RemotePath:
         """Return the directory that the address names, which need not exist. Raises DiskError or MissingExtra."""
-        import_pyarrow()
-        from pyarrow.fs import FileSystem
-
+        file_systems = self.import_file_systems()
         with self.translating_errors("open the store", None):
-            files, key = FileSystem.from_uri(self.url)
+            files, key = file_systems.FileSystem.from_uri(self.url)
         return RemotePath(key.rstrip("/") or "/", self, files)
 
     @contextmanager
@@ -111,6 +118,10 @@ class RemotePath:
     def _info(self) -> Any:
         with self.translating_errors("look up the path"):
             return self._listed or self._files.get_file_info(self._key)
+
+    def looked_up(self) -> RemotePath:
+        """Return this path with its facts remembered, as from iterdir()."""
+        return RemotePath(self._key, self._address, self._files, self._info())
 
     def is_dir(self) -> bool:
         return bool(self._info().type.name == "Directory")
@@ -192,14 +203,23 @@ Location: TypeAlias = Path | RemotePath
 
 
 def root_of(directory: str | os.PathLike[str]) -> Location:
-    """Return the root of the backups. Raises InvalidArgument for what would silently mean another local directory."""
+    """Return the root of the backups. Raises as address_of() and StoreAddress.open()."""
     text = os.fspath(directory)
+    address = address_of(text)
+    return Path(text) if address is None else address.open()
+
+
+def address_of(text: str, contents: str = "backups") -> StoreAddress | None:
+    """Parse a URL, or return None for a directory. `contents` says in messages what is kept there.
+
+    Raises InvalidArgument for what would silently mean another local directory.
+    """
     if not text:
-        raise InvalidArgument("the name of the backups' directory is empty", advice="'.' for the current directory")
+        raise InvalidArgument(f"the name of the {contents}' directory is empty", advice="'.' for the current directory")
     if text.lower().startswith(tuple(f"{scheme}://" for scheme in SCHEMES)):
-        return StoreAddress.parse(text).open()
+        return StoreAddress.parse(text, contents)
     if found := _ADDRESS.match(text):       # the rest may have a secret
         raise InvalidArgument(
-            f"backups cannot be kept at an address that begins with {found[0]!r}",
+            f"{contents} cannot be kept at an address that begins with {found[0]!r}",
             advice="a directory on a mounted file system, or a string that begins with s3://, gs:// or hdfs://")
-    return Path(text)
+    return None

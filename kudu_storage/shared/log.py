@@ -204,6 +204,15 @@ class SharedLog(Log):
         link.raise_unreported()
         call.result()
 
+    def flush_archive(self, timeout: float | None = None) -> None:
+        if (service := self._membership.local) is not None:
+            service.beside_truncations(lambda: service.log.flush_archive(timeout))
+            return
+        timeout_s = seconds_of(timeout)
+        call = self._link.submit("flush_archive", timeout_s)
+        call.wait(timeout_s)
+        call.result()
+
     def sync(self) -> None:
         self._forward("sync")
         self._link.raise_unreported()

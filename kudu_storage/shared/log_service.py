@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
+from kudu_storage._native.base.uninterrupted import threads_are_greenlets
 from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.writer import Append
 from kudu_storage.errors import (
@@ -67,7 +68,7 @@ class LogService(Service):
         if arguments["tablet_id"] not in (None, own := self.log._header.tablet_id.decode()):
             raise InvalidArgument(f"the log belongs to tablet {own}, not to tablet {arguments['tablet_id']}",
                                   path=self.log.path)
-        return {**arguments, "create": False}
+        return {**arguments, **self.require_archive(arguments), "create": False}
 
     def close(self, left_by: str | None = None) -> None:
         if left_by is not None:
@@ -128,6 +129,10 @@ class LogService(Service):
 
     def serve_flush(self, request: Request) -> Later:
         return Later(lambda: self.beside_truncations(lambda: self.log._writer.flush()))
+
+    def serve_flush_archive(self, request: Request, timeout_s: float | None) -> Aside:
+        sleep = self.threads.sleep if threads_are_greenlets() else None
+        return Aside(lambda: self.beside_truncations(lambda: self.log._flush_archive(timeout_s, sleep)))
 
     def serve_set_term(self, request: Request, term: int) -> None:
         self.log.term = term

@@ -10,7 +10,7 @@ from kudu_storage.shared.connection import Announce, Connection
 from kudu_storage.shared.messages import ANNOUNCEMENT, FAILURE, encode, message
 from kudu_storage.shared.threads import Threads
 from kudu_storage.wal.log import Log
-from kudu_storage.wal.options import FSYNC
+from kudu_storage.wal.options import ARCHIVE_TIMEOUT, FSYNC, check_archive
 
 Arguments = Mapping[str, Any]
 _T = TypeVar("_T")
@@ -102,6 +102,21 @@ class Service:
             raise InvalidArgument(f"cannot use durability {durability!r}, because another process shares the directory "
                                   f"with durability {own!r}", path=self.log.path,
                                   advice="the same durability in all processes")
+
+    def require_archive(self, arguments: Arguments) -> Arguments:
+        """Raise if a process asks for another archive than this log's. Returns the options for a later owner.
+
+        A process that names no archive gets this one, or its log GC would remove segments that are not archived.
+        """
+        own = self.log._options.archive
+        wanted = check_archive(arguments.get("archive"), arguments.get("archive_timeout", ARCHIVE_TIMEOUT))
+        if wanted is None:
+            return {} if own is None else own.arguments
+        if own is None or not wanted.is_like(own):
+            raise InvalidArgument(f"cannot use {wanted}, because another process shares the directory with "
+                                  f"{own or 'no archive'}", path=self.log.path,
+                                  advice="the same archive and archive_timeout, or close it in all processes first")
+        return wanted.arguments
 
     def welcome(self, connection: Connection) -> None:
         self.connections.add(connection)

@@ -86,6 +86,7 @@ class TabletService(LogService):
         of_creation = ("must_create", "schema", "fs_target_data_dirs_per_tablet", "history_seconds")
         kept = {name: value for name, value in arguments.items()
                 if not (arguments.get("must_create") and name in of_creation)}
+        kept.update(self.require_archive(arguments))
         kept.pop("version_column", None)        # It may be altered before a later owner opens the tablet.
         if (ttl := Ttl.of(arguments.get("ttl"))) is not None:
             # Later owners get the column's id, because it may be renamed or dropped by then.

@@ -1,4 +1,4 @@
-"""`kudu_storage.Log`, the write-ahead log: append, read, anchor, truncate and log GC. Opens files, never sockets.
+"""`kudu_storage.Log`, the write-ahead log: append, read, anchor, truncate and log GC. Only its archive opens sockets.
 
 The hot paths are native (core.pyx writes, segment.pyx reads); this module has the work done once for each call. A Log
 is thread-safe and belongs to the process that opened it. Nothing is acknowledged before it is as durable as
@@ -14,15 +14,16 @@ import importlib
 import os
 import secrets
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.payload import payload_list
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base.uninterrupted import threads_are_greenlets, uninterrupted
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.truncations import Truncations
-from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter
+from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter, seconds_of
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.listing import unlisted
 from kudu_storage.common.opid import OpId
@@ -58,12 +59,26 @@ from kudu_storage.wal.log_reader import LogReading, Source
 from kudu_storage.wal.log_recovery import Recovered, recover, sync_file
 from kudu_storage.wal.log_truncation import truncate_segments
 from kudu_storage.wal.log_view import LogView
-from kudu_storage.wal.options import FSYNC, OS, LogOptions, check_log_options, check_shared, check_types
+from kudu_storage.wal.options import (
+    ARCHIVE_TIMEOUT,
+    FSYNC,
+    OS,
+    LogOptions,
+    check_archive,
+    check_log_options,
+    check_shared,
+    check_types,
+)
 from kudu_storage.wal.reader import list_segments
 from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, SegmentFacts
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
 from kudu_storage.wal.segment_writers import SegmentWriter
 from kudu_storage.wal.tail_reader import LogFollower, wait_written
+
+if TYPE_CHECKING:
+    from datetime import timedelta
+
+    from kudu_storage.wal.archive.log_archive import LogArchive
 
 __all__ = ["Log", "check_log_options"]
 
@@ -93,7 +108,9 @@ class Log(LogConsumers, LogAppender):
         self._closed_segments = ClosedSegments(recovered, self._reading)
         self._find = self._reading.find                 # of closed segments, those that were asked before
         self.anchors = AnchorRegistry(floor=self.first_index)
-        self._collector = Collector(self.anchors, options.retention, self._reading, directory.disk)
+        self._archive = archive = _archive_of(options, directory, header, writer)
+        self._collector = Collector(self.anchors, options.retention, self._reading, directory.disk,
+                                    None if archive is None else archive.facts)
         self._consumers = ConsumerPositions(directory.path, self.anchors, directory.disk, self.first_index,
                                             recovered.last.index + 1)
         self._waits_for_room = options.waits_for_room
@@ -101,7 +118,9 @@ class Log(LogConsumers, LogAppender):
         self._awaiting = Awaiting(writer)
         self._closed = False
         self._changing = False                          # under the mutex: its holder changes the files
-        self._finalizer = Finalizer(self, _close_quietly, writer, directory)
+        self._finalizer = Finalizer(self, _close_quietly, writer, directory, archive)
+        if archive is not None:
+            archive.start()
         if options.auto_gc:
             from kudu_storage.wal.auto_gc import start_auto_gc  # It imports logging, which other logs do without.
 
@@ -114,7 +133,9 @@ class Log(LogConsumers, LogAppender):
              cache_size: int | str = 16 * MIB, retention: RetentionPolicy | None = None, tablet_id: str | None = None,
              schema: Schema | None = None, schema_version: int = 0, begin: OpId | None = None,
              disk: Disk | None = None, read_only: bool = False, auto_gc: bool = False,
-             when_full: str = "raise", shared: bool = False, key: bytes | None = None) -> Log:
+             when_full: str = "raise", shared: bool = False, key: bytes | None = None,
+             archive: str | os.PathLike[str] | None = None,
+             archive_timeout: float | str | timedelta | None = ARCHIVE_TIMEOUT) -> Log:
         """Open a log for appending and reading.
 
         Args:
@@ -141,6 +162,10 @@ class Log(LogConsumers, LogAppender):
             shared: Let any number of processes of this machine open the log at once, also across a fork. All of them
                 must pass it, and the same `durability`.
             key: 32 secret bytes with which a new log is encrypted. It then needs them each time.
+            archive: A directory, or an s3://, gs:// or hdfs:// URL, to which each closed segment is copied before log
+                GC may remove it. It is not stored, so pass it each time.
+            archive_timeout: The time after which a segment with entries is closed, so that a quiet log is archived
+                too: seconds, or an age such as "5min". None means no bound.
 
         Raises:
             NotFound: There is no log at `path`, and `create` is false.
@@ -160,12 +185,13 @@ class Log(LogConsumers, LogAppender):
                                       advice="open an existing log, or leave out read_only=True")
             if auto_gc:
                 raise InvalidArgument("a log with read_only=True cannot run log GC", path=place)
+            check_archive(archive, archive_timeout, read_only=True)
             check_types(tablet_id=(tablet_id, str))
             unlock_log(place, provider)
             return ReadOnlyLog(place, None if tablet_id is None else tablet_id.encode())
         options = check_log_options(durability=durability, segment_size=segment_size, compression=compression,
                                   queue_size=queue_size, cache_size=cache_size, retention=retention, auto_gc=auto_gc,
-                                  when_full=when_full)
+                                  when_full=when_full, archive=archive, archive_timeout=archive_timeout)
         check_types(tablet_id=(tablet_id, str), schema=(schema, Schema), disk=(disk, Disk))
         if tablet_id is not None and not (tablet_id.isascii() and tablet_id.isprintable()
                                           and 0 < len(tablet_id) <= _TABLET_ID_CHARACTERS_MAX):
@@ -180,7 +206,8 @@ class Log(LogConsumers, LogAppender):
                 "compression": compression, "queue_size": options.queued_bytes_max,
                 "cache_size": options.cache_bytes_max, "retention": retention, "tablet_id": tablet_id, "schema": schema,
                 "schema_version": schema_version, "begin": begin, "auto_gc": auto_gc, "when_full": when_full,
-                **({} if key is None else {"key": key})})
+                **({} if key is None else {"key": key}),
+                **({} if options.archive is None else options.archive.arguments)})
             return opened
         directory: LogDirectory | None = None
         try:
@@ -214,6 +241,9 @@ class Log(LogConsumers, LogAppender):
     def close(self) -> None:
         """Write and sync the queued entries, write the segment's footer, and unlock the directory. Idempotent.
 
+        It also archives the remaining segments, if the log has an archive. If that fails, or makes no progress for 10
+        seconds, it logs a warning and leaves them to the next open.
+
         Raises:
             LogPoisoned: An earlier write or sync failed, so queued entries may not be in the log.
             NoSpace, OutOfMemory: As for `flush()`. The log is closed nevertheless.
@@ -234,7 +264,7 @@ class Log(LogConsumers, LogAppender):
                 finally:
                     self._reading.close()
                     self._awaiting.close()
-                    self._directory.close()
+                    _release(self._directory, self._archive)
 
     def _note_exception(self) -> None:
         _log_loss(self._writer)
@@ -345,6 +375,24 @@ class Log(LogConsumers, LogAppender):
                 sync_file(segment.path, self._disk)
             self._disk.sync_dir(self._path)
 
+    def flush_archive(self, timeout: float | None = None) -> None:
+        """Close the active segment if it has entries, and wait until all that was appended so far is archived.
+
+        Raises:
+            DiskError: The archive failed. Archiving is retried in the background.
+            InvalidArgument: The log was opened without `archive`.
+            NoSpace, WaitTimeout, LogPoisoned, LogClosed: As for `flush()`.
+        """
+        self._flush_archive(seconds_of(timeout), time.sleep if threads_are_greenlets() else None)
+
+    def _flush_archive(self, timeout_s: float | None, sleep: Callable[[float], object] | None) -> None:
+        self._require_open()
+        if self._archive is None:
+            raise InvalidArgument("the log was opened without an archive", path=self._path, advice="archive=DIRECTORY")
+        began = time.monotonic()
+        self._writer.flush(timeout_s)
+        self._archive.flush(timeout_s, began, sleep)
+
     @property
     def may_have_lost_tail(self) -> bool:
         """Whether a power loss may have lost acknowledged operations: the log is not synced and was not closed cleanly.
@@ -395,6 +443,10 @@ class Log(LogConsumers, LogAppender):
     def stats(self) -> dict[str, Any]:
         """Return counts and sizes by name."""
         state, segments = self._view()
+        if self._archive is not None:
+            pending = [f.bytes for f in segments if not f.is_open and f.sequence > self._archive.archived]
+            state["archive"] = {"pending_segments": len(pending), "pending_bytes": sum(pending),
+                                **self._archive.stats()}
         return {
             "path": self._path, "last": str(self.last), "durable": str(self.durable), "first_index": self.first_index,
             "segments": len(segments), "cut_bytes": self._recovered.cut_bytes,
@@ -497,6 +549,8 @@ class Log(LogConsumers, LogAppender):
         with self._mutex:
             self._require_open()
             self._require_directory()
+            if self._archive is not None:
+                self._archive.hurry()
             with self._atomic_step():
                 state, segments = self._view()
                 return self._collector.collect(segments, self._end_index(state), self._closed_segments)
@@ -558,6 +612,8 @@ class Log(LogConsumers, LogAppender):
                     self._reading.truncations.add(index)
 
     def _cut(self, index: int) -> None:
+        if self._archive is not None:
+            self._archive.suspend()
         self._writer.close()
         truncate_segments(self._path, index, self._disk)
         clear_above(self._path, index, self._disk)
@@ -601,7 +657,9 @@ class Log(LogConsumers, LogAppender):
         self._awaiting.serve(writer)        # before another thread can await one of its tokens
         self._finalizer.detach()
         self._writer = self._reading.writer = writer
-        self._finalizer = Finalizer(self, _close_quietly, writer, self._directory)
+        self._finalizer = Finalizer(self, _close_quietly, writer, self._directory, self._archive)
+        if self._archive is not None:
+            self._archive.resume(writer)
 
     def _require_directory(self) -> None:
         """Raise LogPoisoned if the directory is gone or is now another log's (wal/core.K8).
@@ -622,7 +680,8 @@ class ReadOnlyLog(LogView, Log):
 
 refuse(ReadOnlyLog, methods=(
     "append", "append_many", "append_replicate", "append_commit", "append_entries", "flush", "sync", "set_schema",
-    "anchor", "gc", "gc_plan", "truncate_after", "aappend", "aappend_many", "consumer", "drop_consumer"),
+    "anchor", "gc", "gc_plan", "truncate_after", "aappend", "aappend_many", "consumer", "drop_consumer",
+    "flush_archive"),
     properties=("writer",))
 
 
@@ -671,6 +730,25 @@ def _make_writer(directory: LogDirectory, options: LogOptions, header: SegmentHe
     return writer
 
 
+def _archive_of(options: LogOptions, directory: LogDirectory, header: SegmentHeader,
+                writer: LogWriter) -> LogArchive | None:
+    if options.archive is None:
+        return None
+    from kudu_storage.wal.archive.log_archive import LogArchive  # Other logs start faster without it.
+
+    return LogArchive(options.archive, directory, header.tablet_id.decode("ascii", "replace"), writer,
+                      is_synced=options.durability != OS)
+
+
+def _release(directory: LogDirectory, archive: LogArchive | None) -> None:
+    """Archive what a closed writer has left, and unlock the directory."""
+    try:
+        if archive is not None:
+            archive.close()
+    finally:
+        directory.close()
+
+
 def _close_writer(writer: LogWriter) -> None:
     try:
         writer.close()
@@ -690,7 +768,7 @@ def _log_loss(writer: LogWriter) -> None:
         logging.getLogger(__name__).warning("%s", error)
 
 
-def _close_quietly(writer: LogWriter, directory: LogDirectory) -> None:
+def _close_quietly(writer: LogWriter, directory: LogDirectory, archive: LogArchive | None) -> None:
     """Close a log that was left open, at interpreter exit or when it is garbage collected."""
     with uninterrupted:
         try:
@@ -701,4 +779,4 @@ def _close_quietly(writer: LogWriter, directory: LogDirectory) -> None:
             _log_loss(writer)
             if writer.waiters is not None:
                 writer.waiters.close()
-            directory.close()
+            _release(directory, archive)

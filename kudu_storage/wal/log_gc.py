@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import errno
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -15,7 +16,7 @@ from kudu_storage.wal.anchors import AnchorRegistry
 from kudu_storage.wal.log_index import remove_below
 from kudu_storage.wal.log_reader import LogReading
 from kudu_storage.wal.log_recovery import Recovered, facts_of
-from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, SegmentFacts, plan_gc
+from kudu_storage.wal.retention import ArchiveFacts, GcPlan, GcResult, RetentionPolicy, SegmentFacts, plan_gc
 
 
 class ClosedSegments:
@@ -60,11 +61,13 @@ class Collector:
     policy: RetentionPolicy
     reading: LogReading
     disk: Disk
+    archive_facts: Callable[[], ArchiveFacts] | None = None
 
     def plan(self, segments: list[SegmentFacts], end_index: int) -> GcPlan:
         """Return what could be removed now. A new anchor may still change that."""
         return plan_gc(segments, anchors=self.anchors.holders(), durable_index=end_index,
-                       now_micros=time.time_ns() // 1000, policy=self.policy)
+                       now_micros=time.time_ns() // 1000, policy=self.policy,
+                       archive=None if self.archive_facts is None else self.archive_facts())
 
     def collect(self, segments: list[SegmentFacts], end_index: int, closed: ClosedSegments) -> GcResult:
         """Remove the unneeded segments. Raises as Log.gc()."""

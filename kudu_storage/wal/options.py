@@ -2,13 +2,22 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.wal.retention import RetentionPolicy
 
+if TYPE_CHECKING:
+    from kudu_storage.wal.archive.options import ArchiveOptions
+
+
+class _Default(str):
+    """A default that can be told from an equal argument."""
+
+
+ARCHIVE_TIMEOUT: Final[str] = _Default("60s")
 CODECS: Final = {"none": 1, "snappy": 2, "lz4": 3, "zlib": 4}
 SEGMENT_BYTES_MIN: Final = 16 * 1024
 SEGMENT_BYTES_MAX: Final = 1024 * MIB
@@ -35,6 +44,7 @@ class LogOptions:
     retention: RetentionPolicy
     auto_gc: bool = False
     waits_for_room: bool = False
+    archive: ArchiveOptions | None = None
 
     @property
     def codec(self) -> int:
@@ -45,7 +55,8 @@ class LogOptions:
 def check_log_options(*, durability: str = "fsync", segment_size: int | str = SEGMENT_BYTES_MIN,
                       compression: str = "none", queue_size: int | str = 0, cache_size: int | str = 0,
                       retention: RetentionPolicy | None = None, auto_gc: bool = False,
-                      when_full: str = "raise") -> LogOptions:
+                      when_full: str = "raise", archive: object = None,
+                      archive_timeout: object = ARCHIVE_TIMEOUT) -> LogOptions:
     """Parse these options of Log.open(). Raises InvalidArgument for invalid ones."""
     mode, interval = _durability(durability)
     if not isinstance(compression, str) or compression not in CODECS:
@@ -62,7 +73,21 @@ def check_log_options(*, durability: str = "fsync", segment_size: int | str = SE
     if when_full not in ("raise", "wait"):
         raise InvalidArgument(f"unknown when_full mode {when_full!r}", advice='"raise" or "wait"')
     return LogOptions(durability, mode, interval, size, compression, queue, cache, retention or RetentionPolicy(),
-                      auto_gc, when_full == "wait")
+                      auto_gc, when_full == "wait", check_archive(archive, archive_timeout))
+
+
+def check_archive(archive: object, timeout: object, *, read_only: bool = False) -> ArchiveOptions | None:
+    """Parse the options `archive` and `archive_timeout`. Raises InvalidArgument or MissingExtra."""
+    if archive is None:
+        if not isinstance(timeout, _Default):
+            raise InvalidArgument("archive_timeout has no effect without archive", advice="archive=DIRECTORY")
+        return None
+    if read_only:
+        raise InvalidArgument("cannot archive the log with read_only=True",
+                              advice="pass archive where it is opened for writing")
+    from kudu_storage.wal.archive.options import ArchiveOptions  # Other logs start faster without it.
+
+    return ArchiveOptions.of(archive, timeout)
 
 
 def check_types(**arguments: tuple[object, type]) -> None:

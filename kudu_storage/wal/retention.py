@@ -8,6 +8,7 @@ G3  A segment with an operation at or above an anchor is never removed, whatever
 G4  A lagging reader retains a segment only while it and all later ones are at most `segments_max` segments and
     `lag_bytes_max` bytes. (Kudu's log_max_segments_to_retain also limits retention for peers, not for anchors.)
 G5  A retained segment lists all its reasons, not just the first. A removed one has none.
+G6  If the log has an archive, a segment that is not in it yet is never removed.
 
 Kudu's rules are in consensus/log.cc (GetPrefixSizeToGC). Anchors and the last durable index correspond to its retention
 index for durability, and lagging readers to its retention index for peers.
@@ -24,7 +25,7 @@ from typing import Any, Final, Literal
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.wal.anchors import AnchorInfo
 
-ReasonKind = Literal["open", "durable", "anchor", "peer", "minimum", "age", "order"]
+ReasonKind = Literal["open", "durable", "anchor", "peer", "minimum", "age", "archive", "order"]
 _REASONS_NAMED: Final = 5       # in one line; a segment can have thousands
 
 
@@ -68,6 +69,15 @@ class SegmentFacts:
     bytes: int
     closed_at_micros: int | None = None
     is_open: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveFacts:
+    """A log's archive. It has the segments up to `last_sequence`, and `error` says why its last attempt failed."""
+
+    name: str
+    last_sequence: int
+    error: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +183,8 @@ class GcResult:
 
 def plan_gc(segments: Sequence[SegmentFacts], *, anchors: Sequence[AnchorInfo] = (),
             lagging_readers: Sequence[tuple[str, int]] = (), lag_bytes_max: int | None = None,
-            durable_index: int, now_micros: int, policy: RetentionPolicy | None = None) -> GcPlan:
+            durable_index: int, now_micros: int, policy: RetentionPolicy | None = None,
+            archive: ArchiveFacts | None = None) -> GcPlan:
     """Decide which segments to remove. Raises InvalidArgument.
 
     Args:
@@ -186,13 +197,20 @@ def plan_gc(segments: Sequence[SegmentFacts], *, anchors: Sequence[AnchorInfo] =
     """
     rules = _Rules(segments, anchors, lagging_readers, lag_bytes_max, durable_index, now_micros,
                    policy or RetentionPolicy())
-    own = [rules.reasons_of(position) for position in range(len(segments))]
+    own = [_archive_reasons(segment, archive) + rules.reasons_of(position) for position, segment in enumerate(segments)]
     first_kept = next((position for position, reasons in enumerate(own) if reasons), len(segments))
     keep = [KeptSegment(segment.sequence, tuple(own[position]) + _order_of(segments, first_kept, position))
             for position, segment in enumerate(segments) if position >= first_kept]
     removed = segments[:first_kept]
     return GcPlan(tuple(s.sequence for s in removed), sum(s.bytes for s in removed), tuple(keep),
                   _first_kept_index(removed, segments[first_kept:]))
+
+
+def _archive_reasons(segment: SegmentFacts, archive: ArchiveFacts | None) -> list[Reason]:
+    if archive is None or segment.is_open or segment.sequence <= archive.last_sequence:
+        return []
+    failure = "" if archive.error is None else f", because archiving fails: {archive.error}"
+    return [Reason("archive", archive.name, detail=f"which does not have wal-{segment.sequence:09d} yet{failure}")]
 
 
 def _first_kept_index(removed: Sequence[SegmentFacts], kept: Sequence[SegmentFacts]) -> int | None:

@@ -37,6 +37,9 @@ cdef TokenState core_wait(LogCore* core, const Epoch* epoch, int64_t serial, int
 cdef void core_note_reported(LogCore* core, Epoch* epoch) noexcept nogil
 # The index behind which the oldest loss is that no caller has heard of, or -1. Afterwards all count as reported.
 cdef int64_t core_take_unreported(LogCore* core) noexcept nogil
+# Closes the segment `sequence` if it is open and has entries, or lets the group-commit leader do so. Returns 0 when there is
+# nothing more to do, 1 if the leader has not done it within `slice_us`, or -errno if there is no space for the footer.
+cdef int core_roll(LogCore* core, int64_t sequence, int64_t slice_us) noexcept nogil
 cdef int core_close(LogCore* core, bint seal) noexcept nogil
 # Nothing is acknowledged any more. `what` must live for ever.
 cdef void core_poison(LogCore* core, int error, const char* what) noexcept nogil

@@ -257,6 +257,10 @@ cdef void _note_durable(LogCore* core) noexcept nogil:
 
 cdef void _show(LogCore* core) noexcept nogil:
     """Let readers see the segment as it is now. The group-commit leader calls it with the mutex held."""
+    if core.fd < 0 or core.segment_entries == 0:
+        core.seen_since_us = 0
+    elif core.seen_since_us == 0 or core.seen_sequence != core.sequence:
+        core.seen_since_us = monotonic_us()
     core.seen_open = core.fd >= 0
     core.seen_sequence = core.sequence
     core.seen_offset = core.offset
@@ -350,6 +354,8 @@ cdef void _pump(LogCore* core, int64_t last_serial) noexcept nogil:
             ahead_want(core)
         _show(core)
         _announce(core)
+        if core.roll_sequence:
+            _roll(core)
     core.pumping = False
     if core.unsynced_since_us and core.poison_errno == 0:
         _sync_in_time(core)
@@ -363,6 +369,50 @@ cdef void _pump(LogCore* core, int64_t last_serial) noexcept nogil:
         ahead_drop(core)           # its space may be what is wanted
     elif core.fd >= 0 and core.allocated - core.offset > FIRST_ALLOCATION and not core.closing:
         watch_idle(core)
+
+
+cdef void _roll(LogCore* core) noexcept nogil:
+    """Close the segment that core_roll() asked for. The group-commit leader calls it with the mutex held."""
+    cdef int status = 0
+    cdef int64_t sequence = core.roll_sequence
+    if core.seen_since_us and core.sequence == sequence and core.poison_errno == 0:
+        pthread_mutex_unlock(&core.mutex)
+        status = close_segment(core)
+        pthread_mutex_lock(&core.mutex)
+        if status < 0 and not is_no_space(status):
+            _poison(core, -status, b"closing the segment failed")
+        elif core.durability != DURABILITY_OS:
+            _note_durable(core)
+        _show(core)
+    core.roll_errno = -status if is_no_space(status) else 0
+    core.roll_sequence = 0
+    _announce(core)
+
+
+cdef int core_roll(LogCore* core, int64_t sequence, int64_t slice_us) noexcept nogil:
+    cdef timespec until = timespec_of(monotonic_us() + slice_us)
+    cdef int status = 0
+    cdef bint asked = False
+    pthread_mutex_lock(&core.mutex)
+    while status == 0 and core.seen_since_us and core.seen_sequence == sequence and core.poison_errno == 0:
+        if asked and core.roll_sequence == 0 and core.roll_errno:
+            status = -core.roll_errno
+        elif core.pumping or core.closing:
+            # A busy log may never be without a leader, so the leader does it between two groups.
+            core.roll_sequence, asked = sequence, True
+            core.sync_waiters += 1
+            status = pthread_cond_timedwait(&core.progress, &core.mutex, &until) != 0
+            core.sync_waiters -= 1
+        else:
+            core.roll_sequence, asked = sequence, True
+            core.pumping = True
+            _roll(core)
+            core.pumping = False
+            _let_others_pump(core)
+            if core.poison_errno:
+                ahead_drop(core)
+    pthread_mutex_unlock(&core.mutex)
+    return status
 
 
 # -- in threads of the pool --------------------------------------------------------------------------------------------

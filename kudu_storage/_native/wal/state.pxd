@@ -115,6 +115,9 @@ cdef struct LogCore:
     int64_t seen_offset
     int64_t seen_min_index          # 0: none of its entries is a REPLICATE
     int64_t seen_replacements
+    int64_t seen_since_us           # when the segment got its first entry (monotonic); 0: it has none, or is closed
+    int64_t roll_sequence           # the group-commit leader is asked to close this segment; 0: none
+    int roll_errno                  # why the last such request left the segment open
     Epoch* epoch
     int poison_errno                # 0: healthy
     const char* poison_what

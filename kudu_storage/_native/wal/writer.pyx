@@ -27,8 +27,8 @@ from kudu_storage._native.wal.ahead cimport ahead_prepare
 from kudu_storage._native.wal.core cimport (
     APPEND_FULL, APPEND_MUCH, APPEND_OK, APPEND_POISONED, TOKEN_CLOSED, TOKEN_DONE, TOKEN_NO_SPACE, TOKEN_PENDING,
     TOKEN_POISONED, AppendStatus, TokenState, core_append, core_close, core_forget, core_listen, core_new,
-    core_note_reported, core_poison, core_pump, core_release, core_schedule, core_take_unreported, core_token_state,
-    core_wait,
+    core_note_reported, core_poison, core_pump, core_release, core_roll, core_schedule, core_take_unreported,
+    core_token_state, core_wait,
 )
 from kudu_storage._native.wal.state cimport (
     AHEAD_BUSY, AHEAD_READY, BOUND_COUNT, DURABILITY_OS, Durability, Durations, Listener, LogCore,
@@ -714,6 +714,33 @@ cdef class LogWriter:
         with nogil:
             ready = ahead_prepare(self.core)
         return ready
+
+    def roll(self, int64_t sequence):
+        """Close the segment `sequence` if it is the active one and has entries. The next append starts a new segment.
+
+        Returns False if another thread kept the log busy for 0.1 s; call it again then. Raises NoSpace, LogPoisoned.
+        """
+        cdef int status
+        if self.is_foreign():
+            raise self._foreign()
+        with nogil:
+            status = core_roll(self.core, sequence, WAIT_SLICE_US)
+        if self.core.poison_errno:
+            raise self.poisoned()
+        if status < 0:
+            raise NoSpace(f"no space to close segment {sequence}: {_words(-status)}", path=self.path, advice="free space")
+        return status == 0
+
+    @property
+    def segment_progress(self):
+        """The number of the last closed segment, and for how many seconds the one after it has had entries, or None."""
+        cdef int64_t closed, since_us
+        if self.is_foreign():
+            raise self._foreign()
+        pthread_mutex_lock(&self.core.mutex)
+        closed, since_us = self.core.seen_sequence - (1 if self.core.seen_open else 0), self.core.seen_since_us
+        pthread_mutex_unlock(&self.core.mutex)
+        return closed, (monotonic_us() - since_us) / 1e6 if since_us else None
 
     def set_header(self, bytes header_after not None):
         """Give segments that are begun from now on another header behind its sequence number. Waits for a group that is being

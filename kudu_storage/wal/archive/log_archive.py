@@ -1,0 +1,410 @@
+"""Archives the closed segments of one open log, and says how far that has come.
+
+A1  `archived` rises only past segments that are durable in the archive, and log GC keeps all later ones.
+A2  A segment is durable in the log before it is archived, so a power loss does not leave the archive ahead.
+A3  Nothing that was read from the log's files before or during a truncation counts after it.
+A4  The segment in which a write failed is not archived. Recovery decides where it ends.
+
+It holds no reference to the Log and takes none of its locks, so neither waits for the other.
+"""
+from __future__ import annotations
+
+import _thread
+import atexit
+import contextlib
+import copy
+import errno
+import functools
+import logging
+import math
+import os
+import time
+import weakref
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.common.backoff import backoff_s
+from kudu_storage.errors import DiskError, InternalError, InvalidArgument, KuduStorageError, LogClosed, WaitTimeout
+from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.process.forks import after_fork_in_child
+from kudu_storage.wal.archive.archiver import Signal, process_archiver
+from kudu_storage.wal.archive.layout import parse_timeline
+from kudu_storage.wal.archive.options import ArchiveOptions
+from kudu_storage.wal.archive.stores import DirectoryStore, ObjectStore, Store
+from kudu_storage.wal.archive.timelines import Timeline, choose_timeline
+from kudu_storage.wal.log_directory import LogDirectory
+from kudu_storage.wal.log_recovery import sync_file
+from kudu_storage.wal.reader import Segment, list_segments, open_segment
+from kudu_storage.wal.retention import ArchiveFacts
+
+_log = logging.getLogger(__name__)
+PATIENCE_S: Final = 10.0        # how long close() waits for a store that makes no progress
+_SLOW_FAILURE_S: Final = 1.0
+_RETRY_FIRST_S: Final = 0.25
+_RETRY_MAX_S: Final = 10.0
+_WAIT_SLICE_S: Final = 0.1
+_SLEEP_S: Final = 0.005
+
+
+class _Place:
+    """What the logs of one archive share. Any thread may set its fields."""
+
+    def __init__(self) -> None:
+        self.objects: ObjectStore | None = None
+        self.timelines: dict[str, int] | None = None    # by tablet id, the highest number in one listing
+        self.progress_at = -math.inf
+        self.given_up_at = -math.inf    # when a caller last waited long in vain
+        self.is_shut_down = False
+
+
+_places: weakref.WeakValueDictionary[str, _Place] = weakref.WeakValueDictionary()
+after_fork_in_child(_places.clear)
+
+
+class _Outdated(Exception):
+    """The log was truncated or closed while a thread worked for it."""
+
+
+class LogArchive:
+    """Call `start()` once the log is open. It is thread-safe. Raises InvalidArgument.
+
+    Args:
+        is_synced: Whether the writer syncs the segments that it closes.
+    """
+
+    def __init__(self, options: ArchiveOptions, directory: LogDirectory, tablet_id: str, writer: LogWriter, *,
+                 is_synced: bool) -> None:
+        if parse_timeline(tablet_id) != (tablet_id, 1):
+            raise InvalidArgument(f"the tablet id {tablet_id!r} cannot name a directory of an archive",
+                                  advice="32 hex digits")
+        if options.address is None and \
+                os.path.realpath(os.path.join(options.target, tablet_id)) == os.path.realpath(directory.path):
+            raise InvalidArgument("the log would be its own archive", path=options.name, advice="another directory")
+        self.options = options
+        self.timeout_s = options.timeout_s
+        self._archiver = process_archiver()
+        self.place = _places.setdefault(options.target, _Place())
+        self._directory, self._tablet_id, self._is_synced = directory, tablet_id, is_synced
+        self._pid = os.getpid()
+        self._lock = _thread.RLock()        # Guards the next five, and is never held across I/O.
+        self._writer = writer
+        self._generation = 0                # A3: it rises when the writer is given up, and when there is a new one
+        self._is_active = True
+        self._closed_sequence = writer.segment_progress[0]
+        self.archived = 0                   # A1
+        self._waiters: set[Signal] = set()
+        # Only the thread that works for the log writes the rest, except that a waiter cancels the backoff.
+        self._timeline: Timeline | None = None
+        self._timeline_generation = -1
+        self._shared: set[int] = set()      # the segments that the timeline had when it was chosen
+        self._attempt_count = 0
+        self._failure: tuple[int, KuduStorageError] | None = None       # of the last attempt, with its number
+        self._failure_count = 0             # in a row
+        self._retry_at = self._progress_at = -math.inf
+        self._last_success: float | None = None
+        self._failing_since: float | None = None
+
+    def start(self) -> None:
+        if self.options.address is not None:
+            _register_exit()
+        if not self._archiver.watch(self):
+            _log.warning("log %s: no thread can be started to archive it, so only flush_archive() and close() do",
+                         self._directory.path)
+        self.hurry()
+
+    def hurry(self) -> None:
+        """Begin any work that is due, without waiting for the next poll."""
+        if self._is_active and self._archiver.watch(self) and self.is_due(time.monotonic()):
+            self._archiver.submit(self)
+
+    # -- where it stands -----------------------------------------------------------------------------------------------
+    @property
+    def error(self) -> KuduStorageError | None:
+        """Why the last attempt failed, or None if it succeeded."""
+        failure = self._failure
+        return None if failure is None else failure[1]
+
+    def facts(self) -> ArchiveFacts:
+        error = self.error
+        return ArchiveFacts(self.options.name, self.archived, None if error is None else str(error))
+
+    def stats(self) -> dict[str, Any]:
+        timeline, error = self._timeline, self.error
+        return {"path": self.options.name, "timeout": self.timeout_s,
+                "timeline": None if timeline is None else timeline.name, "last_archived_segment": self.archived or None,
+                "last_success": self._last_success, "last_error": None if error is None else str(error),
+                "failing_since": self._failing_since}
+
+    def _progress(self) -> tuple[int, float | None]:
+        """Return the last segment that can be archived, and the age of the active one's first entry."""
+        with self._lock:
+            closed, age_s = self._writer.segment_progress
+            if self._writer.is_poisoned:        # A4
+                return self._closed_sequence, None
+            self._closed_sequence = closed
+            return closed, age_s
+
+    def _is_overdue(self, age_s: float | None) -> bool:
+        return age_s is not None and self.timeout_s is not None and age_s >= self.timeout_s
+
+    def is_due(self, now: float) -> bool:
+        if not self._is_active or now < self._retry_at:
+            return False
+        closed, age_s = self._progress()
+        return closed > self.archived or self._is_overdue(age_s)
+
+    # -- waiting -------------------------------------------------------------------------------------------------------
+    def flush(self, timeout_s: float | None, began: float, sleep: Callable[[float], object] | None) -> None:
+        """Close the active segment, and wait until it is archived. Raises as Log.flush_archive().
+
+        Args:
+            began: The monotonic time from which the timeout counts.
+            sleep: Pauses the caller, if it must not block its thread.
+        """
+        deadline = math.inf if timeout_s is None else began + timeout_s
+        while not self._wait(lambda: deadline, sleep, rolls=True):
+            if time.monotonic() >= deadline:
+                raise WaitTimeout(f"the log is not archived after {timeout_s:g} s", path=self.options.name,
+                                  advice="wait again; archiving goes on")
+
+    def catch_up(self, patience_s: float, *, rolls: bool = False) -> KuduStorageError | None:
+        """Wait for the closed segments while the store makes progress. Returns why some are not archived, or None."""
+        began, place = time.monotonic(), self.place
+        if place.progress_at < place.given_up_at > began - PATIENCE_S:
+            patience_s = 0      # Otherwise a process would wait for each of its thousands of logs in turn.
+
+        def deadline() -> float:
+            progress_at = self._progress_at if self._archiver.is_running(self) else place.progress_at
+            return max(began, progress_at) + patience_s
+
+        try:
+            if self._wait(deadline, None, rolls=rolls):
+                return None
+            error = self.error or WaitTimeout("the archive does not respond", path=self.options.name)
+        except KuduStorageError as failure:
+            error = failure.with_traceback(None)
+        if time.monotonic() - began >= _SLOW_FAILURE_S:
+            place.given_up_at = time.monotonic()
+        return error
+
+    def _wait(self, deadline: Callable[[], float], sleep: Callable[[float], object] | None, *, rolls: bool) -> bool:
+        """Return True once all that is closed now is archived, and False after the deadline or a truncation."""
+        generation, writer, signal = self._generation, self._writer, Signal()
+        wanted, age_s = self._progress()
+        if rolls and age_s is not None:
+            wanted += 1
+            while not writer.roll(wanted):
+                if time.monotonic() >= deadline():
+                    return False
+        earlier_attempts, self._retry_at = self._attempt_count, -math.inf
+        self._waiters.add(signal)
+        try:
+            while True:
+                with self._lock:
+                    if self._generation == generation and self.archived >= wanted:
+                        return True
+                    if self._writer is not writer:
+                        return False
+                if self._generation < 0:
+                    raise LogClosed("the log is closed", path=self._directory.path)
+                if (failure := self._failure) is not None and failure[0] > earlier_attempts:
+                    raise copy.copy(failure[1])
+                if writer.is_poisoned and (not self._is_active or self._closed_sequence < wanted):
+                    raise writer.poisoned()
+                if self._is_active:
+                    self._archiver.submit(self, may_block=True)
+                if (left_s := deadline() - time.monotonic()) <= 0:
+                    return self._generation == generation and self.archived >= wanted
+                if sleep is None:
+                    signal.wait(min(left_s, _WAIT_SLICE_S))
+                else:
+                    sleep(min(left_s, _SLEEP_S))
+        finally:
+            self._waiters.discard(signal)
+
+    def _wake_waiters(self) -> None:
+        for signal in list(self._waiters):
+            signal.wake()
+
+    # -- truncating and closing ----------------------------------------------------------------------------------------
+    def suspend(self) -> None:
+        """Stop before a truncation changes the log's files (A3)."""
+        with uninterrupted, self._lock:
+            self._generation += 1
+            self._is_active, self.archived = False, 0
+
+    def resume(self, writer: LogWriter) -> None:
+        """Go on after a truncation, with the log's new writer."""
+        with uninterrupted, self._lock:
+            self._generation += 1
+            self._writer, self._closed_sequence, self._is_active = writer, writer.segment_progress[0], True
+        self._wake_waiters()
+        self.hurry()
+
+    def close(self) -> None:
+        """Archive what the closed writer has left, or log a warning. An exception of a signal handler ends the wait."""
+        if os.getpid() != self._pid:
+            return
+        if self._is_active and not self._archiver.may_wait:
+            self._archiver.forget(self)
+            self._archiver.submit(self)
+            return
+        try:
+            with interruptible:
+                error = self.catch_up(PATIENCE_S) if self._is_active else None
+            if error is not None:
+                _log.warning("log %s: closed with segments that are not archived, which the next open archives: %s",
+                             self._directory.path, error)
+        finally:
+            with uninterrupted, self._lock:
+                self._generation, self._is_active = -1, False
+            self._archiver.forget(self)
+            self._wake_waiters()
+
+    # -- in the archiver's threads -------------------------------------------------------------------------------------
+    def work(self) -> None:
+        self._attempt_count += 1
+        self._note_progress(of_store=False)
+        with self._lock:
+            generation, writer = self._generation, self._writer
+            if not self._is_active:
+                return
+        try:
+            closed, age_s = self._progress()
+            try:
+                if self._is_overdue(age_s):
+                    writer.roll(closed + 1)
+            finally:        # Without space for a footer, it is log GC that has to make some.
+                self._archive_next(generation, self._progress()[0])
+            self._note_success()
+        except _Outdated:
+            pass
+        except Exception as error:
+            if generation == self._generation:
+                self._note_failure(error)
+        finally:
+            self._wake_waiters()
+
+    def _archive_next(self, generation: int, closed: int) -> None:
+        if closed <= self.archived:
+            return
+        if self.place.is_shut_down:
+            raise DiskError("the store cannot be used, because the program is exiting", path=self.options.name)
+        if self._timeline_generation != generation:
+            self._choose_timeline(generation, closed)
+        assert self._timeline is not None
+        if (sequence := self.archived + 1) <= closed:
+            with self._local_segment(generation, sequence) as segment:
+                self._make_durable(segment)
+                if not self._timeline.add(segment, self._note_progress):
+                    self._timeline_generation, self._shared = -1, set()
+                    self._set_archived(generation, 0)
+                    return
+            self._set_archived(generation, sequence)
+            self._last_success = time.time()
+
+    def _choose_timeline(self, generation: int, closed: int) -> None:
+        sizes = {}
+        for file in list_segments(self._directory.path):
+            if file.sequence is not None and file.sequence <= closed:
+                with contextlib.suppress(FileNotFoundError):        # Log GC removes what was archived before.
+                    sizes[file.sequence] = os.stat(file.path).st_size
+        if not sizes:
+            raise DiskError("the log's segments are missing", path=self._directory.path)
+        store, place = self._open_store(), self.place
+        if place.timelines is None:
+            place.timelines = dict(sorted(filter(None, map(parse_timeline, store.names("")))))
+        timeline, shared = choose_timeline(
+            store, self._tablet_id, self._directory.key, place.timelines.get(self._tablet_id, 0), sizes,
+            functools.partial(self._local_segment, generation))
+        store.prepare(timeline.name)
+        if shared is None and timeline.number > 1:
+            _log.warning("log %s: its archive %s has another history, so timeline %s begins with segment %d",
+                         self._directory.path, self.options.name, timeline.name, min(sizes))
+        self._timeline, self._timeline_generation, self._shared = timeline, generation, shared or set()
+        self._set_archived(generation, min(sizes) - 1)
+
+    def _open_store(self) -> Store:
+        if self.options.address is None:
+            return DirectoryStore(self.options.target, self._directory.disk)
+        self.place.objects = self.place.objects or ObjectStore(self.options.address.open())
+        return self.place.objects
+
+    @contextlib.contextmanager
+    def _local_segment(self, generation: int, sequence: int) -> Iterator[Segment]:
+        with open_segment(os.path.join(self._directory.path, segment_name(sequence))) as segment:
+            if generation != self._generation:
+                raise _Outdated
+            if not self._directory.is_own:
+                raise DiskError("the log's directory was deleted or replaced", path=self._directory.path)
+            yield segment
+
+    def _make_durable(self, segment: Segment) -> None:
+        """A2. A failed sync poisons the log (W2), because the next one would succeed without the data."""
+        if self._is_synced:
+            return
+        if self._writer.is_poisoned:
+            raise self._writer.poisoned()
+        try:
+            sync_file(segment.path, self._directory.disk)
+            self._directory.disk.sync_dir(self._directory.path)
+        except DiskError as error:
+            if error.errno not in (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOENT):
+                self._writer.poison(error.errno or errno.EIO)
+            raise
+
+    def _set_archived(self, generation: int, sequence: int) -> None:
+        while sequence + 1 in self._shared:
+            sequence += 1
+        with self._lock:
+            if generation != self._generation:
+                raise _Outdated
+            self.archived = sequence
+        self._note_progress()
+
+    def _note_progress(self, *, of_store: bool = True) -> None:
+        self._progress_at = time.monotonic()
+        if of_store:
+            self.place.progress_at = self._progress_at
+
+    def _note_success(self) -> None:
+        if self._failure is not None:
+            _log.info("log %s: archiving to %s works again", self._directory.path, self.options.name)
+        self._failure, self._failure_count, self._failing_since = None, 0, None
+
+    def _note_failure(self, cause: Exception) -> None:
+        error: KuduStorageError
+        if isinstance(cause, KuduStorageError):
+            error = copy.copy(cause)        # without the traceback, which holds pieces of a segment
+        elif isinstance(cause, OSError):
+            error = DiskError(f"cannot archive the log: {cause.strerror}", path=cause.filename or self.options.name)
+            error.errno = cause.errno
+        else:
+            error = InternalError(f"cannot archive the log: {type(cause).__name__}: {cause}", path=self.options.name)
+        if self._failure is None:
+            self._failing_since = time.time()
+            _log.warning("log %s: archiving to %s failed and will be retried; until then log GC keeps the segments: %s",
+                         self._directory.path, self.options.name, error)
+        self._timeline_generation = -1      # The archive may be another one when it is back.
+        self._retry_at = time.monotonic() + backoff_s(_RETRY_FIRST_S, self._failure_count, _RETRY_MAX_S)
+        self._failure_count += 1
+        self._failure = self._attempt_count, error
+
+
+@functools.cache
+def _register_exit() -> None:
+    """pyarrow shuts S3 down in an `atexit` function, before logs that were left open are closed. This one runs first.
+    """
+    atexit.register(_finish_object_stores)
+
+
+def _finish_object_stores() -> None:
+    archives = [log for log in process_archiver().logs() if isinstance(log, LogArchive) and log.options.address]
+    for archive in archives:
+        with contextlib.suppress(KuduStorageError):     # Closing the log reports what is left.
+            archive._writer.flush(PATIENCE_S)
+        archive.catch_up(PATIENCE_S, rolls=True)
+    for archive in archives:
+        archive.place.is_shut_down = True

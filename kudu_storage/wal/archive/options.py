@@ -1,0 +1,71 @@
+"""Validates the options `archive` and `archive_timeout`. Contacts no store."""
+from __future__ import annotations
+
+import datetime
+import os
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from kudu_storage.common import arguments
+from kudu_storage.common.ages import AGE_MAX_S, parse_age
+from kudu_storage.errors import InvalidArgument, WrongType
+from kudu_storage.object_stores.paths import StoreAddress, address_of
+
+_TIMEOUT_ADVICE: Final = 'a number of seconds, a timedelta, text such as "60s" or "5min", or None for no bound'
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveOptions:
+    """Where a log is archived, and how soon.
+
+    Attributes:
+        name: The absolute path, or the URL without its credentials and options. Messages use only this.
+        target: The absolute path, or the entire URL.
+        address: The parsed URL, or None for a directory.
+        timeout_s: How long the active segment may hold an entry, or None for no bound.
+    """
+
+    name: str
+    target: str = field(repr=False)
+    address: StoreAddress | None
+    timeout_s: float | None
+
+    @classmethod
+    def of(cls, archive: Any, timeout: object) -> ArchiveOptions:
+        """Raises InvalidArgument, WrongType, and MissingExtra for a URL without pyarrow."""
+        if not isinstance(archive, str | os.PathLike) or not isinstance(text := os.fspath(archive), str):
+            raise WrongType(f"archive must be a path or a URL, not {type(archive).__name__}")
+        timeout_s = _timeout_seconds(timeout)
+        if (address := address_of(text, "archived segments")) is not None:
+            address.import_file_systems()
+            return cls(address.public, text, address, timeout_s)
+        path = arguments.directory(text, "archive must be a path or a URL")
+        return cls(path, path, None, timeout_s)
+
+    def __str__(self) -> str:
+        return f"archive={self.name!r} and archive_timeout={self.timeout_s}"
+
+    def is_like(self, other: ArchiveOptions) -> bool:
+        """Return whether both mean the same, perhaps with other credentials or through a symbolic link."""
+        names = [one.name if one.address else os.path.realpath(one.name) for one in (self, other)]
+        return names[0] == names[1] and self.timeout_s == other.timeout_s
+
+    @property
+    def arguments(self) -> dict[str, Any]:
+        """The same options for Log.open() in a process with another working directory."""
+        return {"archive": self.target, "archive_timeout": self.timeout_s}
+
+
+def _timeout_seconds(timeout: object) -> float | None:
+    if timeout is None:
+        return None
+    seconds = None
+    if isinstance(timeout, datetime.timedelta):
+        seconds = timeout.total_seconds()
+    elif isinstance(timeout, str):
+        seconds = parse_age(timeout)
+    elif isinstance(timeout, int | float) and not isinstance(timeout, bool):
+        seconds = timeout
+    if seconds is None or not 0 < seconds <= AGE_MAX_S:
+        raise InvalidArgument(f"archive_timeout must be a positive time, not {timeout!r:.80}", advice=_TIMEOUT_ADVICE)
+    return float(seconds)

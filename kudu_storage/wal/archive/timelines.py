@@ -1,0 +1,164 @@
+"""Finds the timeline of an archive that a log continues, and copies segments into it. Does blocking I/O.
+
+T1  No file of an archive is changed or replaced.
+T2  A log continues a timeline only if that has no other version of its segments, and none beyond its last one.
+T3  The key of an encrypted segment is in the timeline before the segment is.
+"""
+from __future__ import annotations
+
+import itertools
+import os
+import posixpath
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
+from kudu_storage.errors import CorruptionError, MissingKey
+from kudu_storage.fs.files.encryption import HEADER_BYTES, MAGIC, FileCipher, apply_cipher, content_offset
+from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.fs.files.server_keys import DirectoryKey
+from kudu_storage.fs.instance import Instance, instance_bytes
+from kudu_storage.protos import pb
+from kudu_storage.wal.archive.layout import KEYS, key_name, temporary_name, timeline_name
+from kudu_storage.wal.archive.stores import PIECE_BYTES, Store
+from kudu_storage.wal.reader import HEADER_MAGIC, MAGIC_AND_LENGTH_BYTES, Segment, is_segment_name
+from kudu_storage.wal.segment_writers import continues
+
+_TAIL_BYTES: Final = 256        # the footer with its time, and the end of the last entry
+
+Opener = Callable[[int], AbstractContextManager[Segment]]
+
+
+class Timeline:
+    """One history of a log in an archive. Its directory need not exist. One thread uses it at a time."""
+
+    def __init__(self, store: Store, tablet_id: str, number: int, key: DirectoryKey | None) -> None:
+        self.number = number
+        self.name = timeline_name(tablet_id, number)
+        self._store = store
+        self._key = key
+        self._has_key = key is None
+
+    def exists(self) -> bool:
+        return self._store.is_dir(self.name)
+
+    def is_empty(self) -> bool:
+        return not any(map(is_segment_name, self._store.names(self.name)))
+
+    def shared_with(self, sizes: dict[int, int], open_local: Opener) -> set[int] | None:
+        """Return which of a log's closed segments it has, or None unless the log continues it (T2).
+
+        Args:
+            sizes: The sizes of those segments, by their consecutive sequence numbers.
+        """
+        first, last = min(sizes), max(sizes)
+        names = {segment_name(sequence): sequence for sequence in range(max(first - 1, 1), last + 2)}
+        stored = {names[name]: size for name, size in self._store.sizes(self.name, list(names)).items()}
+        if last + 1 in stored:
+            return None
+        shared = stored.keys() & sizes.keys()
+        if not shared:      # Log GC has removed all that was archived, or this is another history.
+            with open_local(first) as segment:
+                return shared if first - 1 in stored and self._precedes(segment) else None
+        # The newest segment shows the history. Only a truncation changes an older one, which makes it shorter.
+        newest = max(shared)
+        for sequence in shared:
+            if sequence == newest or stored[sequence] != sizes[sequence]:
+                with open_local(sequence) as segment:
+                    if not self._is_copy(segment, stored[sequence]):
+                        return None
+        return shared
+
+    def add(self, segment: Segment, note_progress: Callable[[], None]) -> bool:
+        """Copy a closed segment, unless it is there. Returns False if the timeline has another one of its number."""
+        def content() -> Iterator[bytes]:
+            for offset in range(0, segment.file_size, PIECE_BYTES):
+                note_progress()
+                yield os.pread(segment.fd, PIECE_BYTES, offset)
+
+        self._add_key()
+        name = segment_name(segment.sequence)
+        tail = os.pread(segment.fd, _TAIL_BYTES, max(segment.file_size - _TAIL_BYTES, 0))
+        self._store.add(self.name, name, temporary_name(name, tail), content)
+        size = self._store.sizes(self.name, [name]).get(name)
+        return size is not None and self._is_copy(segment, size)
+
+    def _add_key(self) -> None:
+        if self._key is not None and not self._has_key:
+            directory, name = posixpath.join(self.name, KEYS), key_name(self._key.wrapped)
+            self._store.prepare(directory)
+            if not self._store.sizes(directory, [name]):
+                data = instance_bytes(Instance(name[:32], "archive", self._key.wrapped))
+                self._store.add(directory, name, temporary_name(name, data), lambda: [data])
+            self._has_key = True
+
+    # -- comparing -----------------------------------------------------------------------------------------------------
+    def _read(self, sequence: int, offset: int, size: int) -> bytes:
+        return self._store.read(posixpath.join(self.name, segment_name(sequence)), offset, size)
+
+    def _is_copy(self, segment: Segment, size: int) -> bool:
+        """Compare the header and the end of a segment with those of its archived file of `size` bytes."""
+        start = content_offset(segment.cipher)      # A key rotation rewrites what comes before.
+        tail = max(size - _TAIL_BYTES, start)
+        ranges = (start, segment.first_offset - start), (tail, size - tail)
+        if size == segment.file_size:
+            return all(self._read(segment.sequence, at, count) == os.pread(segment.fd, count, at)
+                       for at, count in ranges)
+        if size != segment.end_offset:
+            return False
+        # A full disk left it without a footer. Recovery has added one since, and a new file key with it.
+        try:
+            cipher = self._cipher_of(segment.sequence)
+        except (MissingKey, CorruptionError):
+            return False
+        return all(apply_cipher(cipher, self._read(segment.sequence, at, count), at) == segment.read(at, count)
+                   for at, count in ranges)
+
+    def _cipher_of(self, sequence: int) -> FileCipher | None:
+        if self._key is None or not (start := self._read(sequence, 0, HEADER_BYTES)).startswith(MAGIC):
+            return None
+        return self._key.server_key.cipher_of(start)
+
+    def _precedes(self, segment: Segment) -> bool:
+        """Return whether the archived segment before this one is of the same history."""
+        header = self._header_of(segment.sequence - 1)
+        if header is not None:
+            return continues(header, segment.header)
+        if self._key is None:
+            return False
+        # After a key rotation the header cannot be read here. Readers, which have both keys, check it.
+        keys = {name for name in self._store.names(posixpath.join(self.name, KEYS)) if not name.startswith(".")}
+        return bool(keys - {key_name(self._key.wrapped)})
+
+    def _header_of(self, sequence: int) -> pb.LogSegmentHeaderPB | None:
+        try:
+            cipher = self._cipher_of(sequence)
+            offset = content_offset(cipher)
+            start = apply_cipher(cipher, self._read(sequence, offset, MAGIC_AND_LENGTH_BYTES), offset)
+            size = int.from_bytes(start[len(HEADER_MAGIC):], "little")
+            if not start.startswith(HEADER_MAGIC) or not 0 < size <= SEGMENT_HEADER_BYTES_MAX:
+                return None
+            offset += MAGIC_AND_LENGTH_BYTES
+            return pb.LogSegmentHeaderPB.FromString(apply_cipher(cipher, self._read(sequence, offset, size), offset))
+        except (MissingKey, CorruptionError, DecodeError):
+            return None
+
+
+def choose_timeline(store: Store, tablet_id: str, key: DirectoryKey | None, known_number: int, sizes: dict[int, int],
+                    open_local: Opener) -> tuple[Timeline, set[int] | None]:
+    """Return the newest timeline that a log continues and the segments that it has, or else an empty one and None.
+
+    Args:
+        known_number: The highest number that an earlier listing of the archive has shown, or 0.
+        sizes, open_local: As for `Timeline.shared_with()`.
+    """
+    unused = next(timeline for number in itertools.count(known_number + 1)
+                  if not (timeline := Timeline(store, tablet_id, number, key)).exists())
+    existing = [Timeline(store, tablet_id, number, key) for number in range(unused.number - 1, 0, -1)]
+    for timeline in existing:
+        if (shared := timeline.shared_with(sizes, open_local)) is not None:
+            return timeline, shared
+    return existing[0] if existing and existing[0].is_empty() else unused, None
