@@ -54,6 +54,7 @@ class Flag:
         runtime: SetFlag may change it.
         forceable: SetFlag changes it only by force, and the change takes effect (F4).
         sensitive: --redact hides its value.
+        public_form: Returns a value without the secrets that it may have. Only that form is ever shown.
         protects: It is a security setting.
         lacking: The missing feature that a value other than the default or the choices would need (F2).
     """
@@ -70,6 +71,7 @@ class Flag:
     protects: bool = False
     forceable: bool = False
     accepts: tuple[float, float] | None = None
+    public_form: Callable[[str], str] = str
 
     @property
     def is_read_only_at_start(self) -> bool:
@@ -108,7 +110,7 @@ class Flag:
         return type(value)(min(max(value, self.least), self.most))
 
     def _refused(self, text: str, wanted: str) -> InvalidArgument:
-        return InvalidArgument(f"--{self.name} takes {wanted}, not {text!r:.80}")
+        return InvalidArgument(f"--{self.name} takes {wanted}, not {self.public_form(text)!r:.80}")
 
     def check_supported(self, value: Value) -> None:
         """Raise Unsupported if the value needs a feature that this server lacks (F2)."""
@@ -163,7 +165,8 @@ class Flags:
 
     def shown(self, name: str, redacts: bool) -> str:
         """Return a flag's value for display, redacted if necessary."""
-        return REDACTED if redacts and self.known[name].sensitive else text_of(self.latest(name))
+        flag = self.known[name]
+        return REDACTED if redacts and flag.sensitive else flag.public_form(text_of(self.latest(name)))
 
     def items_of(self, name: str) -> list[str]:
         """Return the items of a comma-separated value."""

@@ -7,7 +7,7 @@ May not touch: files. Runs on the event loop.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from consensus.transport.peers import Peers
@@ -39,6 +39,7 @@ class HealthService:
                  keyring: Keyring, reloader: Reloader) -> None:
         self._peers, self._space, self._directories, self._expiries = peers, space, directories, keyring.expiries
         self._keyring, self._reloader = keyring, reloader
+        self.archive_failures: Callable[[], list[str]] = list       # A tablet server replaces it.
         self._log_expiries()
 
     def service(self) -> Service:
@@ -60,12 +61,14 @@ class HealthService:
         timeout_s = min(max(asked.peer_timeout_ms, 1) / 1000, _PEER_TIMEOUT_S_MAX)
         errors = await asyncio.gather(*(self._error_of(uuid, timeout_s) for uuid in uuids))
         disks = await asyncio.to_thread(self._space.measure_data_disks) if asked.with_disks else []
-        shortage = self._space.shortage
+        shortage, archive_failures = self._space.shortage, self.archive_failures()
         return pb.CheckHealthResponsePB(
             space_shortage=shortage and printable(shortage), certificates=list(self._expiries.by_source.values()),
             directory_failures=[printable(str(one.failure)) for one in self._directories if one.failure is not None],
             reload_failures={one.name: printable(one.failure) for one in self._reloader.watches if one.failure},
             cluster_ca=self._keyring.cluster_ca, disks=disks,
+            archive_failure=printable(archive_failures[0]) if archive_failures else None,
+            archive_failure_count=len(archive_failures) or None,
             peer_errors={uuid: printable(error) for uuid, error in zip(uuids, errors, strict=True) if error}
         ).SerializeToString()
 

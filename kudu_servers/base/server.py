@@ -170,9 +170,10 @@ class ServerBase:
         self.serve(GenericService(self.status, flags, self.clock, self.scheduler).service(), Callers.SUPERUSERS,
                    GetStatus=Callers.USERS, ServerClock=Callers.USERS)
         self.serve(clock_service(), Callers.SERVERS)
-        health = HealthService(self.endpoint.peers, self.space, self.tenant.directories, self.keyring, self.reloader)
-        self._opened.callback(health.close)
-        self.serve(health.service(), Callers.SERVERS)
+        self.health = HealthService(self.endpoint.peers, self.space, self.tenant.directories, self.keyring,
+                                    self.reloader)
+        self._opened.callback(self.health.close)
+        self.serve(self.health.service(), Callers.SERVERS)
 
     def share(self, options: TabletOptions) -> Shared:
         """Create what the server's tablets share, within the memory limit. Call it once, after open()."""

@@ -85,6 +85,8 @@ HELP: Final = {
         "log_written_bytes_total": "Bytes written to the WAL since the replica was opened.",
         "log_bytes": "Size of the replica's WAL on disk, in bytes.",
         "log_anchored_bytes": "Size of the closed WAL segments that log anchors keep from log GC, in bytes.",
+        "log_archive_pending_bytes": "Size of the closed WAL segments that are not in the archive yet, in bytes.",
+        "log_archive_failing": "1 if the last attempt to archive the replica's WAL failed, otherwise 0.",
     },
     "peer": {
         "healthy": "1 if the leader reports the peer as healthy, otherwise 0.",

@@ -28,8 +28,8 @@ class TabletOptions:
     """Limits and timing of a server's replicated tablets. The defaults are Kudu's.
 
     Args:
-        log: durability, segment_size, compression and cache_size, as Log.open() takes them. Durability is "os" unless
-            it says otherwise.
+        log: durability, segment_size, compression, cache_size and the archive, as Log.open() takes them. Durability
+            is "os" unless it says otherwise.
         history_seconds: how long versions of rows are kept, in tables without a setting of their own.
         limits: size limits of rows. All servers need the same, or their replicas would reject different rows.
         retained_segments_max: the most log segments that are retained for lagging peers.
@@ -39,7 +39,7 @@ class TabletOptions:
         injected_log_latency: for tests, the time that each sync of a log seems to take.
     """
 
-    log: Mapping[str, Any] = field(default_factory=dict)
+    log: Mapping[str, Any] = field(default_factory=dict, repr=False)     # The archive's URL may have a secret.
     timing: Timing = TABLET_TIMING
     history_seconds: int = HISTORY_SECONDS_DEFAULT
     limits: RowLimits = field(default_factory=RowLimits)

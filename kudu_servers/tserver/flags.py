@@ -8,6 +8,7 @@ from kudu_servers.base.common_flags import COMMON_FLAGS
 from kudu_servers.base.flags import INT32, INT64, NOT_NEGATIVE, NOT_NEGATIVE_64, POSITIVE, Flag, Flags
 from kudu_servers.base.replica_flags import REPLICA_FLAGS
 from kudu_servers.tserver.scans import ScanOptions
+from kudu_storage.object_stores.paths import without_secrets
 
 PORT: Final = 7050
 MASTER_PORT: Final = 7051
@@ -21,6 +22,13 @@ FLAGS: Final = (
          "tablet on the servers that have the same name. Not a Kudu flag."),
     *COMMON_FLAGS,
     *REPLICA_FLAGS,
+    Flag("log_archive_dir", "",
+         "Directory, or s3://, gs:// or hdfs:// URL, to which each closed WAL segment is copied before log GC may "
+         "delete it. The server writes into a subdirectory that has its UUID. Not a Kudu flag.",
+         public_form=without_secrets),
+    Flag("log_archive_timeout_sec", 60.0,
+         "Seconds after which a WAL segment with entries is closed, so that it is archived. 0 means no bound. Not a "
+         "Kudu flag."),
     Flag("heartbeat_interval_ms", 1000,
          "Interval between heartbeats to the masters, in milliseconds. Changes of tablets are reported sooner.",
          least=1, accepts=NOT_NEGATIVE, runtime=True),

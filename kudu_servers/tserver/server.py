@@ -32,11 +32,13 @@ from kudu_servers.tablet_copy.throttler import Throttler
 from kudu_servers.tablet_manager.files import MASTERS_TABLET, ReplicaFiles
 from kudu_servers.tablet_manager.manager import CREATIONS_MAX, TabletManager
 from kudu_servers.tablet_manager.replica import Host
+from kudu_servers.tablet_replica.shared import TabletOptions
 from kudu_servers.tserver.authorization import TableAccess
 from kudu_servers.tserver.change_service import ChangeService
 from kudu_servers.tserver.clock_check import ClockCheck
 from kudu_servers.tserver.flags import FLAGS, MASTER_PORT, PORT, scan_options
 from kudu_servers.tserver.heartbeats import Heartbeater
+from kudu_servers.tserver.log_archive import archive_failures, archive_of, with_archive
 from kudu_servers.tserver.relocation import Relocation, check_not_duplicate
 from kudu_servers.tserver.reports import Reports
 from kudu_servers.tserver.scans import ScanService
@@ -79,6 +81,7 @@ class TabletServer(Server):
         if not MACHINE_NAME.fullmatch(machine := self.flags["machine_name"]):
             raise InvalidArgument("--machine_name takes at most 255 ASCII letters, digits and the characters _.:-, "
                                   f"not {machine!r:.80}")
+        self._archive = archive_of(self.flags)
         self._heartbeaters: list[Heartbeater] = []
         self._joined = asyncio.Event()
 
@@ -185,8 +188,8 @@ class TabletServer(Server):
         if MASTERS_TABLET in found:
             raise InvalidArgument("this directory belongs to a master", path=str(base.roots.wal_root),
                                   advice="a tablet server's directory, or a new one")
-        shared = base.share(tablet_options(flags))
-        flags.watch(lambda: shared.set_options(tablet_options(flags)))
+        shared = base.share(self._tablet_options())
+        flags.watch(lambda: shared.set_options(self._tablet_options()))
         self._parts.callback(shared.close)
         opens_max = flags["num_tablets_to_open_simultaneously"] or min(8, max(2, len(os.sched_getaffinity(0))))
         executor = ThreadPoolExecutor(opens_max + CREATIONS_MAX, "replicas")
@@ -200,9 +203,13 @@ class TabletServer(Server):
             copy_options=CopyOptions(files_at_once=flags["tablet_copy_download_threads_nums_per_session"],
                                      throttler=throttler))
 
+    def _tablet_options(self) -> TabletOptions:
+        return with_archive(tablet_options(self.flags), self._archive, self.uuid)
+
     def _add_services(self) -> None:
         base, manager = self._base, self.manager
         base.endpoint.service.why_absent = manager.why_absent
+        base.health.archive_failures = lambda: archive_failures(manager)
         self._scans = ScanService(manager.running, base.clock, scan_options(self.flags), base.memory.gate,
                                   base.scheduler.note_scan)
         self.flags.watch(lambda: self._scans.set_options(scan_options(self.flags)))

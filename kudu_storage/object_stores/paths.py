@@ -209,6 +209,15 @@ def root_of(directory: str | os.PathLike[str]) -> Location:
     return Path(text) if address is None else address.open()
 
 
+def without_secrets(text: str) -> str:
+    """Return a directory as it is, and a URL without its credentials and options."""
+    try:
+        address = address_of(text) if text else None
+    except InvalidArgument:
+        return "<redacted>"
+    return text if address is None else address.public
+
+
 def address_of(text: str, contents: str = "backups") -> StoreAddress | None:
     """Parse a URL, or return None for a directory. `contents` says in messages what is kept there.
 

@@ -53,6 +53,10 @@ def _disks(evidence: Evidence, server: SurveyedServer, health: pb.CheckHealthRes
         yield Finding(f"{name} has a data directory that has failed: {health.directory_failures[0].rstrip('.')}.", [
             Step("Once all tablets are healthy, replace the disk or take it out of --fs_data_dirs, and restart the "
                  "server.")], is_warning=True)
+    if health.archive_failure:
+        yield Finding(f"{name} cannot archive the WAL segments of {health.archive_failure_count} of its replicas, so "
+                      f"their WALs grow: {health.archive_failure.rstrip('.')}.", [
+            Step("Make its --log_archive_dir writable again. The server catches up by itself.")], is_warning=True)
 
 
 def _certificates(evidence: Evidence) -> Iterator[Finding]:

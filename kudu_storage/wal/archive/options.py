@@ -50,6 +50,11 @@ class ArchiveOptions:
         names = [one.name if one.address else os.path.realpath(one.name) for one in (self, other)]
         return names[0] == names[1] and self.timeout_s == other.timeout_s
 
+    def subdirectory(self, name: str) -> ArchiveOptions:
+        """Return the options of an archive in a directory of this one."""
+        place, mark, query = (self.target, "", "") if self.address is None else self.target.partition("?")
+        return self.of(f"{place.rstrip('/')}/{name}{mark}{query}", self.timeout_s)
+
     @property
     def arguments(self) -> dict[str, Any]:
         """The same options for Log.open() in a process with another working directory."""
