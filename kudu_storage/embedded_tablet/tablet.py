@@ -33,6 +33,7 @@ from kudu_storage.embedded_tablet.expiry.thread import ExpiryThread, wait_for_en
 from kudu_storage.embedded_tablet.expiry.ttl import Ttl
 from kudu_storage.embedded_tablet.layout import DATA_DIRS_PER_TABLET, new_tablet
 from kudu_storage.embedded_tablet.openable import cmeta_of, openable_superblock
+from kudu_storage.embedded_tablet.overdue import run_overdue_maintenance
 from kudu_storage.embedded_tablet.read_api import TabletReading
 from kudu_storage.embedded_tablet.recovery import commit_pending, leader_of
 from kudu_storage.embedded_tablet.tablet_log import TabletLog
@@ -329,6 +330,9 @@ class Tablet(TabletReading):
                          FileHolder(metadata, port.log, cmeta_of(files), blocks))
             if settings.in_background and not leader.is_read_only:
                 tablet._scheduler = process_scheduler()
+                if tablet._scheduler.policy.enabled:
+                    port.log._record_anchors()
+                    run_overdue_maintenance(port.log, maintenance, maintained, tablet._scheduler.policy)
                 tablet._scheduler.register(maintained)
                 leader.set_budget(SchedulerBudget(tablet._scheduler, maintained))
             return tablet

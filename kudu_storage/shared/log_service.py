@@ -58,6 +58,12 @@ class LogService(Service):
         log = Log.open(directory, **{**arguments, "auto_gc": False})
         log.writer.skip_timestamps(secrets.randbelow(_SKIPPED_TIMESTAMPS_MAX))
         if arguments["auto_gc"]:
+            try:
+                log._record_anchors()
+                log._run_overdue_gc()
+            except BaseException:
+                log._finalizer()
+                raise
             cls.threads.start(functools.partial(run_auto_gc, weakref.WeakMethod(log.gc), cls.threads.sleep))
         return cls(cls.kind, log)
 

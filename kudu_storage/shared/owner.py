@@ -137,7 +137,7 @@ class Owner:
                     raise
                 self._threads.sleep(_POLL_S)
         if self._took_over_at is not None:
-            anchor = service.log.anchor(service.log.first_index, "guests of the previous owner")
+            anchor = service.log.anchors.register(service.log.first_index, "guests of the previous owner")
             self._grace_until = time.monotonic() + _GRACE_S
 
             def release() -> None:

@@ -73,6 +73,7 @@ from kudu_storage.wal.reader import list_segments
 from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, SegmentFacts
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
 from kudu_storage.wal.segment_writers import SegmentWriter
+from kudu_storage.wal.short_runs import ARCHIVE_PATIENCE_S, OPENINGS_MAX, AnchorRecord
 from kudu_storage.wal.tail_reader import LogFollower, wait_written
 
 if TYPE_CHECKING:
@@ -115,6 +116,7 @@ class Log(LogConsumers, LogAppender):
                                             recovered.last.index + 1)
         self._waits_for_room = options.waits_for_room
         self._stop_gc = threading.Event()
+        self._anchor_record: AnchorRecord | None = None     # of a log that is collected without being asked
         self._awaiting = Awaiting(writer)
         self._closed = False
         self._changing = False                          # under the mutex: its holder changes the files
@@ -124,7 +126,13 @@ class Log(LogConsumers, LogAppender):
         if options.auto_gc:
             from kudu_storage.wal.auto_gc import start_auto_gc  # It imports logging, which other logs do without.
 
-            start_auto_gc(self.gc, self._stop_gc)
+            try:
+                self._record_anchors()
+                self._run_overdue_gc()
+                start_auto_gc(self.gc, self._stop_gc)
+            except BaseException:
+                self._finalizer()
+                raise
 
     # -- opening -------------------------------------------------------------------------------------------------------
     @classmethod
@@ -157,7 +165,7 @@ class Log(LogConsumers, LogAppender):
             disk: The `kudu_storage.fs.Disk` that all writes go through. Defaults to a new one.
             read_only: Open a fixed view of the files, which `refresh()` updates. It writes nothing and takes no lock,
                 so another process may write the log meanwhile. Of the other options, only `tablet_id` is allowed.
-            auto_gc: Run `gc()` once a second, in a thread.
+            auto_gc: Run `gc()` once a second, in a thread, and when opening if brief openings have left many segments.
             when_full: What appending does if the queue is full: "raise" LogBackpressure, or "wait" for room.
             shared: Let any number of processes of this machine open the log at once, also across a fork. All of them
                 must pass it, and the same `durability`.
@@ -260,6 +268,8 @@ class Log(LogConsumers, LogAppender):
                     if os.getpid() == self._pid:
                         self._stop_gc.set()
                         self._consumers.wait_for_commits()
+                        if self._anchor_record is not None and self._directory.is_own:
+                            self._anchor_record.close()
                     _close_writer(self._writer)
                 finally:
                     self._reading.close()
@@ -535,7 +545,12 @@ class Log(LogConsumers, LogAppender):
     def anchor(self, index: int, owner: str) -> Anchor:
         """Retain entries from `index` on until the returned anchor is released. The anchor is a context manager."""
         self._require_open()
-        return self.anchors.register(index, owner)
+        anchor = self.anchors.register(index, owner)
+        if self._anchor_record is not None:
+            with self._mutex:
+                if not self._closed and self._directory.is_own:
+                    self._anchor_record.note(anchor.index)
+        return anchor
 
     def gc(self) -> GcResult:
         """Run log GC: remove unneeded segments, oldest first, and report what retains the rest.
@@ -554,6 +569,30 @@ class Log(LogConsumers, LogAppender):
             with self._atomic_step():
                 state, segments = self._view()
                 return self._collector.collect(segments, self._end_index(state), self._closed_segments)
+
+    def _record_anchors(self) -> None:
+        """Prepare a log that was just opened for `_run_overdue_gc()`, now and at later openings."""
+        self._anchor_record = AnchorRecord(self._path, self._disk)
+
+    @property
+    def _is_gc_overdue(self) -> bool:
+        return self._recovered.writer_count >= OPENINGS_MAX
+
+    def _run_overdue_gc(self) -> None:
+        """Run log GC if earlier programs ended too soon for it (short_runs.py). A failure is only logged."""
+        if not self._is_gc_overdue:
+            return
+        assert self._anchor_record is not None
+        if self._archive is not None:
+            self._archive.catch_up(ARCHIVE_PATIENCE_S)
+        index = self._anchor_record.first_kept_index(self.segments()) or self.last.index
+        try:
+            with self.anchors.register(max(index, self.first_index), "the previous opening"):
+                self.gc()
+        except KuduStorageError as error:
+            import logging  # a program with only a log does not pay for it at its start
+
+            logging.getLogger(__name__).warning("overdue log GC failed, and is left for later: %s", error)
 
     def gc_plan(self) -> GcPlan:
         """Return what `gc()` would remove now, and what retains the rest. A new anchor may still change the outcome."""

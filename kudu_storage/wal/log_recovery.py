@@ -62,6 +62,7 @@ class Recovered:
     schema: bytes | None = None     # of the last segment's header: a LogSegmentHeaderPB with nothing else, serialised
     was_closed: bool = True         # its last writer ended with close(), or it is new
     writer: SegmentWriter | None = None     # of the last segment
+    writer_count: int = 0           # of all segments, as far as they record one
 
 
 def recover(directory: str, disk: Disk, *, tablet_id: bytes | None = None) -> Recovered:
@@ -235,10 +236,11 @@ def _settle(directory: str, found: Found, disk: Disk) -> Recovered:
     newest = max(known, key=lambda s: s.sequence, default=None)
     sequence = facts[-1].sequence if facts else min((s.sequence for s in known), default=1) - 1
     last, timestamp = found.last_operation()
+    writers = [writer_of(segment.header) for segment in found.segments]
     return Recovered(tuple(facts), last, newest.header.tablet_id if newest else None, sequence,
                      sum(s.segment.file_size - s.end_offset for s in found.unclosed), timestamp,
                      _schema_of(newest) if newest else None, not (found.unclosed or found.empty),
-                     writer_of(found.segments[-1].header) if found.segments else None)
+                     writers[-1] if writers else None, len(set(writers) - {None}))
 
 
 def facts_of(segment: Segment) -> SegmentFacts:

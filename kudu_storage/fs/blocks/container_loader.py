@@ -7,6 +7,7 @@ The repairs run in this order, and another crash may interrupt any of them:
     a full container without live blocks                removed, unless it alone records the highest block id
     a full container with more space than it needs      truncated after its last block
     a full container with at most half its records live metadata rewritten
+    another container with many records, few live       metadata rewritten, if its next offset stays the same
     allocated space between live blocks                 freed, after the records are durable
 
 A container with corrupt or malformed records is not touched, because they may be all that locates some blocks. The
@@ -26,7 +27,7 @@ from kudu_storage.errors import BadFormat, CorruptionError, DirectoryFailed, Kud
 from kudu_storage.fs.blocks.container import DATA_SUFFIX, METADATA_SUFFIX, Container
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.blocks.options import BlockOptions
-from kudu_storage.fs.blocks.records import TYPE, fold, gaps, survivors, torn_tail
+from kudu_storage.fs.blocks.records import TYPE, align_up, fold, gaps, survivors, torn_tail
 from kudu_storage.fs.blocks.report import (
     CorruptContainer,
     ExtraSpace,
@@ -43,6 +44,7 @@ _T = TypeVar("_T")
 _METADATA_BYTES_MIN = 12
 # Files may take so much more than their blocks: file systems count in their own ways (Kudu's default).
 _EXCESS_FRACTION = 0.10
+_DEAD_RECORDS_MAX = 256
 
 
 @dataclass(slots=True)
@@ -214,12 +216,12 @@ def repair(loaded: Loaded, options: BlockOptions, id_max: int) -> None:
         entry.repaired = True
     for container in _sound(loaded):
         if not is_full(container, options):
-            _reclaim(container)
+            _tidy(container, may_compact=_is_slow_to_load(container))
         elif not container.live and not container.records_id(id_max):
             container.remove_files()
             loaded.containers.remove(container)
         else:
-            _repair_full(container)
+            _tidy(container, may_compact=True)
         if container.path in loaded.extra_space:
             loaded.extra_space[container.path].repaired = True
 
@@ -228,8 +230,20 @@ def _sound(loaded: Loaded) -> list[Container]:
     return [container for container in loaded.containers if container.corruption is None]
 
 
-def _repair_full(container: Container) -> None:
-    if wants_compaction(container):
+def _is_slow_to_load(container: Container) -> bool:
+    """Return whether a container that is not full should drop its dead records, which each opening would read.
+
+    The records that remain must cover its last block, or that space would be written again (container.C4).
+    """
+    if container.record_count - len(container.live) < _DEAD_RECORDS_MAX:
+        return False
+    kept = [*container.live.values(), *([] if container.id_max_extent is None else [container.id_max_extent])]
+    end = max((extent.end for extent in kept), default=0)
+    return align_up(end, container.directory.block_size) >= container.next_offset
+
+
+def _tidy(container: Container, *, may_compact: bool) -> None:
+    if may_compact and wants_compaction(container):
         try:
             container.compact(int(time.time() * 1e6))
         except DirectoryFailed:
