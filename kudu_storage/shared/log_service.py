@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
+from kudu_storage._native.base.uninterrupted import threads_are_greenlets
 from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.writer import Append
 from kudu_storage.errors import (
@@ -57,6 +58,12 @@ class LogService(Service):
         log = Log.open(directory, **{**arguments, "auto_gc": False})
         log.writer.skip_timestamps(secrets.randbelow(_SKIPPED_TIMESTAMPS_MAX))
         if arguments["auto_gc"]:
+            try:
+                log._record_anchors()
+                log._run_overdue_gc()
+            except BaseException:
+                log._finalizer()
+                raise
             cls.threads.start(functools.partial(run_auto_gc, weakref.WeakMethod(log.gc), cls.threads.sleep))
         return cls(cls.kind, log)
 
@@ -67,7 +74,7 @@ class LogService(Service):
         if arguments["tablet_id"] not in (None, own := self.log._header.tablet_id.decode()):
             raise InvalidArgument(f"the log belongs to tablet {own}, not to tablet {arguments['tablet_id']}",
                                   path=self.log.path)
-        return {**arguments, "create": False}
+        return {**arguments, **self.require_archive(arguments), "create": False}
 
     def close(self, left_by: str | None = None) -> None:
         if left_by is not None:
@@ -128,6 +135,10 @@ class LogService(Service):
 
     def serve_flush(self, request: Request) -> Later:
         return Later(lambda: self.beside_truncations(lambda: self.log._writer.flush()))
+
+    def serve_flush_archive(self, request: Request, timeout_s: float | None) -> Aside:
+        sleep = self.threads.sleep if threads_are_greenlets() else None
+        return Aside(lambda: self.beside_truncations(lambda: self.log._flush_archive(timeout_s, sleep)))
 
     def serve_set_term(self, request: Request, term: int) -> None:
         self.log.term = term
