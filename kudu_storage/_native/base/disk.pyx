@@ -29,6 +29,8 @@ cdef extern from "<unistd.h>" nogil:
     int fsync(int fd)
     int ftruncate(int fd, int64_t size)
     int c_unlink "unlink"(const char* path)
+    int c_link "link"(const char* source, const char* target)
+    int c_rmdir "rmdir"(const char* path)
     int64_t c_pwrite "pwrite"(int fd, const void* data, size_t size, int64_t offset)
 
 cdef extern from "<sys/stat.h>" nogil:
@@ -39,6 +41,18 @@ cdef extern from "<sys/uio.h>" nogil:
 
 cdef extern from "<stdio.h>" nogil:
     int c_rename "rename"(const char* source, const char* target)
+
+cdef extern from * nogil:
+    """
+    #include <fcntl.h>
+    #include <sys/syscall.h>
+    #include <unistd.h>
+    /* renameat2() with RENAME_EXCHANGE, which not every C library declares */
+    static int kudu_exchange(const char* one, const char* other) {
+        return (int) syscall(SYS_renameat2, AT_FDCWD, one, AT_FDCWD, other, 2);
+    }
+    """
+    int kudu_exchange(const char* one, const char* other)
 
 
 cdef int real_open(void* context, const char* path, int flags) noexcept nogil:
@@ -255,6 +269,36 @@ cdef class Disk:
         if status == -EMFILE or status == -ENFILE:      # no sync was attempted, so a later one can be trusted
             self._checked(status, "sync the directory", path)
         self._final(status, "sync the directory", path)
+
+    # No native code needs the next three, so they are not in the table, and the recording disk overrides them.
+    def link(self, str source not None, str target not None):
+        """Give a file another name."""
+        encoded_source, encoded_target = os.fsencode(source), os.fsencode(target)
+        cdef const char* old = encoded_source
+        cdef const char* new = encoded_target
+        cdef int status
+        with nogil:
+            status = 0 if c_link(old, new) == 0 else -errno
+        self._checked(status, "create a hard link", target)
+
+    def exchange(self, str one not None, str other not None):
+        """Swap two names atomically. The errno is EINVAL or ENOSYS where the file system or the kernel cannot."""
+        encoded_one, encoded_other = os.fsencode(one), os.fsencode(other)
+        cdef const char* first = encoded_one
+        cdef const char* second = encoded_other
+        cdef int status
+        with nogil:
+            status = 0 if kudu_exchange(first, second) == 0 else -errno
+        self._checked(status, "replace", other)
+
+    def remove_dir(self, str path not None):
+        """Remove an empty directory."""
+        encoded = os.fsencode(path)
+        cdef const char* name = encoded
+        cdef int status
+        with nogil:
+            status = 0 if c_rmdir(name) == 0 else -errno
+        self._checked(status, "remove the directory", path)
 
     def _final(self, int status, str what, path):
         try:

@@ -776,6 +776,20 @@ cdef class CFileReader:
         self.prepare_rows()
         return [(<const uint32_t*> self.first_rows.data)[i] for i in range(self.positions.count)]
 
+    def verify(self):
+        """Read the indexes, the data blocks and the dictionary, which checks their checksums. Use no cache."""
+        cdef FlatIndex* blocks = &self.positions if self.has_positions else &self.values
+        cdef uint32_t i
+        if self.has_values:
+            self.prepare_keys()
+        if self.has_positions:
+            self.prepare_rows()
+        with nogil:
+            for i in range(blocks.count):
+                cached_block_release(self.fetch(flat_pointer(blocks, i)))
+            if self.has_dictionary:
+                cached_block_release(self.fetch_dictionary())
+
     def block_pointers(self):
         """(offset, size) of each data block in row order."""
         self.prepare_rows()

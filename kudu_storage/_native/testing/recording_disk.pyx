@@ -15,6 +15,8 @@ from kudu_storage._native.base.posix cimport (
     pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_t, pthread_mutex_unlock,
 )
 
+import os
+
 cdef const DiskOps* REAL = Disk().ops       # a static table, which outlives the Disk
 
 cdef enum:
@@ -29,10 +31,14 @@ cdef enum:
     CALL_SYNC_DIR = 9
     CALL_PUNCH_HOLE = 10
     CALL_MAKE_DIR = 11
+    CALL_LINK = 12
+    CALL_EXCHANGE = 13
+    CALL_REMOVE_DIR = 14
 
 CALL_NAMES = {CALL_OPEN: "open", CALL_CLOSE: "close", CALL_WRITE: "write", CALL_SYNC: "sync", CALL_ALLOCATE: "allocate",
               CALL_TRUNCATE: "truncate", CALL_RENAME: "rename", CALL_UNLINK: "unlink", CALL_SYNC_DIR: "sync_dir",
-              CALL_PUNCH_HOLE: "punch_hole", CALL_MAKE_DIR: "make_dir"}
+              CALL_PUNCH_HOLE: "punch_hole", CALL_MAKE_DIR: "make_dir", CALL_LINK: "link", CALL_EXCHANGE: "exchange",
+              CALL_REMOVE_DIR: "remove_dir"}
 
 cdef struct Call:
     int kind
@@ -287,6 +293,36 @@ cdef class RecordingDisk(Disk):
     def is_awaited(self, device):
         """What the test has set as `awaited`: a recording must not depend on the time."""
         return self.awaited
+
+    def link(self, str source not None, str target not None):
+        self._record(CALL_LINK, Disk.link, (source, target))
+
+    def exchange(self, str one not None, str other not None):
+        self._record(CALL_EXCHANGE, Disk.exchange, (one, other))
+
+    def remove_dir(self, str path not None):
+        self._record(CALL_REMOVE_DIR, Disk.remove_dir, (path,))
+
+    def _record(self, int kind, method, tuple paths):
+        """Perform and record a call that is not in the table."""
+        cdef bytes names = b"\0".join([os.fsencode(path) for path in paths])
+        cdef const uint8_t* data = names
+        cdef size_t size = len(names)
+        cdef int status
+        with nogil:
+            pthread_mutex_lock(&self.recorder.mutex)
+            status = -self.recorder.fail_errno[kind] if _fails(self.recorder, kind) else 0
+            pthread_mutex_unlock(&self.recorder.mutex)
+        if status == 0:
+            try:
+                method(self, *paths)
+            except OSError as error:
+                status = -error.errno
+        with nogil:
+            pthread_mutex_lock(&self.recorder.mutex)
+            _note(self.recorder, kind, -1, status, 0, 0, 0, data, size)
+            pthread_mutex_unlock(&self.recorder.mutex)
+        self._checked(status, CALL_NAMES[kind], paths[0])
 
     def fail(self, str kind, int64_t attempt, int error, *, int64_t partial=0, bint onwards=False):
         """Let the `attempt`-th call of `kind` from now on fail with `error` (an errno), and all later ones if `onwards`.
