@@ -18,7 +18,6 @@ import logging
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any, Literal
 
 from kudu_storage._native.base.disk import Disk
@@ -123,9 +122,10 @@ class Tablet(TabletReading):
             print(t.scanner().add_predicate(t["id"] >= 1).open().read_all_tuples())
     """
 
-    def __init__(self, path: Path, superblock: Superblock, leader: SoleLeader, port: TabletLog,
+    def __init__(self, roots: ServerRoots, superblock: Superblock, leader: SoleLeader, port: TabletLog,
                  maintenance: Maintenance, maintained: MaintainedTablet, holder: FileHolder) -> None:
-        super().__init__(str(path), leader.rows, leader)
+        super().__init__(str(roots.wal_root), leader.rows, leader)
+        self._roots = roots
         self._leader = leader
         self._port = port
         self._maintenance = maintenance
@@ -323,7 +323,7 @@ class Tablet(TabletReading):
             tenant.delete_garbage()
             maintenance.clean_up()
             maintained = MaintainedTablet(leader, port.log, maintenance)
-            tablet = cls(roots.wal_root, superblock, leader, port, maintenance, maintained,
+            tablet = cls(roots, superblock, leader, port, maintenance, maintained,
                          FileHolder(metadata, port.log, cmeta_of(files), blocks))
             if settings.in_background and not leader.is_read_only:
                 tablet._scheduler = process_scheduler()
@@ -790,7 +790,7 @@ def _open_shared(roots: ServerRoots, fs_metadata_dir: _Path, options: Mapping[st
     if (ttl := Ttl.of(arguments.pop("ttl", None))) is not None:
         arguments["ttl"] = tuple(ttl)
     tablet: Tablet = importlib.import_module("kudu_storage.shared.tablet").SharedTablet(
-        directory, arguments, check_log_options(**_log_options(options)), _Settings.of(options).limits.cell_bytes)
+        roots, arguments, check_log_options(**_log_options(options)), _Settings.of(options).limits.cell_bytes)
     if is_new:      # The owner may have formatted the directories just now.
         roots.unlock(provider_of(options.get("key")))
     return tablet

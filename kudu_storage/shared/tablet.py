@@ -15,6 +15,7 @@ from kudu_storage.embedded_tablet.expiry.thread import is_expiry_thread
 from kudu_storage.embedded_tablet.tablet import Tablet
 from kudu_storage.embedded_tablet.transaction import Staging, abort_transactions
 from kudu_storage.errors import KuduStorageError, TabletClosed, Unsupported, WrongType
+from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.schema import Schema
 from kudu_storage.shared.guest_rows import Description, GuestRows
@@ -53,8 +54,9 @@ class SharedTablet(Tablet):
         arguments: What the owner opens; see TabletService.
     """
 
-    def __init__(self, directory: str, arguments: Arguments, log_options: LogOptions, cell_bytes_max: int) -> None:
-        self.path = directory
+    def __init__(self, roots: ServerRoots, arguments: Arguments, log_options: LogOptions, cell_bytes_max: int) -> None:
+        self._roots = roots
+        self.path = directory = str(roots.wal_root)
         self._membership = membership = Membership(Link(directory, TabletService, arguments, TabletClosed))
         self._finalizer = membership.close_when_dropped(self, functools.partial(_close_quietly, membership))
         self._log_options = log_options
