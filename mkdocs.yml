@@ -82,6 +82,7 @@ nav:
       - internals/log.md
       - internals/tablet.md
       - internals/replay.md
+      - internals/backup.md
       - internals/raft.md
       - internals/fast_path.md
       - internals/transport.md

@@ -17,6 +17,7 @@ from kudu_storage.process import own_process
 
 # name -> (module, attribute, one-line help shown without importing the module)
 COMMANDS: dict[str, tuple[str, str, str]] = {
+    "backup": ("kudu_storage.cli.backup", "backup", "Back up an embedded log or tablets while they are written."),
     "cluster": ("kudu_storage.cli.online.cluster", "cluster", "Check, repair, rebalance and restart a cluster."),
     "fs": ("kudu_storage.cli.fs", "fs", "Format, check and inspect a server's file system."),
     "info": ("kudu_storage.cli.info", "info", "Print version, build, CPU features and engines in use."),

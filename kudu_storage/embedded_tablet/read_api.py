@@ -1,10 +1,11 @@
-"""The read API that writable and read-only tablets share: columns, scans, key lookups, counts and checksums.
+"""The read API that writable and read-only tablets share: columns, scans, key lookups, counts, checksums, backups.
 
-It uses `TabletRows` and a clock, and knows neither files nor the log.
+It uses `TabletRows` and a clock, and knows neither the log nor any file but the tablet's directories.
 """
 from __future__ import annotations
 
 import datetime
+import importlib
 import os
 from collections.abc import Iterable, Sequence
 from types import TracebackType
@@ -16,12 +17,14 @@ from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.point_reader import PointReader
 from kudu_storage.common.arguments import values_in
+from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.common.sizes import whole_number
-from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
+from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed, WrongType
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.server_keys import key_for_writing
+from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Column, Predicates
@@ -41,6 +44,8 @@ _BATCH_ROWS = 4096
 
 class TabletReading(Scannable):
     """The read methods of an open tablet. They are thread-safe."""
+
+    _roots: ServerRoots
 
     def __init__(self, path: str, rows: TabletRows, clock: ReadClock) -> None:
         self.path = path
@@ -206,6 +211,33 @@ class TabletReading(Scannable):
         except KuduStorageError as error:
             raise rows.explained(error)     # noqa: B904
         return count, total % 2**64
+
+    # -- backing up ----------------------------------------------------------------------------------------------------
+    def backup(self, path: str | os.PathLike[str], *, progress: Progress | None = None) -> BackupResult:
+        """Copy the tablet to a directory that opens as it is, while writes, flushes and compactions go on.
+
+        The copy is verified and durable. It has every write that was acknowledged before the call, also for a read-only
+        tablet whose view is older, but not what a session still buffers. The backup of an encrypted tablet has the same
+        key. After a failure or a crash, the path holds what it held before. To back up several tablets of a directory
+        together, use `kudu_storage.backup_directory()`.
+
+        Args:
+            path: A local directory that is missing or empty, or an earlier backup of this tablet. That is replaced
+                atomically, and its unchanged blocks and segments are not copied again.
+            progress: A function that is called with a `BackupProgress`. An exception from it cancels the backup.
+
+        Raises:
+            InvalidArgument: The path holds something else, other tablets too, or a backup that has been written to.
+            DirectoryLocked: Another backup to the path is in progress, or the path is open for writing.
+            CorruptionError, NoSuchBlock: The tablet is corrupt.
+            WaitTimeout: Compactions kept replacing blocks before they were copied.
+            DiskError: A file operation failed, for example for lack of space.
+        """
+        if self.closed:
+            raise TabletClosed("the tablet is closed", advice="Tablet.open(), or kudu_storage.backup_directory()")
+        backups = importlib.import_module("kudu_storage.embedded_backup.tablets.file_system")
+        result: BackupResult = backups.back_up_tablets(self._roots, [self.tablet_id], path, progress)
+        return result
 
     # -- for query engines ---------------------------------------------------------------------------------------------
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:

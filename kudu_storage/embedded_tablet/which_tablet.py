@@ -56,7 +56,7 @@ def find(roots: ServerRoots, tablet_id: str | None, table_name: str | None) -> s
         files = choose(roots, tablet_id, table_name)
     except NotFound:
         for left in _without_metadata(roots):
-            if _has_operations(left):
+            if has_operations(left):
                 raise InvalidArgument("the directory has a log with operations but no tablet metadata, so a new table "
                                       "might hide an existing one", path=str(left.wal_dir),
                                       advice="fs_metadata_dir if the metadata is elsewhere, or Tablet.create()"
@@ -74,8 +74,8 @@ def _without_metadata(roots: ServerRoots) -> Iterator[TabletFiles]:
         return
 
 
-def _has_operations(files: TabletFiles) -> bool:
-    """More than a creation that was cut short leaves."""
+def has_operations(files: TabletFiles) -> bool:
+    """Return whether the log has more entries than an interrupted creation leaves."""
     entries = 0
     for file in () if files.log_dir is None else list_segments(files.log_dir):
         with contextlib.suppress(BlankSegment), open_segment(file.path) as segment:

@@ -191,6 +191,12 @@ class _Download(io.RawIOBase):
 Location: TypeAlias = Path | RemotePath
 
 
+def address_prefix(text: str) -> str | None:
+    """Return how a URL or a remote directory begins, without what may be a secret, or None for a local path."""
+    found = _ADDRESS.match(text)
+    return None if found is None else found[0]
+
+
 def root_of(directory: str | os.PathLike[str]) -> Location:
     """Return the root of the backups. Raises InvalidArgument for what would silently mean another local directory."""
     text = os.fspath(directory)
@@ -198,8 +204,8 @@ def root_of(directory: str | os.PathLike[str]) -> Location:
         raise InvalidArgument("the name of the backups' directory is empty", advice="'.' for the current directory")
     if text.lower().startswith(tuple(f"{scheme}://" for scheme in SCHEMES)):
         return StoreAddress.parse(text).open()
-    if found := _ADDRESS.match(text):       # the rest may have a secret
+    if prefix := address_prefix(text):
         raise InvalidArgument(
-            f"backups cannot be kept at an address that begins with {found[0]!r}",
+            f"backups cannot be kept at an address that begins with {prefix!r}",
             advice="a directory on a mounted file system, or a string that begins with s3://, gs:// or hdfs://")
     return Path(text)

@@ -1,12 +1,14 @@
 """The read API that writable and read-only logs share: entries from an index on, and the segments that hold them."""
 from __future__ import annotations
 
+import importlib
 import os
 from collections.abc import Iterator, Sequence
 from types import TracebackType
 from typing import Any, Self
 
 from kudu_storage._native.wal.entries import Entry, EntryIterator, PayloadBlock, payload_blocks
+from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWritten
 from kudu_storage.wal.asyncio_support import aside
@@ -74,6 +76,36 @@ class ReadableLog:
         if from_index > written + 1:
             raise NotYetWritten(f"index {from_index} is past the log's last index, {written}", path=self._path)
         return max(from_index, 1)
+
+    # -- backing up ----------------------------------------------------------------------------------------------------
+    def backup(self, path: str | os.PathLike[str], *, progress: Progress | None = None) -> BackupResult:
+        """Copy the log to a directory that opens as a log, while appends go on. The copy is verified and durable.
+
+        It has every entry that was acknowledged before the call, also for a read-only log whose view is older, and the
+        positions of the consumers. The backup of an encrypted log has the same key. After a failure or a crash, the
+        path holds what it held before.
+
+        Args:
+            path: A local directory that is missing or empty, or an earlier backup of this log. That is replaced
+                atomically, and its unchanged segments are not copied again.
+            progress: A function that is called with a `BackupProgress`. An exception from it cancels the backup.
+
+        Raises:
+            InvalidArgument: The path holds something else, or a backup that has been written to.
+            DirectoryLocked, LogLocked: Another backup to the path is in progress, or the path is open for writing.
+            Unsupported: The log is a tablet's. Use `Tablet.backup()`.
+            CorruptionError: The log is corrupt.
+            WaitTimeout: Segments kept being removed before they were copied.
+            DiskError: A file operation failed, for example for lack of space.
+        """
+        self._require_open()
+        backups = importlib.import_module("kudu_storage.embedded_backup.logs.plain_log")
+        result: BackupResult = backups.back_up_log(self._path, path, progress)
+        return result
+
+    async def abackup(self, path: str | os.PathLike[str], *, progress: Progress | None = None) -> BackupResult:
+        """Like `backup()`, but without blocking the event loop. `progress` is called in another thread."""
+        return await aside(lambda: self.backup(path, progress=progress))
 
     # -- where it stands -----------------------------------------------------------------------------------------------
     @property
