@@ -202,6 +202,12 @@ class _Download(io.RawIOBase):
 Location: TypeAlias = Path | RemotePath
 
 
+def address_prefix(text: str) -> str | None:
+    """Return how a URL or a remote directory begins, without what may be a secret, or None for a local path."""
+    found = _ADDRESS.match(text)
+    return None if found is None else found[0]
+
+
 def root_of(directory: str | os.PathLike[str]) -> Location:
     """Return the root of the backups. Raises as address_of() and StoreAddress.open()."""
     text = os.fspath(directory)
@@ -227,8 +233,8 @@ def address_of(text: str, contents: str = "backups") -> StoreAddress | None:
         raise InvalidArgument(f"the name of the {contents}' directory is empty", advice="'.' for the current directory")
     if text.lower().startswith(tuple(f"{scheme}://" for scheme in SCHEMES)):
         return StoreAddress.parse(text, contents)
-    if found := _ADDRESS.match(text):       # the rest may have a secret
+    if prefix := address_prefix(text):
         raise InvalidArgument(
-            f"{contents} cannot be kept at an address that begins with {found[0]!r}",
+            f"{contents} cannot be kept at an address that begins with {prefix!r}",
             advice="a directory on a mounted file system, or a string that begins with s3://, gs:// or hdfs://")
     return None
