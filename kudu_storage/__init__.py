@@ -9,12 +9,12 @@ from __future__ import annotations
 from kudu_storage import former_names
 from kudu_storage.common.version import __version__
 
-__all__ = ["Log", "LogCache", "Tablet", "__version__", "backup_directory"]
+__all__ = ["Log", "LogCache", "Tablet", "__version__", "backup_directory", "rebuild"]
 
 _MODULES = ("client", "errors")
 _LAZY = {"Log": "kudu_storage.wal.log", "LogCache": "kudu_storage._native.wal.cache",
          "Tablet": "kudu_storage.embedded_tablet.tablet",
-         "backup_directory": "kudu_storage.embedded_backup.directory"}
+         "backup_directory": "kudu_storage.embedded_backup.directory", "rebuild": "kudu_storage.replay.rebuild_api"}
 
 former_names.keep_importable(__name__)
 

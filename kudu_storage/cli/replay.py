@@ -66,8 +66,8 @@ _Read = tuple[Replay, ReadReplica | None]
 @click.option("--table-name", "--table_name", metavar="NAME",
               help="With --rebuild, the name of the new table. Default: the name that the files record, if any.")
 @click.option("--allow-short-log", "--allow_short_log", is_flag=True,
-              help="With --rebuild, accept a log that ends before --at, as an idle tablet's does, or in an archived "
-                   "segment that was not closed.")
+              help="With --rebuild, accept a log that ends before --at, as an idle tablet's does, and an archive "
+                   "whose last segment is missing or not closed.")
 @click.option("--old_encryption_key_file", "--old-encryption-key-file", "old_key_files", multiple=True, metavar="FILE",
               help="File that holds a cluster key which was rotated since the backup. It can be repeated.")
 @click.option("--quiet", is_flag=True, help="Do not show progress.")

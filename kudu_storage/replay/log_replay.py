@@ -104,7 +104,7 @@ class ReplayOptions:
 
     Attributes:
         continuation: The log to read in place of the replica's own, which is a backup.
-        allow_short_log: Accept that its last segment may be incomplete.
+        allow_short_log: Accept that the end of its archive is missing.
         stops_at: Leave out the writes and schema changes from `at` on, instead of hiding their rows.
     """
 
@@ -137,7 +137,8 @@ class ReplayOptions:
         archived = self.continuation
         if archived is None or archived.problem is None or (archived.is_cut and self.allow_short_log):
             return []
-        return [] if self.at is not None and self.at <= clean_timestamp + 1 else [archived.problem]
+        is_later = self.at is not None and self.at <= clean_timestamp + 1 and archived.is_of_one_history
+        return [] if is_later else [archived.problem]
 
 
 def run_replay(files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions

@@ -36,7 +36,7 @@ from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_key import store_log_key
 from kudu_storage.wal.number_file import NumberFile
-from kudu_storage.wal.reader import Segment, SegmentFile, open_segment
+from kudu_storage.wal.reader import SegmentFile, open_segment
 from kudu_storage.wal.segment_rewrite import rewrite_segment
 
 
@@ -86,7 +86,7 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: Path, *, at:
             store_log_key(staging, key, disk)
         for number, file in enumerate(segments, 1):
             with contextlib.suppress(BlankSegment), open_segment(file.path) as segment:
-                rewrite_segment(segment, _end_of_content(segment), [], disk,
+                rewrite_segment(segment, segment.file_size if segment.closed else segment.end_of_entries(), [], disk,
                                 target=os.path.join(staging, os.path.basename(file.path)))
             on_segment(number, len(segments))
         for name, position in consumer_files(str(backup)).items():
@@ -102,18 +102,6 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: Path, *, at:
         raise
     finally:
         shutil.rmtree(staging, ignore_errors=True)
-
-
-def _end_of_content(segment: Segment) -> int:
-    """Return where a segment's footer ends, or else its entries. Raises CorruptionError."""
-    if segment.closed:
-        return segment.file_size
-    scanner = segment.scanner()
-    while scanner.next_chunk() is not None:
-        pass
-    if error := segment.error_of(scanner):
-        raise error
-    return scanner.offset
 
 
 def _cut_and_verify(directory: str, out: str, at: int | None, check_end: Callable[[int], None]) -> NewLog:

@@ -37,8 +37,8 @@ def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int 
         at: A datetime with a time zone, or a hybrid time. Only earlier operations are included.
         key: The key of an encrypted source, which also opens the result.
         old_keys: The keys that `key` has replaced, if it was rotated since the backup.
-        allow_short_log: Accept a log that ends before `at`, as an idle one does, or in an archived segment that was
-            not closed.
+        allow_short_log: Accept a log that ends before `at`, as an idle one does, and an archive whose last
+            segment is missing or not closed.
         tablet_id: The only tablet to rebuild.
         table_name: A new name for the table.
         new_identity: Give tablets new ids, and make them their own only voters. That is implied by `archive`, `at` and

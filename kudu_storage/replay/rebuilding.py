@@ -31,7 +31,6 @@ from kudu_storage.replay.recovered_rows import settled_rows
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.wal.archive.continuation import Archive
 from kudu_storage.wal.reader import list_segments
-from kudu_storage.wal.report import error_class
 
 
 class RebuildProgress(NamedTuple):
@@ -203,8 +202,7 @@ def _require_no_problem(report: ReplayReport, files: TabletFiles) -> None:
             problem = replace(problem,
                               advice="--new-identity rebuilds the rows as a new tablet, which needs no metadata")
         if problem.kind != "torn_tail":
-            raise error_class(problem.kind)(problem.detail, path=str(files.wal_dir), segment=problem.segment,
-                                            offset=problem.offset, advice=problem.advice)
+            raise report.error_of(problem, files.wal_dir)
 
 
 def _end_notes(report: ReplayReport, options: ReplayOptions) -> Iterator[str]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.opid import OpId
-from kudu_storage.errors import CorruptionError, InternalError, MissingOperations, Unsupported
+from kudu_storage.errors import InternalError, MissingOperations, Unsupported
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import Superblock
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from kudu_storage.protos import pb
     from kudu_storage.replay.log_replay import Replay
 
-_ERRORS: Final = {error.kind: error for error in CorruptionError.__subclasses__()}
 _LEFT_BY_CRASHES: Final = ("torn_tail", "lost_tail")
 # Each operation that waits is needed, and its log's queue was bounded.
 _PENDING_BYTES_MAX: Final = 1 << 40
@@ -229,9 +228,7 @@ def _sound(read: ReadReplica | None, report: ReplayReport, files: TabletFiles, *
     """Return the replica that was read. Raises the first problem that a crash alone does not explain."""
     problem = next((p for p in report.problems if p.kind not in (*_LEFT_BY_CRASHES, *excused)), None)
     if problem is not None:
-        kind = _ERRORS.get(problem.kind, CorruptionError)
-        raise kind(problem.detail, path=str(files.wal_dir), segment=problem.segment, offset=problem.offset,
-                   advice=problem.advice or "kudu-storage replay shows what can be recovered")
+        raise report.error_of(problem, files.wal_dir)
     if read is None:
         raise InternalError("log replay returned neither rows nor an error")
     return read

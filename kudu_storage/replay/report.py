@@ -3,12 +3,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from kudu_storage.common.hybrid_time import time_text
+from kudu_storage.errors import CorruptionError
 from kudu_storage.replay.log.log_reader import SegmentOps
 from kudu_storage.tablet.stores.history import History
-from kudu_storage.wal.report import Problem, SegmentReport
+from kudu_storage.wal.report import Problem, SegmentReport, error_class
 
 
 @dataclass(slots=True)
@@ -51,6 +53,13 @@ class ReplayReport:
         self.segments += passed_over
         self.segment_ops += [None] * len(passed_over)
         self.problems += problems
+
+    def error_of(self, problem: Problem, log_directory: Path) -> CorruptionError:
+        """Return the error for one of the problems. Its path is that of the segment, if one is concerned."""
+        paths = (segment.path for segment in self.segments if segment.sequence == problem.segment is not None)
+        return error_class(problem.kind)(
+            problem.detail, path=next(paths, str(log_directory)), segment=problem.segment, offset=problem.offset,
+            advice=problem.advice or "kudu-storage replay shows what can be recovered")
 
     def to_json(self) -> dict[str, Any]:
         """The object of `--report json`, ready for json.dumps."""

@@ -282,10 +282,4 @@ def _facts_of(path: str) -> SegmentFacts:
     with open_segment(path) as opened:
         if opened.closed:
             return SegmentFacts(opened.sequence, None, None, opened.file_size)
-        scanner = opened.scanner()
-        while scanner.next_chunk() is not None:
-            pass
-        error = opened.error_of(scanner)
-        if error is not None:
-            raise error
-        return SegmentFacts(opened.sequence, None, None, scanner.offset, is_open=True)
+        return SegmentFacts(opened.sequence, None, None, opened.end_of_entries(), is_open=True)

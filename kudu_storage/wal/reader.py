@@ -224,6 +224,15 @@ class Segment:
         if error is not None:
             raise error
 
+    def end_of_entries(self) -> int:
+        """Scan the segment, and return the offset after its last intact entry. Raises CorruptionError as scan()."""
+        scanner = self.scanner()
+        while scanner.next_chunk() is not None:
+            pass
+        if error := self.error_of(scanner):
+            raise error
+        return scanner.offset
+
     def error_of(self, scanner: SegmentScanner, intact: str | None = None) -> CorruptionError | None:
         """Return the error for a finished scan, or None if the segment ended normally."""
         if scanner.outcome is None:

@@ -589,11 +589,10 @@ def as_inserted(ColumnBlock rows not None, RowLayout layout not None, uint64_t t
         raise InvalidArgument("the rows do not have the columns of the tablet")
     scratch.reserve(layout.info.column_count)
     keys = block_new(1, max(count, 1))
-    if keys == NULL:
+    if keys == NULL or block_init_column(keys, 0, KIND_BINARY, 0, False) < 0:
+        block_release(keys)
         raise MemoryError()
     result = ColumnBlock.wrap(keys, CELL_SCHEMA)
-    if block_init_column(keys, 0, KIND_BINARY, 0, False) < 0:
-        raise MemoryError()
     with nogil:
         while at < count and _encode_key_at(rows.buffers, at, layout, scratch) and _emit_key(scratch, keys) == 0 \
                 and undo.append(first_row + <uint32_t> at, timestamp, &delete, 1) >= 0:

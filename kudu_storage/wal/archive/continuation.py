@@ -2,10 +2,12 @@
 
 V1  The backup's last segment is a prefix of the archived one with its number, which takes its place. Each further
     segment has the next number, and a writer that continues the one before (wal/segment_writers.py).
-V2  The first segment that breaks V1 ends the continuation, with a problem that names it.
+V2  The first segment that breaks V1 ends the continuation, with a problem that names it. A gap does not affect earlier
+    times. Another history does, because the foreign segment may be the one before.
 V3  A starting Kudu server rewrites its log under new numbers. Such segments replace the backup's if they reach back as
     far, and hold its last operation with the same term and timestamp.
 V4  If several timelines continue the backup, only the user knows which one is meant.
+V5  No later segment vouches for the last one, so the file `latest` does. It may lag, and others' archives lack it.
 """
 from __future__ import annotations
 
@@ -31,6 +33,7 @@ from kudu_storage.errors import (
 from kudu_storage.fs.files.layout import ARCHIVED_KEYS, WALS, segment_name, segment_sequence
 from kudu_storage.object_stores.paths import Location, root_of
 from kudu_storage.protos import pb
+from kudu_storage.wal.archive.latest import LATEST, parse_latest
 from kudu_storage.wal.archive.layout import parse_timeline
 from kudu_storage.wal.log_recovery import Found, first_entries, surveyed
 from kudu_storage.wal.reader import Segment, SegmentFile, open_segment, renamed
@@ -38,6 +41,7 @@ from kudu_storage.wal.report import Problem
 from kudu_storage.wal.segment_writers import continues, writer_of
 
 _OnDownload = Callable[[int, int], None]
+_OR_SHORT_LOG: Final = ", or rebuild what comes before with --allow-short-log"
 _OTHER_HISTORY: Final = "the archive that was written after this backup, or the backup that belongs to this archive"
 
 
@@ -48,8 +52,8 @@ class Continuation:
     Attributes:
         files: The segments to replay, in order.
         backup_timestamp: That of the backup's last operation, or 0.
-        problem: Why `files` end before the archive does, or None. Earlier times are not affected.
-        is_cut: Whether that problem only means that the last segment may be incomplete.
+        problem: Why `files` end before the archive does, or None.
+        is_cut: Whether that problem only means that the archive's end is missing.
         other_timelines: The archive's other histories of the log.
     """
 
@@ -59,12 +63,19 @@ class Continuation:
     is_cut: bool = False
     other_timelines: list[str] = field(default_factory=list)
 
+    @property
+    def is_of_one_history(self) -> bool:
+        """Whether `files` can be trusted as far as they go (V2)."""
+        return self.problem is None or self.problem.kind != Contradiction.kind
+
 
 class _Timeline:
     """One directory of segments. A remote one is downloaded file by file into a directory that `scratch` makes."""
 
     def __init__(self, location: Location, scratch: Callable[[], Path], on_download: _OnDownload) -> None:
         self.location = location
+        # It is read before the listing, which then has that segment although the log goes on.
+        self.latest = parse_latest((location / LATEST).read_bytes()) if (location / LATEST).is_file() else None
         self.segments = {sequence: file for file in location.iterdir()
                          if (sequence := segment_sequence(file.name)) is not None}
         self._scratch, self._on_download = scratch, on_download
@@ -168,19 +179,24 @@ def _continue(backup: Found, timeline: _Timeline, until: int | None) -> Continua
             sequence = 1 if before is None else before.sequence
             if before is not None and sequence not in timeline.segments and before.closed:
                 sequence += 1
-        while sequence <= max(timeline.segments):
+        end, is_past = max(timeline.segments), False
+        while sequence <= end:
             before = _next_segment(backup, before, timeline, sequence)
+            if is_past:     # This one only had to vouch for the one before.
+                return result
             if result.files and result.files[-1].sequence == sequence:
                 result.files.pop()
             result.files.append(SegmentFile(before.path, sequence))
-            # An encrypted segment that was closed on a full disk has no footer.
-            if not before.closed and (before.cipher is None or sequence == max(timeline.segments)):
-                result.is_cut = sequence == max(timeline.segments)
-                raise Truncated("it has no footer, so it was cut short, or copied while it was being written",
-                                advice="restore that segment")
-            if until is not None and (first_entries(before.path).min_timestamp or 0) >= until + from_micros(AHEAD_US_MAX):
-                break
+            if not before.closed and (sequence == end or not _lacks_only_footer(before.path)):
+                result.is_cut = sequence == end
+                raise Truncated("the segment has no footer, so it was cut short or copied while it was being written",
+                                advice=f"restore it{_OR_SHORT_LOG if result.is_cut else ''}")
+            if until is not None:       # No write is further ahead of its successors than the largest error of a clock.
+                is_past = (first_entries(before.path).min_timestamp or 0) >= until + from_micros(AHEAD_US_MAX)
             sequence += 1
+        if timeline.latest is not None and sequence <= timeline.latest.sequence:
+            result.is_cut = True
+            raise MissingSegment("this segment was archived, but it is missing", advice=f"restore it{_OR_SHORT_LOG}")
     except CorruptionError as error:
         result.problem = Problem(error.kind, None, None, f"{timeline.name_of(sequence)}: {error.detail}", error.advice)
     return result
@@ -194,6 +210,10 @@ def _next_segment(backup: Found, before: Segment | None, timeline: _Timeline, se
     with open_segment(timeline.path_of(sequence)) as segment:
         if error := renamed(segment):
             raise error
+        latest, writer = timeline.latest, writer_of(segment.header)
+        if latest is not None and latest.sequence == sequence and writer is not None and writer.id != latest.writer_id:
+            raise Contradiction("the segment is from another history of the log than the one that was archived here",
+                                advice="restore it")
         if before is None:
             return segment
         if segment.header.tablet_id != before.header.tablet_id:
@@ -204,6 +224,12 @@ def _next_segment(backup: Found, before: Segment | None, timeline: _Timeline, se
             raise Contradiction(f"the segment is from another history of the log than {segment_name(before.sequence)}",
                                 advice=_OTHER_HISTORY)
         return segment
+
+
+def _lacks_only_footer(path: str) -> bool:
+    """Return whether a segment is encrypted and ends with an entry, as one does that was closed on a full disk."""
+    with open_segment(path) as segment:
+        return segment.cipher is not None and segment.end_of_entries() == segment.file_size
 
 
 def _require_prefix(backup: Found, archived: Segment) -> None:
