@@ -2,16 +2,19 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
 import click
 
 from kudu_storage.common.ages import AGE_MAX_S, parse_age
-from kudu_storage.common.hybrid_time import from_micros, hybrid_time_of, time_text
+from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, from_micros, parse_time, time_text
+from kudu_storage.errors import InvalidArgument
 
 ZONE_ADVICE: Final = "a time that ends with Z for UTC, or with an offset such as +02:00"
 _HYBRID_DIGITS_MIN: Final = 19          # since 1977
+# Unix time in nanoseconds has 19 digits too. Until 2092, it is a hybrid time before the year 2000.
+_YEAR_2000: Final = from_micros(946_684_800_000_000)
+_NUMBER_CAUSE: Final = "a number is a hybrid time, not Unix time or a date"
 # Python would take any character for the separator, and so the offset in 2026-11-23+02:00 for a time of day.
 _DATE: Final = re.compile(r"\d{4}-?(\d\d-?\d\d|W\d\d-?\d)([Tt _]\d.*)?")
 
@@ -28,21 +31,35 @@ class GivenTime(NamedTuple):
     timestamp: int
     local_timestamp: int
 
-    def doubt(self) -> str | None:
+    def doubt(self, option: str = "--at") -> str | None:
         """Say how the time is read and what to write instead, if the user may have meant another one."""
-        read = f"--at {self.text} is read as {time_text(self.timestamp)}"
         if not is_clear_form(self.text):
-            cause = "a number is a hybrid time, not Unix time or a date" if self.text.isdecimal() \
-                else "what follows the date is the time of day"
-            return f"{read}, because {cause}; try: a time such as 2026-11-23T14:59:24Z"
+            cause = _NUMBER_CAUSE if self.text.isdecimal() else "what follows the date is the time of day"
+            return self.misread(option, cause)
         if self.local_timestamp != self.timestamp:
-            return f"{read}, not as local time, because it has no time zone; try: {ZONE_ADVICE}"
+            return f"{self._reading(option)}, not as local time, because it has no time zone; try: {ZONE_ADVICE}"
         return None
+
+    def misread(self, option: str, cause: str) -> str:
+        """Say how the time is read, and why."""
+        return f"{self._reading(option)}, because {cause}; try: a time such as 2026-11-23T14:59:24Z"
+
+    def _reading(self, option: str) -> str:
+        time = "a time before 1970" if self.timestamp < 0 else "a time after 2112" if self.timestamp > TIMESTAMP_MAX \
+            else time_text(self.timestamp)
+        return f"{option} {self.text} is read as {time}"
 
     def warn(self) -> None:
         """Print the doubt, if there is one, to standard error."""
         if doubt := self.doubt():
             click.echo(f"warning: {doubt}", err=True)
+
+
+def _given_time(text: str, param: click.Parameter | None, ctx: click.Context | None) -> GivenTime:
+    try:
+        return GivenTime(text.strip(), *parse_time(text))
+    except InvalidArgument as error:
+        raise click.BadParameter(error.detail, ctx, param) from None
 
 
 class TimeAsGiven(click.ParamType):  # type: ignore[type-arg]
@@ -51,20 +68,23 @@ class TimeAsGiven(click.ParamType):  # type: ignore[type-arg]
     name = "timestamp"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> GivenTime:
-        text = str(value)
-        if text.isdecimal():
-            if int(text) >= 2**64:
-                self.fail(f"{text} does not fit in 64 bits", param, ctx)
-            return GivenTime(text, int(text), int(text))
-        try:
-            moment = datetime.fromisoformat(text)
-        except ValueError:
-            self.fail(f"{text!r} is neither a hybrid-time integer nor a time such as 2026-11-23T14:59:24Z", param, ctx)
-        timestamp = hybrid_time_of(moment.replace(tzinfo=moment.tzinfo or UTC))
-        if not 0 <= timestamp < 2**64:
-            self.fail(f"{text} is outside the range of hybrid time (1970 to 2112)", param, ctx)
-        offset = None if moment.tzinfo else moment.astimezone().utcoffset()
-        return GivenTime(text, timestamp, timestamp - from_micros((offset or timedelta()) // timedelta(microseconds=1)))
+        given = _given_time(str(value), param, ctx)
+        if not 0 <= given.timestamp <= TIMESTAMP_MAX:
+            self.fail(f"{given.text} does not fit in 64 bits" if given.text.isdecimal()
+                      else f"{given.text} is outside the range of hybrid time (1970 to 2112)", param, ctx)
+        return given
+
+
+def time_bound(ctx: click.Context, param: click.Parameter, text: str | None) -> int | None:
+    """An option's callback. As HybridTime, but for one end of a range, which may lie before 1970 or after 2112."""
+    if text is None:
+        return None
+    given, option = _given_time(text, param, ctx), param.opts[0]
+    is_early_number = given.text.isdecimal() and given.timestamp < _YEAR_2000
+    doubt = given.misread(option, _NUMBER_CAUSE) if is_early_number else given.doubt(option)
+    if doubt and given.text != "0":         # Zero is the same time in every unit.
+        click.echo(f"warning: {doubt}", err=True)
+    return given.timestamp
 
 
 class HybridTime(click.ParamType):  # type: ignore[type-arg]

@@ -1,29 +1,31 @@
 """`kudu-storage wal ...`: commands that inspect write-ahead log segments. The work is in kudu_storage.wal.
 
 Exit codes: 0 for success, 1 if a problem was found, 2 for usage errors. All commands except `repair` are read-only.
+Each command prints what it can read, and names the rest on standard error; the problems are the output of `verify`.
 """
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NoReturn
 
 import click
 from click.core import ParameterSource
 
 from kudu_storage.cli.flags import FlagGroup
+from kudu_storage.cli.hybrid_time import time_bound
 from kudu_storage.cli.keys import require_log_key, with_file_keys
 from kudu_storage.cli.row_files import row_file, with_csv_options
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
-    from kudu_storage.wal.report import SegmentReport
-    from kudu_storage.wal.tools.tail import NewBatches
-
+    from kudu_storage.wal.report import Problem, SegmentReport
+    from kudu_storage.wal.tools.segment_check import Batches
 
 
 class _LogPath(click.Path):
@@ -57,6 +59,14 @@ _REPORT = click.option("--report", type=click.Choice(["text", "json"]), default=
                        help="Format of the report on standard output.")
 
 
+def _finish(problems: Sequence[Problem], warnings: Sequence[str] = (), *, is_ok: bool = True) -> NoReturn:
+    """Name what the command could not read, and exit."""
+    sys.stdout.flush()
+    for line in (*(f"warning: {warning}" for warning in warnings), *map(str, problems)):
+        click.echo(line, err=True)
+    sys.exit(0 if is_ok and not problems else 1)
+
+
 @click.group(cls=FlagGroup)
 def wal() -> None:
     """Inspect write-ahead log (WAL) segments. DIR is the directory that holds one tablet's segments."""
@@ -74,9 +84,14 @@ def wal() -> None:
 def dump(path: str, print_entries: str, print_meta: bool, truncate_data: int) -> None:
     """Print one segment FILE in the format of the kudu tool."""
     from kudu_storage.wal.tools.dump import dump_segment
+    from kudu_storage.wal.tools.offline_log import OfflineLog
 
     dump_segment(path, sys.stdout, print_entries=print_entries, print_meta=print_meta,
                  truncate_data=truncate_data)
+    # Kudu's tool ends quietly at a cut, and does not look at indexes.
+    with OfflineLog(path) as log:
+        list(log.check())
+        _finish(log.problems, log.warnings)
 
 
 @wal.command()
@@ -120,10 +135,7 @@ def stat(path: str, report: str) -> None:
     require_log_key(path)
     result = run(path)
     click.echo(json.dumps(result.to_json()) if report == "json" else "\n".join(result.lines()))
-    corrupt = [segment for segment in result.segments if segment.status in ("corrupt", "unreadable")]
-    for segment in corrupt:
-        click.echo(segment_line(segment), err=True)
-    sys.exit(1 if corrupt else 0)
+    _finish(result.problems)
 
 
 @wal.command()
@@ -132,27 +144,31 @@ def stat(path: str, report: str) -> None:
 @click.option("--index", "index_range", metavar="FIRST[-LAST]",
               help="Match only this log index, or this inclusive range of indexes.")
 @click.option("--term", type=click.IntRange(min=0), help="Match only operations of this Raft term.")
-@click.option("--since", metavar="TIME",
+@click.option("--since", metavar="TIME", callback=time_bound,
               help="Match operations at or after this hybrid time or ISO 8601 time (UTC unless it has a zone).")
-@click.option("--until", metavar="TIME",
+@click.option("--until", metavar="TIME", callback=time_bound,
               help="Match operations before this hybrid time or ISO 8601 time (UTC unless it has a zone).")
 @click.option("--key", "key", metavar="VALUE", multiple=True,
               help="Match only writes to the row with this primary key. Repeat for each key column, in order.")
 @click.option("--limit", type=click.IntRange(min=1), help="Stop after this many matches.")
 @with_file_keys
-def grep(path: str, op_type: str | None, index_range: str | None, term: int | None, since: str | None,
-         until: str | None, key: tuple[str, ...], limit: int | None) -> None:
-    """Find operations in a log directory or one segment. The exit code is 1 if none match."""
+def grep(path: str, op_type: str | None, index_range: str | None, term: int | None, since: int | None,
+         until: int | None, key: tuple[str, ...], limit: int | None) -> None:
+    """Find operations in a log directory or one segment. The exit code is 1 if none match, or if part of
+    the log cannot be read.
+    """
     require_log_key(path)
     indexes = parse_index_range(index_range)
     from kudu_storage.wal.tools.grep import grep as run
+    from kudu_storage.wal.tools.offline_log import OfflineLog
 
     found = False
-    for match in run(path, op_type=op_type, index=indexes, term=term, since=since, until=until,
-                     key=list(key) or None, limit=limit):
-        found = True
-        click.echo(f"wal-{match.segment:09d}  {match}")
-    sys.exit(0 if found else 1)
+    with OfflineLog(path) as log:
+        for match in run(log, op_type=op_type, index=indexes, term=term, since=since, until=until,
+                         key=list(key) or None, limit=limit):
+            found = True
+            click.echo(f"wal-{match.segment:09d}  {match}")
+        _finish(log.problems, log.warnings, is_ok=found)
 
 
 def parse_index_range(text: str | None) -> tuple[int | None, int | None] | None:
@@ -175,14 +191,26 @@ def parse_index_range(text: str | None) -> tuple[int | None, int | None] | None:
 @with_csv_options
 @with_file_keys
 def export(path: str, form: str, out: str | None, csv_raw: bool, csv_bom: bool) -> None:
-    """Export every row operation of a log directory or one segment as a table."""
+    """Export every row operation and plain entry of a log directory or one segment as a table.
+
+    If part of the log cannot be read, the rest goes to the --out name with ".incomplete" appended.
+    """
     from kudu_storage.wal.tools.export import export as run
+    from kudu_storage.wal.tools.offline_log import OfflineLog
 
     require_log_key(path)
     given = click.get_current_context().get_parameter_source("form") is not ParameterSource.DEFAULT
     rows = row_file(None if out is None else Path(out), form if given else None, form, csv_raw=csv_raw, csv_bom=csv_bom)
-    count = run(path, rows.path or sys.stdout.buffer, rows.format, raw_text=csv_raw, byte_order_mark=csv_bom)
-    click.echo(f"{count} row operations", err=True)
+    with OfflineLog(path) as log:
+        done = run(log, rows.path or sys.stdout.buffer, rows.format, raw_text=csv_raw, byte_order_mark=csv_bom)
+        counts = [f"{done.row_operations} row operations"] if done.row_operations or not done.plain_entries else []
+        summary = " and ".join([*counts, f"{done.plain_entries} plain entries"] if done.plain_entries else counts)
+        if log.problems:
+            summary += "; the export is incomplete"
+        if done.incomplete_path is not None:
+            summary += f", so it is in {done.incomplete_path}, and {out} was not written"
+        click.echo(summary, err=True)
+        _finish(log.problems, log.warnings)
 
 
 @wal.command()
@@ -195,34 +223,43 @@ def export(path: str, form: str, out: str | None, csv_raw: bool, csv_bom: bool) 
 def tail(directory: str, from_start: bool, no_follow: bool, interval: float) -> None:
     """Print entries as they are appended: segment, entry type, OpId and operation type. Stop with Ctrl-C."""
     from kudu_storage.wal.missing_log import is_log, no_log
-    from kudu_storage.wal.tools.tail import LogTail
+    from kudu_storage.wal.tools.offline_log import OfflineLog
+    from kudu_storage.wal.tools.tail import tail as run
 
     require_log_key(directory)
-    if no_follow and not is_log(directory):
-        raise click.BadParameter(str(no_log(directory)), param_hint="DIR")
+    if no_follow:
+        if not is_log(directory):
+            raise click.BadParameter(str(no_log(directory)), param_hint="DIR")
+        with OfflineLog(directory) as log:
+            _print_entries(log.batches())
+            _finish(log.problems, log.warnings)
+    problems: list[Problem] = []
+
+    def report(problem: Problem) -> None:
+        problems.append(problem)
+        click.echo(str(problem), err=True)
 
     def wait() -> bool:
-        if no_follow:
-            return False
         time.sleep(interval)
         return True
 
-    try:
-        with LogTail(directory, wait, from_start=from_start or no_follow) as log:
-            for new in log:
-                for line in tail_lines(new):
-                    click.echo(line)
-                sys.stdout.flush()
-    except KeyboardInterrupt:
-        sys.exit(0)
+    with contextlib.suppress(KeyboardInterrupt):
+        _print_entries(run(directory, wait, from_start=from_start, on_problem=report))
+    sys.exit(1 if problems else 0)
 
 
-def tail_lines(new: NewBatches) -> Iterator[str]:
+def _print_entries(source: Iterator[Batches]) -> None:
+    for new in source:
+        for line in tail_lines(new):
+            click.echo(line)
+
+
+def tail_lines(new: Batches) -> Iterator[str]:
     """Yield a line for each entry."""
     from kudu_storage._native.wal.entry import parse_batch
 
-    for position in range(len(new.chunk)):
-        for entry in parse_batch(new.chunk[position]):
+    for batch in new:
+        for entry in parse_batch(batch):
             time_text = f"@{entry['timestamp']}" if entry["type"] == "REPLICATE" else ""
             yield f"wal-{new.sequence:09d}  {entry['type']:<9} {entry['id']}{time_text} {entry['op_type']}"
 
@@ -245,4 +282,4 @@ def repair(directory: str, out: str, report: str) -> None:
             reason = f": {piece.reason}" if piece.reason else ""
             click.echo(f"{piece.name}  {piece.action:<8}  {piece.entries} entries, {piece.bytes} bytes{reason}")
         click.echo("nothing was left out" if result.complete else "the copy is incomplete: see above")
-    sys.exit(0 if result.complete else 1)
+    _finish(result.problems, is_ok=result.complete)

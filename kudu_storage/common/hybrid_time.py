@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import operator
 from datetime import UTC, datetime, timedelta
-from typing import Final
+from typing import Final, NamedTuple
 
 from kudu_storage.errors import InvalidArgument, WrongType
 
@@ -46,3 +46,25 @@ def hybrid_time_of(at: int | datetime) -> int:
     if at.utcoffset() is None:
         raise InvalidArgument(f"{at!r} has no time zone")
     return from_micros((at - _EPOCH) // timedelta(microseconds=1))
+
+
+class ParsedTime(NamedTuple):
+    """A time as a hybrid time. One without a time zone is `timestamp` in UTC, and `local_timestamp` locally."""
+
+    timestamp: int
+    local_timestamp: int
+
+
+def parse_time(text: str) -> ParsedTime:
+    """Parse a hybrid-time integer or an ISO 8601 time, which may lie outside 64 bits. Raises InvalidArgument."""
+    try:
+        if text.strip().isdecimal():
+            return ParsedTime(int(text), int(text))
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        raise InvalidArgument(
+            f"{text!r} is neither a hybrid-time integer nor a time such as 2026-11-23T14:59:24Z") from None
+    timestamp = hybrid_time_of(moment.replace(tzinfo=moment.tzinfo or UTC))
+    is_local = moment.tzinfo is None and 0 <= timestamp <= TIMESTAMP_MAX
+    offset = (moment.astimezone().utcoffset() if is_local else None) or timedelta()
+    return ParsedTime(timestamp, timestamp - from_micros(offset // timedelta(microseconds=1)))

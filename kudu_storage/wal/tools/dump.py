@@ -21,7 +21,7 @@ from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.protos import enum_name
 from kudu_storage.protos.text import debug_string, short_debug_string
 from kudu_storage.schema.schema import Schema
-from kudu_storage.wal.reader import open_segment
+from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.tools.entries import (
     ALTER_SCHEMA_OP,
     COMMIT,
@@ -54,16 +54,21 @@ def dump_segment(path: str | os.PathLike[str], out: TextIO | BinaryIO, *, print_
     Raises InvalidArgument for an unknown `print_entries`, and the errors of open_segment() and of reading.
     """
     print_type = parse_print_type(print_entries)
-    write = binary_or_text_writer(out)
     with open_segment(path) as segment:
-        if print_meta:
-            write("Header:\n" + debug_string(segment.header))
-        if print_type != "none":
-            tablet_schema = Schema.from_pb(segment.header.schema)
-            printer = _printer(print_type, tablet_schema, truncate_data)
-            _write_all((text for entry in segment_entries(segment) for text in printer(entry)), write)
-        if print_meta and segment.footer is not None:
-            write("Footer:\n" + debug_string(segment.footer))
+        print_segment(segment, binary_or_text_writer(out), print_type, print_meta, truncate_data)
+
+
+def print_segment(segment: Segment, write: Callable[[str], None], print_type: PrintType, print_meta: bool,
+                  truncate_data: int) -> None:
+    """Print an open segment, as dump_segment() does."""
+    if print_meta:
+        write("Header:\n" + debug_string(segment.header))
+    if print_type != "none":
+        tablet_schema = Schema.from_pb(segment.header.schema)
+        printer = _printer(print_type, tablet_schema, truncate_data)
+        _write_all((text for entry in segment_entries(segment) for text in printer(entry)), write)
+    if print_meta and segment.footer is not None:
+        write("Footer:\n" + debug_string(segment.footer))
 
 
 def parse_print_type(text: str) -> PrintType:

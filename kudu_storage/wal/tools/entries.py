@@ -5,20 +5,19 @@ kudu_storage.wal.reader classifies corruption; this module only decodes batches.
 """
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from typing import Any, Final
 
-from kudu_storage.errors import BadFormat, BlankSegment, CorruptionError, Unsupported
+from kudu_storage.errors import BadFormat, CorruptionError, Unsupported
 from kudu_storage.protos import pb
 from kudu_storage.schema.row_codec import RowOperation, decode_row_operations
 from kudu_storage.schema.schema import Schema
-from kudu_storage.wal.missing_log import is_log, no_log
-from kudu_storage.wal.reader import Segment, SegmentFile, list_segments, open_listed, open_segment, sequence_of_name
+from kudu_storage.wal.reader import Segment
 
 # Values of kudu.log.LogEntryTypePB and kudu.consensus.OperationType.
 REPLICATE: Final = 1
 COMMIT: Final = 2
+NO_OP: Final = 1
 WRITE_OP: Final = 3
 ALTER_SCHEMA_OP: Final = 4
 # Clients of one tablet rarely use more than a few schemas; this only bounds the memory of a strange log.
@@ -34,7 +33,7 @@ def segment_entries(segment: Segment) -> Iterator[pb.LogEntryPB]:
     count = 0
     for chunk in segment.scan():
         for i, (offset, _, _) in enumerate(chunk.refs()):
-            batch = _parse_batch(chunk[i])
+            batch = parse_entry_batch(chunk[i])
             if batch is None:
                 if segment.malformed_status(offset) == "torn_tail":
                     return
@@ -47,7 +46,8 @@ def segment_entries(segment: Segment) -> Iterator[pb.LogEntryPB]:
         raise error
 
 
-def _parse_batch(data: bytes) -> pb.LogEntryBatchPB | None:
+def parse_entry_batch(data: bytes) -> pb.LogEntryBatchPB | None:
+    """Return the entries of a batch, or None if it is not a valid LogEntryBatchPB."""
     from google.protobuf.message import DecodeError
 
     batch = pb.LogEntryBatchPB()
@@ -144,30 +144,6 @@ def alter_failed(commit: pb.CommitMsg) -> bool:
     return any(op.HasField("failed_status") for op in commit.result.ops)
 
 
-def open_log(source: str | os.PathLike[str]) -> Iterator[Segment]:
-    """Yield the segments of a log directory in order, or a single segment file. Each is closed before the next.
-
-    As in Kudu, a preallocated file without a header is skipped, and so is a file that the log's writer removed
-    meanwhile. Raises NotFound if there is no log, and the errors of open_segment().
-    """
-    is_directory = os.path.isdir(source)
-    name = os.fspath(source)
-    files = list_segments(source) if is_directory else [SegmentFile(name, sequence_of_name(name))]
-    if not files and not is_log(source):
-        raise no_log(source)
-    for file in files:
-        try:
-            segment = open_listed(file) if is_directory else open_segment(file.path)
-        except BlankSegment:
-            continue
-        if segment is None:
-            continue
-        with segment:
-            yield segment
-
-
-def log_entries(source: str | os.PathLike[str]) -> Iterator[tuple[Segment, Any]]:
-    """Yield all entries of a log, each with its segment. Raises as open_log() and segment_entries()."""
-    for segment in open_log(source):
-        for entry in segment_entries(segment):
-            yield segment, entry
+def is_plain_entry(message: pb.ReplicateMsg) -> bool:
+    """Return whether an operation carries a program's own payload, as those of a Log or a RaftReplica do."""
+    return message.op_type == NO_OP and message.noop_request.HasField("payload_for_tests")

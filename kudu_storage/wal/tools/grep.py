@@ -9,11 +9,10 @@ import os
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from decimal import Context, Decimal, InvalidOperation
 from typing import Any
 
-from kudu_storage.common.hybrid_time import from_micros, to_datetime
+from kudu_storage.common.hybrid_time import parse_time, time_text
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import CorruptionError, InvalidArgument, Unsupported
 from kudu_storage.protos import enum_name
@@ -28,8 +27,9 @@ from kudu_storage.wal.tools.entries import (
     SchemaCache,
     SchemaHistory,
     decode_write_of,
-    log_entries,
+    is_plain_entry,
 )
+from kudu_storage.wal.tools.offline_log import OfflineLog, reading
 
 KeyPart = str | int | bytes
 
@@ -48,7 +48,7 @@ class Match:
         return f"{self.opid}@{self.timestamp} {time_text(self.timestamp)} {self.op_type} {self.detail}".rstrip()
 
 
-def grep(source: str | os.PathLike[str], *, op_type: str | None = None,
+def grep(source: str | os.PathLike[str] | OfflineLog, *, op_type: str | None = None,
          index: tuple[int | None, int | None] | None = None, term: int | None = None,
          since: int | str | None = None, until: int | str | None = None, key: Sequence[KeyPart] | None = None,
          limit: int | None = None) -> Iterator[Match]:
@@ -61,35 +61,42 @@ def grep(source: str | os.PathLike[str], *, op_type: str | None = None,
         key: A string or Python value for each key column. Only writes to that row match, and `detail` has what they do
             to it.
 
-    Raises InvalidArgument for an invalid condition, and the errors of opening segments. On corruption it raises
-    CorruptionError after the earlier matches.
+    Raises InvalidArgument for an invalid condition. What cannot be read is passed over, and reported after the matches
+    as offline_log.reading() does.
     """
     wanted_type = _op_type(op_type) if op_type is not None else None
     first_index, last_index = index or (None, None)
-    first_time, end_time = parse_time(since), parse_time(until)
-    left = limit
+    first_time, end_time = (parse_time(time).timestamp if isinstance(time, str) else time for time in (since, until))
+    if limit is not None and limit <= 0:
+        return
+    found = keyless = 0
     schemas = SchemaCache()
-    for segment, message, tablet_schemas in _operations(source):
-        if left is not None and left <= 0:
-            return
-        opid = OpId(message.id.term, message.id.index)
-        name = enum_name("kudu.consensus.OperationType", message.op_type)
-        if (wanted_type is not None and name != wanted_type) or (term is not None and opid.term != term) \
-                or not _within(opid.index, first_index, None if last_index is None else last_index + 1) \
-                or not _within(message.timestamp, first_time, end_time):
-            continue
-        detail = _detail(message, tablet_schemas, schemas) if key is None \
-            else _key_detail(message, tablet_schemas, schemas, key)
-        if detail is not None:
-            yield Match(segment, opid, message.timestamp, name, detail)
-            left = None if left is None else left - 1
+    with reading(source) as log:
+        for segment, message, tablet_schemas in _operations(log):
+            opid = OpId(message.id.term, message.id.index)
+            name = enum_name("kudu.consensus.OperationType", message.op_type)
+            if (wanted_type is not None and name != wanted_type) or (term is not None and opid.term != term) \
+                    or not _within(opid.index, first_index, None if last_index is None else last_index + 1) \
+                    or not _within(message.timestamp, first_time, end_time):
+                continue
+            keyless += key is not None and is_plain_entry(message)
+            detail = _detail(message, tablet_schemas, schemas) if key is None \
+                else _key_detail(message, tablet_schemas, schemas, key)
+            if detail is not None:
+                yield Match(segment, opid, message.timestamp, name, detail)
+                found += 1
+                if found == limit:
+                    log.stop_at(segment)
+                    break
+        if keyless:
+            log.add_warning(f"{keyless} plain entries were not searched, because they have no primary key")
 
 
-def _operations(source: str | os.PathLike[str]) -> Iterator[tuple[int, Any, list[Schema]]]:
+def _operations(log: OfflineLog) -> Iterator[tuple[int, Any, list[Schema]]]:
     """Yield each operation's segment number, ReplicateMsg and candidate schemas, the likeliest first."""
     history: SchemaHistory | None = None
-    for segment, entry in log_entries(source):
-        if history is None:
+    for segment, entry, _, after in log.entries():
+        if history is None or after is not None:        # The missing entries may have changed the schema.
             history = SchemaHistory(Schema.from_pb(segment.header.schema))
         if entry.type == REPLICATE:
             yield segment.sequence, entry.replicate, history.candidates(entry.replicate.id.index)
@@ -157,30 +164,6 @@ def _op_type(text: str) -> str:
         raise InvalidArgument(f"unknown operation type {text!r}",
                               advice=", ".join(n for n in known if not n.startswith(("number", "UNKNOWN"))))
     return name
-
-
-def parse_time(value: int | str | None) -> int | None:
-    """Parse a hybrid time from a number, a numeric string or an ISO time. Raises InvalidArgument."""
-    if value is None or isinstance(value, int):
-        return value
-    if value.strip().isdecimal():
-        return int(value)
-    try:
-        moment = datetime.fromisoformat(value)
-    except ValueError:
-        raise InvalidArgument(f"{value!r} is neither a hybrid timestamp nor an ISO 8601 time",
-                              advice="a number as `wal dump` prints after the @, or 2026-01-31T12:00:00") from None
-    moment = moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC)
-    elapsed = moment - datetime(1970, 1, 1, tzinfo=UTC)
-    return from_micros((elapsed.days * 86_400 + elapsed.seconds) * 1_000_000 + elapsed.microseconds)
-
-
-def time_text(timestamp: int) -> str:
-    """Format the physical part of a hybrid time in UTC, or return "-" if it is out of the calendar's range."""
-    try:
-        return to_datetime(timestamp).isoformat(timespec="microseconds").replace("+00:00", "Z")
-    except (OverflowError, ValueError):
-        return "-"
 
 
 def key_cells(schema: Schema, key: Sequence[KeyPart]) -> list[bytes]:

@@ -9,12 +9,13 @@ from __future__ import annotations
 import os
 from typing import BinaryIO, TextIO
 
-from kudu_storage.errors import KuduStorageError, NotFound
+from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import pb
 from kudu_storage.protos.text import debug_string
+from kudu_storage.wal.missing_log import is_log, no_log
 from kudu_storage.wal.report import Problem, SegmentReport
-from kudu_storage.wal.tools.dump import binary_or_text_writer, dump_segment, parse_print_type
-from kudu_storage.wal.tools.verify import verify
+from kudu_storage.wal.tools.dump import binary_or_text_writer, parse_print_type, print_segment
+from kudu_storage.wal.tools.offline_log import OfflineLog
 
 
 def dump_log(folder: str | os.PathLike[str], out: TextIO | BinaryIO, *, print_entries: str = "decoded",
@@ -24,26 +25,24 @@ def dump_log(folder: str | os.PathLike[str], out: TextIO | BinaryIO, *, print_en
     The options and `out` are as for dump_segment(). Returns the problems that `verify` finds, and what could not be
     printed. Raises InvalidArgument for an unknown `print_entries`, and NotFound or DiskError for the directory.
     """
-    parse_print_type(print_entries)
-    report = verify(folder)
-    problems = list(report.problems)
-    corrupt = {problem.segment for problem in problems}
+    print_type = parse_print_type(print_entries)
     write = binary_or_text_writer(out)
-    for segment in report.segments:
-        if segment.status in ("blank", "unreadable"):
-            continue
-        try:
-            dump_segment(segment.path, out, print_entries=print_entries, print_meta=print_meta,
-                         truncate_data=truncate_data)
-        except KuduStorageError as error:
-            if isinstance(error, NotFound) and not os.path.lexists(segment.path):
-                continue                # the log's writer removed it meanwhile
-            if segment.sequence not in corrupt:
-                problems.append(Problem.of(error, segment.sequence))
-            continue
-        if print_meta and not segment.footer:
-            write("Footer:\n" + debug_string(_rebuilt_footer(segment)))
-    return problems
+    with OfflineLog(folder, to_come=True) as log:
+        if not log.files and not is_log(folder):
+            return [Problem.of(no_log(folder))]
+        for file in log.check():
+            if file.segment is None:
+                continue
+            try:
+                with file.segment.readable() as segment:
+                    print_segment(segment, write, print_type, print_meta, truncate_data)
+            except KuduStorageError as error:
+                if not file.problems():
+                    log.add_problem(Problem.of(error, file.sequence))
+                continue
+            if print_meta and not file.segment.closed and file.open_error is None:
+                write("Footer:\n" + debug_string(_rebuilt_footer(file.report())))
+        return log.problems
 
 
 def _rebuilt_footer(segment: SegmentReport) -> pb.LogSegmentFooterPB:

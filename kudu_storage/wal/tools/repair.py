@@ -2,26 +2,30 @@
 
 Invariants:
 P1  The output is a prefix of the log: nothing is copied after the first position where an entry may be missing.
-P2  Intact segments are copied byte for byte. A corrupt one is truncated after its last valid entry and has no footer.
+P2  Intact segments are copied byte for byte. A corrupt one is truncated after its last valid entry, and gets a new
+    footer only if others follow it. Headers are never changed, so each segment still names its writer.
 P3  All files and their names are durable when repair() returns.
 """
 from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
 from kudu_storage._native.base.disk import Disk
-from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, Truncated
+from kudu_storage.common.opid import OpId
+from kudu_storage.errors import DiskError, InvalidArgument, Truncated
 from kudu_storage.fs.files.server_keys import key_for_reading
 from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
 from kudu_storage.wal.log_key import store_log_key
-from kudu_storage.wal.missing_log import is_log, no_log
+from kudu_storage.wal.log_recovery import footer_bytes
 from kudu_storage.wal.number_file import NumberFile
-from kudu_storage.wal.reader import Segment, SegmentFile, list_segments, open_segment
-from kudu_storage.wal.tools.verify import Checked, check_file, check_segment, was_collected
+from kudu_storage.wal.reader import Segment, open_segment
+from kudu_storage.wal.report import Problem
+from kudu_storage.wal.segment_rewrite import rewrite_segment
+from kudu_storage.wal.tools.offline_log import OfflineLog, is_other_history
+from kudu_storage.wal.tools.segment_check import SegmentCheck
 
 _COPY_BYTES: Final = 1 << 20
 
@@ -39,18 +43,20 @@ class Piece:
 
 @dataclass(frozen=True, slots=True)
 class RepairReport:
-    """The outcome for each input file, in log order."""
+    """The outcome for each input file, in log order, and the problems of the input."""
 
     pieces: tuple[Piece, ...]
+    problems: tuple[Problem, ...]
 
     @property
     def complete(self) -> bool:
-        """Whether nothing had to be left out or truncated."""
-        return all(p.action == "copied" for p in self.pieces)
+        """Whether nothing had to be left out or truncated, and nothing is missing."""
+        return not self.problems and all(p.action == "copied" for p in self.pieces)
 
     def to_json(self) -> dict[str, Any]:
         return {"segments": [{"name": p.name, "action": p.action, "bytes": p.bytes, "entries": p.entries,
-                              "reason": p.reason} for p in self.pieces], "complete": self.complete}
+                              "reason": p.reason} for p in self.pieces], "complete": self.complete,
+                "problems": [problem.to_json() for problem in self.problems]}
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,88 +76,103 @@ def repair(directory: str | os.PathLike[str], out: str | os.PathLike[str]) -> Re
     Index chunks are not copied, because they are rebuilt from the segments. The positions of consumers are. Raises
     NotFound, InvalidArgument, DiskError.
     """
-    files = list_segments(directory)
-    if not files and not is_log(directory):
-        raise no_log(directory)
-    key = key_for_reading(directory)
-    target = _prepare(directory, out)
-    pieces: list[Piece] = []
-    stopped: str | None = None
-    previous: int | None = None      # sequence number of the last segment taken
-    last_index: int | None = None
-    for file in files:
-        name = os.path.basename(file.path)
-        if stopped is not None:
-            pieces.append(Piece(name, "left out", 0, 0, stopped))
-            continue
-        with _checked(file) as (segment, checked):
-            if checked.report.status == "removed":
-                if was_collected(files, file):
-                    _begin_again(target, pieces)
-                    previous = last_index = None
-                continue
-            plan = _plan(segment, checked, previous, last_index)
+    with OfflineLog(directory) as log:
+        key = key_for_reading(directory)
+        target = _prepare(directory, out)
+        if key is not None:
+            store_log_key(target, key.wrapped, Disk())
+        pieces = []
+        copied: list[tuple[SegmentCheck, _Plan]] = []
+        for file, plan in _plans(list(log.check()), log):
             if plan.action != "left out":
-                assert segment is not None
-                # Copy only the checked part of an unclosed segment, because a writer may still be appending.
-                end = plan.bytes if segment.closed else min(plan.bytes, checked.end_offset or 0)
-                _copy(segment, os.path.join(target, name), end, plan.bytes)
-            pieces.append(Piece(name, plan.action, plan.bytes, plan.entries, plan.reason))
-            if not plan.goes_on:
-                stopped = f"it follows {name}, where the intact part of the log ends"
-            if segment is not None:
-                previous = segment.sequence
-            if checked.tally is not None and checked.tally.last_replicate is not None:
-                last_index = checked.tally.last_replicate.index
-    if files and not pieces:
-        return repair(directory, out)           # none of those that were listed is left
+                _copy_segment(file, plan, target)
+                copied.append((file, plan))
+            pieces.append(Piece(file.name, plan.action, plan.bytes, plan.entries, plan.reason))
+        for file, plan in copied[:-1]:
+            if plan.action == "cut":
+                _add_footer(file, plan, target)
+        problems = log.problems
     for name, position in consumer_files(os.fspath(directory)).items():
         NumberFile(consumer_path(target, name)).write(position.number, Disk())
-    if key is not None:
-        store_log_key(target, key.wrapped, Disk())
     _sync_directory(target)
-    return RepairReport(tuple(pieces))
+    return RepairReport(tuple(pieces), tuple(problems))
 
 
-@contextmanager
-def _checked(file: SegmentFile) -> Iterator[tuple[Segment | None, Checked]]:
-    """Read and check a segment file. If it is unreadable, try again without its footer."""
-    segment, checked = check_file(file)
-    if segment is None and checked.report.status == "unreadable":
-        try:
-            segment = open_segment(file.path, ignore_footer=True)
-        except KuduStorageError:
-            segment = None
+def _plans(files: list[SegmentCheck], log: OfflineLog) -> Iterator[tuple[SegmentCheck, _Plan]]:
+    """Decide about each file of a log that has been read."""
+    has_commits = any(file.tally.commits for file in log.members)
+    stopped: str | None = None
+    previous: SegmentCheck | None = None
+    last: OpId | None = None
+    for file in files:
+        if stopped is not None or file.left_out is not None or file.is_unused:
+            yield file, _Plan("left out", 0, 0, stopped or file.left_out or file.report().detail, True)
+            continue
+        if file.segment is None:
+            # Kudu skips a blank file. If it held a segment, the next one does not continue the copy.
+            plan = _Plan("left out", 0, 0, file.problems()[0].detail, file.report().status == "blank")
+        elif reason := _break_before(file, previous, last):
+            plan = _Plan("left out", 0, 0, reason, False)
         else:
-            checked = check_segment(segment)
-    try:
-        yield segment, checked
-    finally:
-        if segment is not None:
-            segment.close()
+            plan = _plan(file, has_commits)
+            previous, last = file, file.tally.last_replicate or last
+        yield file, plan
+        if not plan.goes_on:
+            stopped = f"it follows {file.name}, where the intact part of the log ends"
 
 
-def _plan(segment: Segment | None, checked: Checked, previous: int | None, last_index: int | None) -> _Plan:
-    """Decide what to do with a segment, given the `previous` sequence number and the `last_index` copied. Pure."""
-    report = checked.report
-    if report.status == "blank":
-        return _Plan("left out", 0, 0, report.detail, True)
-    if segment is None or checked.end_offset is None or checked.tally is None:
-        return _Plan("left out", 0, 0, report.detail, False)
-    if previous is not None and segment.sequence != previous + 1:
-        return _Plan("left out", 0, 0, f"segment {previous + 1} is missing before it", False)
-    first = checked.tally.first_replicate
-    if last_index is not None and first is not None and first.index > last_index + 1:
-        return _Plan("left out", 0, 0, f"operations {last_index + 1} to {first.index - 1} are missing before it", False)
-    if checked.tally.jumps:
-        # The batch with the jump and all after it are left out: what it stands on is not there.
-        before, after, offset = checked.tally.jumps[0]
+def _break_before(file: SegmentCheck, previous: SegmentCheck | None, last: OpId | None) -> str | None:
+    """Say why a segment does not continue the `previous` one and the `last` operation, if it does not."""
+    if previous is None:
+        return None
+    assert file.segment is not None and previous.segment is not None
+    if file.segment.sequence != previous.segment.sequence + 1:
+        return f"segment {previous.segment.sequence + 1} is missing before it"
+    first = file.tally.first_replicate
+    if is_other_history(previous, file):
+        return "it is from another history of the log"
+    if last is not None and first is not None and first.index > last.index + 1:
+        return f"operations {last.index + 1} to {first.index - 1} are missing before it"
+    return None
+
+
+def _plan(file: SegmentCheck, has_commits: bool) -> _Plan:
+    """Decide how much of a segment to copy."""
+    assert file.segment is not None and file.end is not None
+    end, entries = file.end, file.tally.entries
+    if file.tally.jumps:
+        # The batch with the jump and all after it are left out: the operations before them are missing.
+        before, after, offset = file.tally.jumps[0]
         return _Plan("cut", offset, 0, f"operations {before + 1} to {after - 1} are missing in it", False)
-    if report.status in ("ok", "zero_tail"):
-        return _Plan("copied", segment.file_size, report.entries, "", True)
-    complete = (checked.end_offset == segment.end_offset and segment.closed) \
-        or segment.is_corrupt_footer(checked.end_offset, report.entries)
-    return _Plan("cut", checked.end_offset, report.entries, report.detail, complete)
+    if end.status in ("ok", "zero_tail"):
+        if file.lacks_footer:
+            # The next segment's first index shows a lost REPLICATE, but nothing shows a lost COMMIT.
+            return _Plan("cut", end.offset, entries, "it has no footer although others follow", not has_commits)
+        return _Plan("copied", file.segment.file_size, entries, "", True)
+    with file.segment.readable() as segment:
+        is_complete = (end.offset == segment.end_offset and segment.closed) \
+            or segment.is_corrupt_footer(end.offset, entries)
+    return _Plan("cut", end.offset, entries, end.detail, is_complete)
+
+
+def _copy_path(file: SegmentCheck, target: str) -> str:
+    """A file that was renamed gets back the name that its header implies."""
+    return os.path.join(target, f"wal-{file.sequence:09d}")
+
+
+def _copy_segment(file: SegmentCheck, plan: _Plan, target: str) -> None:
+    assert file.segment is not None and file.end is not None
+    with file.segment.readable() as segment:
+        # Copy only the checked part of an unclosed segment, because a writer may still be appending.
+        _copy(segment, _copy_path(file, target), plan.bytes if segment.closed else min(plan.bytes, file.end.offset),
+              plan.bytes)
+
+
+def _add_footer(file: SegmentCheck, plan: _Plan, target: str) -> None:
+    """Close the copy of a segment that has lost only its footer. Readers would otherwise suspect missing entries."""
+    footer = footer_bytes(file.tally.entries, file.tally.min_replicate_index, file.tally.max_replicate_index)
+    with open_segment(_copy_path(file, target)) as copy:
+        rewrite_segment(copy, plan.bytes, [footer], Disk())
 
 
 def _prepare(directory: str | os.PathLike[str], out: str | os.PathLike[str]) -> str:
@@ -166,14 +187,6 @@ def _prepare(directory: str | os.PathLike[str], out: str | os.PathLike[str]) -> 
     except OSError as error:
         raise DiskError(f"cannot use the output directory: {error.strerror}", path=target) from error
     return target
-
-
-def _begin_again(target: str, pieces: list[Piece]) -> None:
-    """Delete the segments copied so far, because log GC has moved the log's start past them meanwhile."""
-    for piece in pieces:
-        if piece.action != "left out":
-            os.unlink(os.path.join(target, piece.name))
-    pieces.clear()
 
 
 def _copy(segment: Segment, target: str, size: int, total: int) -> None:

@@ -10,9 +10,8 @@ from typing import Any, TypeVar
 from kudu_storage._native.wal.entry import EntryTally
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.wal.consumer_positions import ConsumerLag, consumer_files, lags_of
-from kudu_storage.wal.missing_log import is_log, no_log
-from kudu_storage.wal.report import SegmentReport
-from kudu_storage.wal.tools.verify import check_file, log_files
+from kudu_storage.wal.report import Problem, SegmentReport
+from kudu_storage.wal.tools.offline_log import OfflineLog
 
 Key = TypeVar("Key", str, int)
 
@@ -23,7 +22,7 @@ class LogStat:
     count.
 
     `file_bytes` is the size of the files, `stored_bytes` that of the entries as stored, and `data_bytes` that after
-    decompression.
+    decompression. With `problems`, the totals cover only what could be read.
     """
 
     segments: list[SegmentReport] = field(default_factory=list)
@@ -43,6 +42,7 @@ class LogStat:
     min_timestamp: int | None = None
     max_timestamp: int | None = None
     consumers: dict[str, ConsumerLag] = field(default_factory=dict)
+    problems: list[Problem] = field(default_factory=list)
 
     def add(self, report: SegmentReport, tally: EntryTally | None) -> None:
         """Add one segment to the totals."""
@@ -85,6 +85,7 @@ class LogStat:
             "batch_sizes": {str(size): self.batch_sizes[size] for size in sorted(self.batch_sizes)},
             "index_steps_back": self.replaced, "ops_per_second": self.ops_per_second,
             "consumers": {name: lag._asdict() for name, lag in self.consumers.items()},
+            "problems": [problem.to_json() for problem in self.problems],
         }
 
     def lines(self) -> list[str]:
@@ -107,18 +108,12 @@ class LogStat:
 
 
 def stat(path: str | os.PathLike[str]) -> LogStat:
-    """Read a log directory or one segment file. Raises NotFound, DiskError. Corruption is recorded in the reports."""
+    """Read a log directory or one segment file. Raises NotFound, DiskError. Corruption is recorded in the result."""
     result = LogStat()
-    files = log_files(path)
-    if not files and not is_log(path):
-        raise no_log(path)
-    for file in files:
-        segment, checked = check_file(file)
-        if segment is not None:
-            segment.close()
-        if checked.report.status == "removed":
-            continue                    # by the log's writer, since the directory was listed
-        result.add(checked.report, checked.tally)
+    with OfflineLog(path) as log:
+        for file in log.check():
+            result.add(file.report(), file.tally if file.left_out is None else None)
+        result.problems = log.corruption
     if os.path.isdir(path):
         held = [(s.min_index, s.max_index) for s in result.segments if s.min_index and s.max_index] or [(1, 0)]
         result.consumers = lags_of(consumer_files(os.fspath(path)), held[0][0], held[-1][1])

@@ -12,6 +12,7 @@ from support.wal import wal_format as spec
 
 from kudu_storage._native.wal.segment import SegmentScanner
 from kudu_storage.fs.files.memory_file import create_memory_file
+from kudu_storage.wal.reader import Segment, list_segments, open_segment
 
 GOLDEN = Path(__file__).resolve().parents[2] / "golden" / "wal"
 COUNTS: dict[str, dict[str, Any]] = json.loads((GOLDEN / "counts.json").read_text())
@@ -66,3 +67,10 @@ def scan_fd(fd: int, segment: spec.Segment, size: int, *, closed: bool | None = 
     while (chunk := scanner.next_chunk(target_bytes)) is not None:
         batches += [chunk[i] for i in range(len(chunk))]
     return batches, scanner
+
+
+def open_segments(directory: str | Path) -> Iterator[Segment]:
+    """Yield the segments of an intact log in order. Each is closed before the next."""
+    for file in list_segments(directory):
+        with open_segment(file.path) as segment:
+            yield segment

@@ -88,8 +88,8 @@ def test_segments_collected_while_a_log_is_verified_are_no_problem(log: Log) -> 
             log.gc()
 
     report = verify(log.path, collect)
-    assert report.ok and seen[0] == 1 and seen[1] not in (None, 2)
-    assert [s.sequence for s in report.segments] == seen[1:]
+    assert not (Path(log.path) / "wal-000000002").exists()
+    assert report.ok and [s.sequence for s in report.segments] == seen == list(range(1, len(seen) + 1))
 
 
 @pytest.mark.real_time
@@ -111,7 +111,7 @@ def test_every_tool_finds_a_busy_log_intact(log: Log, tmp_path: Path) -> None:
             assert verify(log.path).problems == ()
             assert {s.status for s in stat(log.path).segments} <= {"ok", "zero_tail", "blank", "torn_tail"}
             assert sum(1 for _ in grep(log.path)) > 0
-            assert export(log.path, io.BytesIO()) == 0      # no rows in it
+            assert export(log.path, io.BytesIO()).plain_entries > 0
             assert dump_log(log.path, io.BytesIO(), print_entries="id") == []
             assert {p.kind for p in replay(log.path).report.problems} <= {"flushed_rowsets", "no_table"}
             copy = tmp_path / str(turn)

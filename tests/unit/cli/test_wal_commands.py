@@ -16,7 +16,7 @@ from kudu_storage.cli.wal import parse_index_range, wal
 from kudu_storage.errors import BadChecksum, InvalidArgument, NotFound
 from kudu_storage.wal.tools.repair import repair
 from kudu_storage.wal.tools.stat import stat
-from kudu_storage.wal.tools.tail import LogTail
+from kudu_storage.wal.tools.tail import tail
 from kudu_storage.wal.tools.verify import verify
 
 FIRST, SECOND = "wal-000000001", "wal-000000002"
@@ -214,7 +214,7 @@ def test_repair_continues_after_a_segment_with_only_a_corrupt_footer(log: Path, 
         out = tmp_path / f"out{number}"
         report = repair(log, out)
         assert [(p.action, p.entries) for p in report.pieces] == [("cut", 88), ("copied", 10)]
-        assert [s.entries for s in verify(out).segments] == [88, 10]
+        assert [s.entries for s in verify(out).segments] == [88, 10] and verify(out).ok
 
 
 def test_repair_stops_before_a_gap(log: Path, tmp_path: Path) -> None:
@@ -261,8 +261,7 @@ class Script:
 
 
 def follow(directory: Path, wait: Script, *, from_start: bool = False) -> list[tuple[int, bytes]]:
-    with LogTail(directory, wait, from_start=from_start) as tail:
-        return [(new.sequence, new.chunk[i]) for new in tail for i in range(len(new.chunk))]
+    return [(new.sequence, batch) for new in tail(directory, wait, from_start=from_start) for batch in new]
 
 
 def batches_of(name: str) -> list[tuple[int, bytes]]:
@@ -308,11 +307,11 @@ def test_tail_waits_for_a_log_to_begin(log: Path) -> None:
 
 
 def test_tail_reports_corruption_only_after_reading_again(log: Path) -> None:
-    good = (log / FIRST).read_bytes()
-    flip(log / FIRST, 20_000)
-    got = follow(log, Script(lambda: (log / FIRST).write_bytes(good)), from_start=True)
+    good = (log / SECOND).read_bytes()
+    flip(log / SECOND, 3000)
+    got = follow(log, Script(lambda: (log / SECOND).write_bytes(good)), from_start=True)
     assert got == batches_of("lz4-closed") + batches_of("lz4-unclosed")
-    flip(log / FIRST, 20_000)
+    flip(log / SECOND, 3000)
     with pytest.raises(BadChecksum):
         follow(log, Script(*[lambda: None] * 10), from_start=True)
 

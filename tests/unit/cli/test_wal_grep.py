@@ -12,9 +12,11 @@ import pytest
 from support.wal import wal_format as spec
 from support.wal.random_log import RandomLog, random_log
 
+from kudu_storage.common.hybrid_time import parse_time
 from kudu_storage.errors import CorruptionError, InvalidArgument, NotFound
+from kudu_storage.protos import pb
 from kudu_storage.wal.tools.export import META_COLUMNS, export
-from kudu_storage.wal.tools.grep import grep, parse_time
+from kudu_storage.wal.tools.grep import grep
 
 
 def write_log(log: RandomLog, directory: Path) -> Path:
@@ -63,11 +65,11 @@ def test_grep_by_key_shows_what_touched_the_row(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("text", "hybrid"), [
-    ("7354150000000000000", 7354150000000000000), (12, 12), ("1970-01-01T00:00:01", 1_000_000 << 12),
-    ("1970-01-01T01:00:00+01:00", 0), (None, None),
+    ("7354150000000000000", 7354150000000000000), (" 12", 12), ("1970-01-01T00:00:01", 1_000_000 << 12),
+    ("1970-01-01T01:00:00+01:00", 0),
 ])
-def test_times_are_hybrid_or_iso(text: int | str | None, hybrid: int | None) -> None:
-    assert parse_time(text) == hybrid
+def test_times_are_hybrid_or_iso(text: str, hybrid: int) -> None:
+    assert parse_time(text).timestamp == hybrid
 
 
 def test_an_invalid_time_or_kind_is_refused(tmp_path: Path) -> None:
@@ -84,7 +86,7 @@ def test_an_invalid_time_or_kind_is_refused(tmp_path: Path) -> None:
 # -- export ------------------------------------------------------------------------------------------------------------
 def exported(source: Path) -> list[dict[str, Any]]:
     out = io.BytesIO()
-    count = export(source, out)
+    count = export(source, out).row_operations
     rows = [json.loads(line) for line in out.getvalue().decode().split("\n") if line]
     assert count == len(rows)
     return rows
@@ -131,7 +133,7 @@ def test_all_formats_hold_the_same_rows(tmp_path: Path) -> None:
     assert [line[3] for line in read[1:]] == [row["op"] for row in rows]
 
 
-def test_export_writes_the_rows_before_corruption_and_then_fails(tmp_path: Path) -> None:
+def test_export_writes_the_rows_around_corruption_and_then_fails(tmp_path: Path) -> None:
     log = next(log for log in map(random_log, range(100)) if len(log.segments) > 1)
     source = write_log(log, tmp_path)
     whole = exported(source)
@@ -143,9 +145,10 @@ def test_export_writes_the_rows_before_corruption_and_then_fails(tmp_path: Path)
     with pytest.raises(CorruptionError):
         export(source, out)
     rows = [json.loads(line) for line in out.getvalue().decode().split("\n") if line]
-    assert len(rows) < len(whole)
+    lost = {(entry.replicate.id.term, entry.replicate.id.index)
+            for entry in pb.LogEntryBatchPB.FromString(batches[-1].data).entry if entry.type == 1}
     assert [(r["term"], r["index"], r["op"]) for r in rows] == \
-        [(r["term"], r["index"], r["op"]) for r in whole[:len(rows)]]
+        [(r["term"], r["index"], r["op"]) for r in whole if (r["term"], r["index"]) not in lost]
 
 
 def test_a_format_that_is_unknown_is_refused(tmp_path: Path) -> None:

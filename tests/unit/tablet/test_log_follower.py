@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from support.models import tablet_model as model
 from support.wal.crafted_log import KEY_AND_TEXT, CraftedLog, int64
+from support.wal.segments import open_segments
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
@@ -21,7 +22,7 @@ from kudu_storage._native.wal.named_stores import NamedStores
 from kudu_storage.errors import BadFormat, Contradiction, InternalError, Unsupported
 from kudu_storage.protos import message_class
 from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.wal.tools.entries import COMMIT, open_log, segment_entries
+from kudu_storage.wal.tools.entries import COMMIT, segment_entries
 
 
 def entries_of(batch: bytes) -> Any:
@@ -76,7 +77,8 @@ def test_a_follower_has_the_leaders_rows_and_commits(seed: int, allowance_bytes:
         follower.catch_up(leader)
         model.check_rows(copy, truth)
     reported = {entry.commit.commited_op_id.index: entry.commit.SerializeToString()
-                for segment in open_log(leader.log.path) for entry in segment_entries(segment) if entry.type == COMMIT}
+                for segment in open_segments(leader.log.path) for entry in segment_entries(segment)
+                if entry.type == COMMIT}
     assert follower.commits == {index: commit for index, commit in reported.items() if index > 1}
 
 

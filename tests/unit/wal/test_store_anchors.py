@@ -10,19 +10,20 @@ import pytest
 from support.files import stopped
 from support.wal import wal_format as spec
 from support.wal.crafted_log import TABLET_ID, TIMESTAMP_STEP, CraftedLog, int64
+from support.wal.segments import open_segments
 
 from kudu_storage._native.wal.store_anchors import StoreAnchors, StoreUse
 from kudu_storage.errors import BadFormat
 from kudu_storage.protos import message_class
 from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.wal.tools.entries import COMMIT, open_log, segment_entries
+from kudu_storage.wal.tools.entries import COMMIT, segment_entries
 
 Target = tuple[int, int, int]       # MemRowSet, rowset, delta store; -1: none
 
 
 def tally(directory: Path) -> StoreAnchors:
     anchors = StoreAnchors()
-    for segment in open_log(directory):
+    for segment in open_segments(directory):
         for chunk in segment.scan(1):
             anchors.add(chunk)
     return anchors
@@ -32,7 +33,7 @@ def expected(directory: Path) -> tuple[list[StoreUse], list[tuple[int, int]]]:
     """The same, plainly; and the operations without a COMMIT, with their times."""
     waiting: dict[int, Any] = {}
     uses: dict[Target, dict[str, Any]] = {}
-    for segment in open_log(directory):
+    for segment in open_segments(directory):
         for entry in segment_entries(segment):
             if entry.type != COMMIT:
                 index = entry.replicate.id.index

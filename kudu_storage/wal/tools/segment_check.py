@@ -1,0 +1,247 @@
+"""One file of a log as the tools read it: its entries, how far they were read, and what is wrong with it. Read-only.
+
+offline_log.py checks what lies between the files. May not touch: anything but the file.
+"""
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Generator, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from kudu_storage._native.wal.entry import EntryTally
+from kudu_storage._native.wal.segment import BatchChunk
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import BadFormat, BlankSegment, Contradiction, DiskError, KuduStorageError, MissingOperations
+from kudu_storage.fs.files.encryption import HEADER_BYTES
+from kudu_storage.wal.reader import Segment, SegmentFile, open_listed, open_segment
+from kudu_storage.wal.report import Problem, SegmentReport
+from kudu_storage.wal.segment_end import SegmentEnd, classify_end, unreadable_end
+
+RESTORE: Final = "restore the segment from a backup, or copy the replica from a peer"
+# How often, and how far apart in seconds, a torn tail is read again, because it may be an entry that is being written.
+_LOOKS: Final = 3
+_LOOK_S: Final = 0.005
+
+ChunkHook = Callable[[BatchChunk], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Batches:
+    """Consecutive intact batches of the segment `sequence`: the first `count` of `chunk`."""
+
+    sequence: int
+    chunk: BatchChunk
+    count: int
+
+    def __iter__(self) -> Iterator[bytes]:
+        return (self.chunk[position] for position in range(self.count))
+
+
+class SegmentCheck:
+    """A file with a segment's name. It owns the segment's descriptor.
+
+    Attributes:
+        segment: None if the header cannot be read. A segment with an unreadable footer is read as an unclosed one.
+        open_error: Why Kudu could not open the file.
+        tally: The counts of the entries that were read.
+        end: Where and how the last read ended, or None before that.
+        left_out: Why the file is not part of the log, if it is not.
+        is_followed: Whether a later segment exists, so that this one must have a footer.
+        was_collected: Whether log GC removed the file while it had no descriptor.
+    """
+
+    def __init__(self, file: SegmentFile, segment: Segment | None, open_error: KuduStorageError | None = None) -> None:
+        self.file = file
+        self.segment = segment
+        self.open_error = open_error
+        self.tally = EntryTally()
+        self.end: SegmentEnd | None = None
+        self.left_out: str | None = None
+        self.is_followed = False
+        self.was_collected = False
+        self._seconds = 0.0
+        self._has_lost_header = isinstance(open_error, BlankSegment) and _holds_data(file.path)
+
+    @classmethod
+    def open(cls, file: SegmentFile) -> SegmentCheck | None:
+        """Open a listed file. Returns None if the log's writer has removed it since."""
+        try:
+            segment = open_listed(file)
+        except KuduStorageError as error:
+            try:
+                return cls(file, open_segment(file.path, ignore_footer=True) if error.offset else None, error)
+            except KuduStorageError:
+                return cls(file, None, error)
+        if segment is None:
+            return None
+        segment.release_if_scarce()
+        return cls(file, segment)
+
+    def close(self) -> None:
+        if self.segment is not None:
+            self.segment.close()
+
+    @property
+    def name(self) -> str:
+        return os.path.basename(self.file.path)
+
+    @property
+    def sequence(self) -> int | None:
+        """The number in the header, or in the name if the header is unreadable."""
+        return self.file.sequence if self.segment is None else self.segment.sequence
+
+    @property
+    def is_unused(self) -> bool:
+        """Whether the file was preallocated, and is still waiting for its header."""
+        return isinstance(self.open_error, BlankSegment) and not self._has_lost_header and not self.is_followed
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+    def read(self, each: ChunkHook | None = None) -> Iterator[Batches]:
+        """Yield the intact batches that have not been read yet, and set `end`. Raises as Segment.readable().
+
+        `each` is called with every chunk. If it raises BadFormat with a batch's offset, that batch is malformed.
+        """
+        if self.segment is None:
+            return
+        started = time.monotonic()
+        with self.segment.readable() as segment:
+            offset = segment.first_offset if self.end is None else self.end.offset
+            looks = 0
+            while True:
+                if not segment.closed and self.open_error is None:
+                    segment.look_again()
+                self.end, is_parsed = yield from self._scan(segment, offset, each)
+                looks = 0 if self.end.offset > offset else looks + 1
+                offset = self.end.offset
+                if not is_parsed or segment.closed or self.end.status != "torn_tail" or looks >= _LOOKS:
+                    break
+                time.sleep(_LOOK_S)
+            if self.end.status == "ok" and (error := _footer_range_error(segment, self.tally)) is not None:
+                self.end.status, self.end.detail = "corrupt", error.detail
+                self.end.problems.append(Problem.of(error))
+        self._seconds += time.monotonic() - started
+
+    def _scan(self, segment: Segment, first_offset: int,
+              each: ChunkHook | None) -> Generator[Batches, None, tuple[SegmentEnd, bool]]:
+        """Returns how the segment ends, and whether all its batches could be parsed."""
+        scanner = segment.scanner(first_offset)
+        while True:
+            try:
+                chunk = scanner.next_chunk()
+            except DiskError as error:
+                return unreadable_end(segment, scanner, self.tally.entries, error), True
+            if chunk is None:
+                return classify_end(segment, scanner, self.tally.entries), True
+            try:
+                self.tally.add(chunk)
+                if each is not None:
+                    each(chunk)
+            except BadFormat as malformed:
+                malformed.offset = segment.first_offset if malformed.offset is None else malformed.offset
+                yield _before(segment, chunk, malformed.offset)
+                return classify_end(segment, scanner, self.tally.entries, malformed), False
+            yield Batches(segment.sequence, chunk, len(chunk))
+
+    def read_again(self) -> Iterator[Batches]:
+        """Yield the batches that read() has yielded, whatever was appended since. Raises as Segment.readable()."""
+        if self.segment is None or self.end is None:
+            return
+        with self.segment.readable() as segment:
+            scanner = segment.scanner()
+            while scanner.offset < self.end.offset:
+                chunk = scanner.next_chunk()
+                if chunk is None:
+                    raise Contradiction("the segment changed while it was being read", path=segment.path,
+                                        offset=scanner.offset, advice="reading the log again")
+                yield _before(segment, chunk, self.end.offset)
+
+    # -- results -------------------------------------------------------------------------------------------------------
+    def report(self) -> SegmentReport:
+        """Describe what was read. As in Kudu, a file that cannot be opened has no entries."""
+        segment, tally = self.segment, self.tally
+        if self.open_error is not None:
+            try:
+                size = os.stat(self.file.path).st_size
+            except OSError:
+                size = 0
+            return SegmentReport(self.file.sequence, self.file.path, 0, 0, 0, size, None, False, None, None,
+                                 "blank" if isinstance(self.open_error, BlankSegment) else "unreadable",
+                                 self.open_error.detail, self._seconds)
+        assert segment is not None and self.end is not None
+        return SegmentReport(
+            segment.sequence, segment.path, tally.entries, tally.replicates, tally.commits, segment.file_size,
+            segment.codec_name, segment.closed, tally.min_replicate_index, tally.max_replicate_index, self.end.status,
+            "; ".join(filter(None, [self.end.detail, *segment.notes])), self._seconds)
+
+    def opening_problems(self) -> list[Problem]:
+        """Return the problem that opening the file has shown, if any."""
+        if self.open_error is None or self.is_unused:
+            return []
+        if isinstance(self.open_error, BlankSegment):
+            what = "data follows them" if self._has_lost_header else "other segments follow"
+            return [Problem(BlankSegment.kind, self.file.sequence, 0,
+                            f"the file starts with zeros although {what}: its entries are missing", RESTORE)]
+        problem = Problem.of(self.open_error, self.file.sequence)
+        if problem.segment is None:
+            return [Problem(problem.kind, None, problem.offset, f"{self.name}: {problem.detail}", problem.advice)]
+        return [problem]
+
+    def problems(self) -> list[Problem]:
+        """Return all problems within the file that are known so far."""
+        problems = self.opening_problems()
+        if self.end is not None and self.open_error is None:
+            problems += self.end.problems
+        if self.end is not None and self.lacks_footer:
+            detail = "the segment has no footer although others follow: entries at its end may be missing"
+            problems.append(Problem("torn_tail" if self.end.status == "torn_tail" else "truncated", self.sequence,
+                                    self.end.offset, f"{detail} ({self.end.detail})" if self.end.detail else detail,
+                                    "compare its last operation with the next segment's first one"))
+        return problems + [index_gap(self.sequence, *jump) for jump in self.tally.jumps]
+
+    @property
+    def lacks_footer(self) -> bool:
+        """Whether the entries end without corruption and without a footer, although the writer went on."""
+        return self.is_followed and self.open_error is None and self.segment is not None and not self.segment.closed \
+            and self.end is not None and self.end.status not in ("corrupt", "unreadable")
+
+
+def index_gap(sequence: int | None, before: int, after: int, offset: int | None) -> Problem:
+    """Return the problem of operations that are missing between two indexes."""
+    return Problem(MissingOperations.kind, sequence, offset,
+                   f"operation {before} is followed by operation {after}: {after - before - 1} are missing", RESTORE)
+
+
+def _before(segment: Segment, chunk: BatchChunk, end_offset: int) -> Batches:
+    return Batches(segment.sequence, chunk, sum(offset < end_offset for offset, _, _ in chunk.refs()))
+
+
+def _holds_data(path: str) -> bool:
+    """Return whether a file without a segment header has anything but zeros after a possible encryption header."""
+    try:
+        with open(path, "rb") as file:
+            file.seek(HEADER_BYTES)
+            return any(piece.count(0) < len(piece) for piece in iter(lambda: file.read(MIB), b""))
+    except FileNotFoundError:
+        return False            # The log's writer has removed it.
+    except OSError:
+        return True
+
+
+def _footer_range_error(segment: Segment, tally: EntryTally) -> Contradiction | None:
+    """Return an error if the footer's index range differs from the entries'. Kudu skips this check; log GC needs it."""
+    if segment.footer is None:
+        return None
+    footer = segment.footer
+    said = tuple(getattr(footer, name) if footer.HasField(name) else None
+                 for name in ("min_replicate_index", "max_replicate_index"))
+    read = (tally.min_replicate_index, tally.max_replicate_index)
+    if said == read:
+        return None
+    return Contradiction(f"the footer records operations {_range(*said)}, but {_range(*read)} were read",
+                         path=segment.path, segment=segment.sequence, offset=segment.end_offset)
+
+
+def _range(first: int | None, last: int | None) -> str:
+    return "none" if first is None and last is None else f"{first} to {last}"
