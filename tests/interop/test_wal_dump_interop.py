@@ -12,6 +12,7 @@ from support.real_kudu import oracle
 from support.wal import wal_format as spec
 from support.wal.random_log import random_log
 
+from kudu_storage import Log
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import message_class
 from kudu_storage.schema import types
@@ -56,6 +57,17 @@ def test_the_real_tool_reads_what_the_specification_writes(kudu: oracle.KuduBina
     assert code == 0
     assert text.count(b"REPLICATE ") + text.count(b"COMMIT ") == count
     assert (b"Footer:" in text) == closed
+
+
+@pytest.mark.parametrize("mode", ["decoded", "pb"])
+def test_the_writer_in_our_headers_prints_as_the_real_tool_prints_it(kudu: oracle.KuduBinaries, tmp_path: Path,
+                                                                     mode: str) -> None:
+    for _ in range(2):
+        with Log.open(tmp_path, create=True, durability="os") as log:
+            log.append(b"entry").wait()
+    for path in tmp_path / "wal-000000001", tmp_path / "wal-000000002":
+        code, text = real_dump(kudu, path, mode, 0)
+        assert code == 0 and b"2001" in text and our_dump(path, mode, 0) == (code, text)
 
 
 def test_the_real_tool_reads_entry_headers_of_old_servers(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:

@@ -72,6 +72,7 @@ class OfflineLog:
         self.lost: list[Problem] = []
         self._found: list[Problem] = []             # between files, or by the caller
         self._last: SegmentCheck | None = None      # the segment of the last REPLICATE that was read
+        self._lost_sequence = 0                     # the last one that is in `lost`, or was
         self._passed: set[str] = set()              # the paths that refresh() must not open again
         self._last_sequence: int | None = None      # see stop_at()
         self._warnings: list[str] = []
@@ -190,6 +191,8 @@ class OfflineLog:
     def _check_operations(self, before: SegmentCheck, file: SegmentCheck) -> None:
         last, first = before.tally.last_replicate, file.tally.first_replicate
         assert last is not None and first is not None
+        if (before.sequence or 0) < self._lost_sequence <= (file.sequence or 0):
+            return
         if first.index > last.index + 1:
             self.add_problem(index_gap(file.sequence, last.index, first.index, None))
         elif is_other_history(before, file) \
@@ -200,7 +203,7 @@ class OfflineLog:
                 "move the segments of one history out of the directory"))
 
     def _lose(self, sequence: int | None, detail: str, advice: str | None) -> None:
-        self._last = None
+        self._lost_sequence = sequence or 0
         if (problem := Problem(Collected.kind, sequence, None, detail, advice)) not in self.lost:
             self.lost.append(problem)
 

@@ -69,8 +69,8 @@ def scan_fd(fd: int, segment: spec.Segment, size: int, *, closed: bool | None = 
     return batches, scanner
 
 
-def open_segments(directory: str | Path) -> Iterator[Segment]:
-    """Yield the segments of an intact log in order. Each is closed before the next."""
-    for file in list_segments(directory):
-        with open_segment(file.path) as segment:
+def open_segments(source: str | Path) -> Iterator[Segment]:
+    """Yield the segments of an intact log in order, or one segment file. Each is closed before the next."""
+    for path in [file.path for file in list_segments(source)] if os.path.isdir(source) else [source]:
+        with open_segment(path) as segment:
             yield segment

@@ -310,8 +310,8 @@ def test_tail_follows_a_writer_with_log_gc_and_tells_when_it_falls_behind(tmp_pa
     with Log.open(tmp_path, create=True, **OPTIONS) as log:
         fill(log, 1)
         assert follow(tmp_path, *[lambda: (fill(log, 2), log.gc())] * 10) == (list(range(2, 22)), [])
-        indexes, problems = follow(tmp_path, lambda: (fill(log, 30), log.gc()), lambda: fill(log, 1))
-        assert indexes[-1] == 52 and len(indexes) < 31 and [problem.kind for problem in problems] == ["collected"]
+        indexes, problems = follow(tmp_path, *[lambda: (fill(log, 31), log.gc())] * 3, lambda: fill(log, 1))
+        assert indexes[-1] == 115 and [problem.kind for problem in problems] == ["collected"] * 3
 
 
 def test_tail_follows_a_log_that_is_opened_again(log: Path) -> None:
