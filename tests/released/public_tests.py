@@ -37,21 +37,24 @@ import pytest
 PACKAGES = ("kudu_storage", "consensus", "kudu_servers")
 # Undocumented paths that tests import, and what takes their place. Most lead to the same object.
 REDIRECTED = {
-    "consensus.local.layout.LocalServer": "consensus.local.LocalServer",
-    "consensus.local.tables.create_table": "released_tables.create_table",
-    "consensus.local.tables.schema_of": "released_tables.schema_of",
+    "kudu_servers.local.layout.LocalServer": "kudu_servers.local.LocalServer",
+    "kudu_servers.local.tables.create_table": "released_tables.create_table",
+    "kudu_servers.local.tables.schema_of": "released_tables.schema_of",
     "kudu_storage.cli.main.main": "released_script.main",
-    "kudu_storage.common.schema.Schema": "kudu_storage.client.Schema",
-    "kudu_storage.common.schema_builder.schema_builder": "kudu_storage.client.schema_builder",
     "kudu_storage.rpc.connection.Reply": "kudu_storage.rpc.Reply",
     "kudu_storage.rpc.proxy.Proxy": "kudu_storage.rpc.Proxy",
+    "kudu_storage.schema.builder.schema_builder": "kudu_storage.client.schema_builder",
+    "kudu_storage.schema.schema.Schema": "kudu_storage.client.Schema",
 }
 # Private expressions in fixtures that many tests need, and their public equivalents.
 REPLACED = {
     "client.cluster.latest_timestamp + 1":
         "client.latest_observed_timestamp() + __import__('datetime').timedelta(microseconds=1)",
+    # The other plugins, such as that of the simulated kernel, need private names.
+    '("crash_counts", "durations", "encrypted", "late", "timeouts", "tiers", "forked",\n' + " " * 31 + '"parallel")':
+        '("timeouts", "tiers")',
 }
-TABLES = "consensus/local/tables.py"        # It only calls the public client, so it can become a support module.
+TABLES = "kudu_servers/local/tables.py"     # It only calls the public client, so it can become a support module.
 SCRIPT = '''import kudu_storage
 from importlib.metadata import entry_points
 
@@ -75,12 +78,12 @@ DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 
 def reduce_to_public_tests(tree: Path, patterns: Iterable[str], recordings: Iterable[Path]) -> list[Path]:
     """Rewrite a release's tests and delete its product. Return the files that match a pattern and still have a test."""
-    support = tree / "tests/support"
+    tests = tree / "tests"
     if (tables := tree / TABLES).exists():
-        shutil.copy(tables, support / "released_tables.py")
-    (support / "released_script.py").write_text(SCRIPT)
+        shutil.copy(tables, tests / "released_tables.py")
+    (tests / "released_script.py").write_text(SCRIPT)
     files = sorted({path for pattern in patterns for path in tree.glob(pattern)})
-    left = Suite(tree / "tests", Interface(tree, recordings)).reduce(files)
+    left = Suite(tests, Interface(tree, recordings)).reduce(files)
     for package in PACKAGES:
         shutil.rmtree(tree / package, ignore_errors=True)
     (tree / "pytest_kudu_storage.py").unlink()
@@ -202,9 +205,8 @@ class Suite:
         """Return the module of the tests in which a dotted name lies, and the first name within it."""
         parts = dotted.split(".")
         for end in range(len(parts), 0, -1):
-            for root in self._tests / "support", self._tests:
-                if (path := root.joinpath(*parts[:end]).with_suffix(".py")).exists():
-                    return self._module(path), "".join(parts[end:end + 1])
+            if (path := self._tests.joinpath(*parts[:end]).with_suffix(".py")).exists():
+                return self._module(path), "".join(parts[end:end + 1])
         return None, ""
 
     def _use(self, statement: Statement, dotted: str) -> None:

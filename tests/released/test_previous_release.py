@@ -17,12 +17,9 @@ import kudu_storage
 
 pytestmark = [pytest.mark.real_time, pytest.mark.frames]
 
-PREVIOUS_RELEASE = "d5244c03"       # 0.3.0
+PREVIOUS_RELEASE = "bda82e8d"       # 0.4.0
 # Test id -> reason. The only valid reason is that the test expects a wrong result, which has been corrected since.
-NO_LONGER_APPLY = {
-    "tests/local/test_operations_guide.py::test_each_alert_has_its_entry":
-        "It expects only the alerts that its own guide lists, with which a certificate expired without any warning.",
-}
+NO_LONGER_APPLY: dict[str, str] = {}
 HARMLESS_SKIPS = {"permissions do not bind root"}
 
 HERE = Path(__file__).resolve().parent
@@ -49,6 +46,10 @@ import importlib.machinery
 from pathlib import Path
 
 import pytest
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "also_encrypted: runs only once here")
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -94,7 +95,8 @@ def test_public_tests_of_the_previous_release_pass(name: str, release: Release,
     # The full check keeps pandas and polars outside the environment.
     environment["PYTHONPATH"] += os.pathsep + str(Path(sys.modules["pandas"].__file__).parents[1])
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-n0", "-q", "--tb=short", "-p", "build_guard", "-m", GROUPS[name].markers,
+        [sys.executable, "-m", "pytest", "--full", "-n0", "-q", "--tb=short", "-p", "build_guard",
+         "-m", f"{GROUPS[name].markers} and not slow",
          f"--basetemp={directory / 't'}", f"--junitxml={directory / 'results.xml'}",
          *(f"--deselect={test}" for test in NO_LONGER_APPLY), *release.files[name]],
         cwd=release.tree, env=environment, capture_output=True, text=True)

@@ -15,10 +15,14 @@ RELEASES = sorted(path.parent.name for path in HERE.glob("*/api.json"))
 ARCHIVES = sorted(f"{path.parents[1].name}/{path.name.removesuffix('.tar.xz')}"
                   for path in HERE.glob("*/stored/*.tar.xz"))
 EMBEDDED = [archive for archive in ARCHIVES if archive.partition("/")[2].startswith(("log-", "tablet"))]
+# Left to the full tier. The first serves a guest process in real time, and the others take seconds.
+MARKS = {"0.4.0/log-shared-and-killed": pytest.mark.real_time, "0.4.0/log-encrypted": pytest.mark.slow,
+         "0.4.0/tablet-with-zone-maps": pytest.mark.slow}
 # Beginnings of the recorded names that only the objects of a running Raft group or cluster have.
 NEED_SERVERS = (
-    *(f"consensus.RaftReplica.{name}" for name in ("change_config().", "failure", "folder", "machine", "name",
-                                                   "status().", "tablet_id", "threadsafe", "transfer_leadership().")),
+    *(f"consensus.RaftReplica.{name}" for name in ("change_config().", "failure", "folder", "group", "machine",
+                                                   "name", "status().", "tablet_id", "threadsafe",
+                                                   "transfer_leadership().")),
     *(f"consensus.local.LocalCluster.{name}" for name in ("folder", "servers", "tservers[].")),
     *(f"kudu_storage.changes.{name}." for name in ("Deleted.keys()", "RangeAdded.hash_dimensions[]",
                                                    "SchemaChanged.schema[]", "Upserted.rows()")),
@@ -43,7 +47,7 @@ def assert_all_hold(script: Path, *arguments: str, directory: Path) -> None:
 
 
 def test_every_release_has_an_interface_and_stored_data() -> None:
-    assert RELEASES[:3] == ["0.1.0", "0.2.0", "0.3.0"]
+    assert RELEASES[:4] == ["0.1.0", "0.2.0", "0.3.0", "0.4.0"]
     assert sorted({archive.partition("/")[0] for archive in ARCHIVES}) == RELEASES
     assert {path.name for path in HERE.glob("*/stored/*.json")} == {f"{Path(name).name}.json" for name in ARCHIVES}
 
@@ -59,7 +63,7 @@ def test_names_signatures_and_commands_hold(release: str) -> None:
     assert not differences, "\n".join(differences)
 
 
-@pytest.mark.parametrize("archive", EMBEDDED)
+@pytest.mark.parametrize("archive", [pytest.param(archive, marks=MARKS.get(archive, ())) for archive in EMBEDDED])
 def test_stored_logs_and_tablets_open_intact(archive: str) -> None:
     release, name = archive.split("/")
     assert load(HERE / release / "stored/stored_check.py").check(name) == 0, "the output has the differences"
