@@ -30,6 +30,7 @@ from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
     NotFound,
+    Truncated,
     WaitTimeout,
 )
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
@@ -116,6 +117,20 @@ def _lock_root(destination: Destination, root: str) -> int:
     return directories.all[0].block_size
 
 
+def _add_block(block_id: int, blocks: BlockManager, containers: BackupContainers) -> KuduStorageError | None:
+    """Return, and do not raise, the errors that the block's deletion could explain."""
+    try:
+        block = blocks.open_block(block_id)
+    except KuduStorageError as error:
+        return error
+    try:
+        with block:
+            containers.add(block)
+    except Truncated as error:
+        return error
+    return None
+
+
 class _TabletsBackup:
     """The steps of one backup, in the order of its methods."""
 
@@ -192,12 +207,7 @@ class _TabletsBackup:
             for block_id in sorted(block_ids(tablet.superblock), reverse=True):
                 if block_id in containers or block_id not in live:
                     continue
-                failure = None
-                try:
-                    with blocks.open_block(block_id) as block:
-                        containers.add(block)
-                except KuduStorageError as error:
-                    failure = error
+                failure = _add_block(block_id, blocks, containers)
                 if not watch.is_current:
                     watch.refresh()
                     live = set(block_ids(watch.superblock))
