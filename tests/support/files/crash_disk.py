@@ -2,7 +2,7 @@
 
 The recording is replayed up to the crash. Then everything that no sync covers is in doubt, more than any one file
 system would put it in doubt:
- D1  A name made, removed or moved is certain only after a sync of its directory; before, each may have happened or not.
+ D1  A name made, removed or moved is certain only after a sync of its directories; until then it may be undone.
  D2  Bytes, sizes and allocations are certain only after a sync of their file, and then all of them.
  D3  What is in doubt is lost, kept, cut at a sector or page, or kept sector by sector in any order.
  D4  A sector (512 bytes) or page is what it was at one moment since the last sync: with a write it has those before.
@@ -66,36 +66,33 @@ class _Change:
             os.ftruncate(fd, self.offset)
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _File:
     changes: list[_Change] = field(default_factory=list)
     certain: int = 0            # so many of the changes were synced
 
 
-@dataclass(frozen=True, slots=True)
-class _Naming:
-    """`name` stands for `file` from now on (None: for nothing), and `gone` for nothing."""
-
-    name: str
-    file: _File | None
-    gone: str | None = None
-
-    @property
-    def directories(self) -> set[str]:
-        """The directories whose sync makes it certain, from the root."""
-        return {os.path.dirname(name) for name in (self.name, self.gone) if name is not None}
-
-    def apply(self, names: dict[str, _File]) -> None:
-        if self.gone is not None:
-            names.pop(self.gone, None)
-        if self.file is None:
-            names.pop(self.name, None)
-        else:
-            names[self.name] = self.file
-
-
 class _Directory(_File):
     """A directory as a name sees it."""
+
+
+_Entry = tuple[_File, str]      # a directory and a name in it, which move together when the directory is renamed
+
+
+@dataclass(slots=True)
+class _Naming:
+    """An atomic change: each entry stands for a file from now on, or for nothing. It is certain once none of its
+    directories is `unsynced`."""
+
+    entries: dict[_Entry, _File | None]
+    unsynced: set[_File]
+
+    def apply(self, names: dict[_Entry, _File]) -> None:
+        for entry, file in self.entries.items():
+            if file is None:
+                names.pop(entry, None)
+            else:
+                names[entry] = file
 
 
 class CrashedDirectory:
@@ -109,24 +106,40 @@ class CrashedDirectory:
                  start: dict[str, bytes] | None = None) -> None:
         self._root = os.fspath(root)
         self._namings: list[_Naming] = []
-        self._now: dict[str, _File] = {}
+        self._top = _Directory()
+        self._now: dict[_Entry, _File] = {}
+        self._unrecorded: dict[_Entry, _File] = {}      # directories made without the Disk, which a crash loses
         self._open: dict[int, _File] = {}
         for name, content in (start or {}).items():
             for depth in range(1, name.count("/") + 1):
-                directory = "/".join(name.split("/")[:depth])
+                directory = self._entry("/".join(name.split("/")[:depth]))
                 if directory not in self._now:
-                    self._name(_Naming(directory, _Directory()))
-            if name.endswith("/"):
-                continue
-            file = _File([_Change(0, content)], 1)
-            self._name(_Naming(name, file))
-        self._certain_namings = set(range(len(self._namings)))
+                    self._name({directory: _Directory()})
+            if not name.endswith("/"):
+                self._name({self._entry(name): _File([_Change(0, content)], 1)})
+        for naming in self._namings:
+            naming.unsynced.clear()
         for call in calls:
             self._replay(Call(*call))
 
-    def _name(self, naming: _Naming) -> None:
-        self._namings.append(naming)
+    def _name(self, entries: dict[_Entry, _File | None]) -> None:
+        self._namings.append(naming := _Naming(entries, {directory for directory, _ in entries}))
         naming.apply(self._now)
+
+    def _entry(self, name: str) -> _Entry:
+        above, _, last = name.rpartition("/")
+        return self._directory(above or "."), last
+
+    def _directory(self, name: str) -> _File:
+        if name == ".":
+            return self._top
+        entry = self._entry(name)
+        return self._now.get(entry) or self._unrecorded.setdefault(entry, _Directory())
+
+    def _two_entries(self, call: Call) -> tuple[_Entry, _Entry]:
+        source, target = (self._local(path) for path in call.data.split(b"\0"))
+        assert source is not None and target is not None
+        return self._entry(source), self._entry(target)
 
     def _replay(self, call: Call) -> None:
         if call.status < 0 and not (call.kind == "write" and call.data):
@@ -142,9 +155,10 @@ class CrashedDirectory:
         name = self._local(call.data)
         if name is None:
             return
-        if name not in self._now:
-            self._name(_Naming(name, _File()))
-        self._open[call.fd] = self._now[name]
+        entry = self._entry(name)
+        if entry not in self._now:
+            self._name({entry: _File()})
+        self._open[call.fd] = self._now[entry]
 
     def _do_close(self, call: Call) -> None:
         self._open.pop(call.fd, None)
@@ -168,28 +182,37 @@ class CrashedDirectory:
     def _do_make_dir(self, call: Call) -> None:
         name = self._local(call.data)
         if name is not None:
-            self._name(_Naming(name, _Directory()))
+            self._name({self._entry(name): _Directory()})
 
     def _do_sync(self, call: Call) -> None:
         file = self._open[call.fd]
         file.certain = len(file.changes)
 
     def _do_rename(self, call: Call) -> None:
-        source, target = (self._local(path) for path in call.data.split(b"\0"))
-        assert source is not None and target is not None
-        self._name(_Naming(target, self._now[source], source))
+        source, target = self._two_entries(call)
+        self._name({source: None, target: self._now[source]})
+
+    def _do_link(self, call: Call) -> None:
+        source, target = self._two_entries(call)
+        self._name({target: self._now[source]})
+
+    def _do_exchange(self, call: Call) -> None:
+        one, other = self._two_entries(call)
+        self._name({one: self._now[other], other: self._now[one]})
 
     def _do_unlink(self, call: Call) -> None:
         name = self._local(call.data)
         if name is not None:
-            self._name(_Naming(name, None))
+            self._name({self._entry(name): None})
+
+    _do_remove_dir = _do_unlink
 
     def _do_sync_dir(self, call: Call) -> None:
         name = self._local(call.data)
         if name is not None:
-            directory = "" if name == "." else name
-            self._certain_namings.update(i for i, naming in enumerate(self._namings)
-                                         if naming.directories <= {directory})
+            directory = self._directory(name)
+            for naming in self._namings:
+                naming.unsynced.discard(directory)
 
     # -- states --------------------------------------------------------------------------------------------------------
     def materialise(self, fate: Fate, target: str | os.PathLike[str]) -> bytes:
@@ -214,21 +237,25 @@ class CrashedDirectory:
         return digest.digest()
 
     def _names_left(self, fate: Fate, rng: random.Random) -> dict[str, _File]:
-        names: dict[str, _File] = {}
-        doubtful = [i for i in range(len(self._namings)) if i not in self._certain_namings]
+        names: dict[_Entry, _File] = {}
+        doubtful = [i for i, naming in enumerate(self._namings) if naming.unsynced]
         if fate.names == "prefix":
             doubtful = doubtful[:rng.randint(0, len(doubtful))]
-        happened = self._certain_namings.union(
-            i for i in doubtful if fate.names in ("new", "prefix") or (fate.names == "any" and rng.random() < 0.5))
-        for i in sorted(happened):
-            self._namings[i].apply(names)
-        return {name: file for name, file in names.items() if _has_directories(name, names)}
+        happened = {i for i in doubtful
+                    if fate.names in ("new", "prefix") or (fate.names == "any" and rng.random() < 0.5)}
+        for i, naming in enumerate(self._namings):
+            if i in happened or not naming.unsynced:
+                naming.apply(names)
+        return dict(_paths_below(self._top, "", names))
 
 
-def _has_directories(name: str, names: dict[str, _File]) -> bool:
-    """All directories above a name are there: without them the name is lost as well."""
-    parent = os.path.dirname(name)
-    return not parent or (isinstance(names.get(parent), _Directory) and _has_directories(parent, names))
+def _paths_below(directory: _File, prefix: str, names: dict[_Entry, _File]) -> Iterator[tuple[str, _File]]:
+    """What can be reached from a directory: a name is lost with any directory above it."""
+    for (above, name), file in names.items():
+        if above is directory:
+            yield prefix + name, file
+            if isinstance(file, _Directory):
+                yield from _paths_below(file, f"{prefix}{name}/", names)
 
 
 def _write_file(fd: int, file: _File, fate: Fate, rng: random.Random) -> None:
