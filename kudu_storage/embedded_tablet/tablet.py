@@ -32,6 +32,7 @@ from kudu_storage.embedded_tablet.expiry.thread import ExpiryThread, wait_for_en
 from kudu_storage.embedded_tablet.expiry.ttl import Ttl
 from kudu_storage.embedded_tablet.layout import DATA_DIRS_PER_TABLET, new_tablet
 from kudu_storage.embedded_tablet.openable import cmeta_of, openable_superblock
+from kudu_storage.embedded_tablet.overdue import run_overdue_maintenance
 from kudu_storage.embedded_tablet.read_api import TabletReading
 from kudu_storage.embedded_tablet.recovery import commit_pending, leader_of
 from kudu_storage.embedded_tablet.tablet_log import TabletLog
@@ -74,10 +75,11 @@ from kudu_storage.tablet_lifecycle.maintained import MaintainedTablet, Scheduler
 from kudu_storage.tablet_lifecycle.open_checks import check_group
 from kudu_storage.wal.log import Log, check_log_options
 from kudu_storage.wal.log_directory import ensure_directory
-from kudu_storage.wal.options import check_shared
+from kudu_storage.wal.options import ARCHIVE_TIMEOUT, check_archive, check_shared
 
 _log = logging.getLogger(__name__)
-_LOG_OPTIONS = frozenset({"durability", "segment_size", "compression", "queue_size", "cache_size", "retention"})
+_LOG_OPTIONS = frozenset({"durability", "segment_size", "compression", "queue_size", "cache_size", "retention",
+                          "archive", "archive_timeout"})
 _TABLET_OPTIONS = frozenset({"block_cache_size", "rowset_size", "maintenance", "history_seconds", "max_cell_size",
                              "max_key_size", "ttl", "version_column", "key"})
 _MAINTENANCE = ("background", "manual")
@@ -217,8 +219,8 @@ class Tablet(TabletReading):
             version_column (str): The column by which late or repeated upserts are ignored. A new table stores it, and
                 an existing one must already have it; see the alterer's `set_version_column()`.
 
-        The options `durability`, `segment_size`, `compression`, `queue_size`, `cache_size` and `retention` configure
-        the log, as in `Log.open()`.
+        The options `durability`, `segment_size`, `compression`, `queue_size`, `cache_size`, `retention`, `archive` and
+        `archive_timeout` configure the log, as in `Log.open()`.
 
         Raises:
             NotFound: The tablet or its metadata does not exist.
@@ -252,6 +254,7 @@ class Tablet(TabletReading):
             if options.get("ttl") is not None:
                 raise InvalidArgument("cannot expire rows with read_only=True", path=str(roots.wal_root),
                                       advice="pass ttl where the tablet is opened for writing")
+            check_archive(options.get("archive"), ARCHIVE_TIMEOUT, read_only=True)
             settings = _Settings.of(options)
             view = ReadOnlyTablet(roots, choose(roots, tablet_id, table_name).tablet_id,
                                   cache_bytes=settings.block_cache_bytes, history_seconds=settings.history_seconds)
@@ -327,6 +330,9 @@ class Tablet(TabletReading):
                          FileHolder(metadata, port.log, cmeta_of(files), blocks))
             if settings.in_background and not leader.is_read_only:
                 tablet._scheduler = process_scheduler()
+                if tablet._scheduler.policy.enabled:
+                    port.log._record_anchors()
+                    run_overdue_maintenance(port.log, maintenance, maintained, tablet._scheduler.policy)
                 tablet._scheduler.register(maintained)
                 leader.set_budget(SchedulerBudget(tablet._scheduler, maintained))
             return tablet
@@ -789,8 +795,11 @@ def _open_shared(roots: ServerRoots, fs_metadata_dir: _Path, options: Mapping[st
                      fs_metadata_dir=str(roots.metadata_root) if fs_metadata_dir else "")
     if (ttl := Ttl.of(arguments.pop("ttl", None))) is not None:
         arguments["ttl"] = tuple(ttl)
+    log_options = check_log_options(**_log_options(options))
+    if log_options.archive is not None:
+        arguments.update(log_options.archive.arguments)
     tablet: Tablet = importlib.import_module("kudu_storage.shared.tablet").SharedTablet(
-        roots, arguments, check_log_options(**_log_options(options)), _Settings.of(options).limits.cell_bytes)
+        roots, arguments, log_options, _Settings.of(options).limits.cell_bytes)
     if is_new:      # The owner may have formatted the directories just now.
         roots.unlock(provider_of(options.get("key")))
     return tablet

@@ -3,12 +3,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from kudu_storage.common.hybrid_time import time_text
+from kudu_storage.errors import CorruptionError
 from kudu_storage.replay.log.log_reader import SegmentOps
 from kudu_storage.tablet.stores.history import History
-from kudu_storage.wal.report import Problem, SegmentReport
+from kudu_storage.wal.report import Problem, SegmentReport, error_class
 
 
 @dataclass(slots=True)
@@ -44,12 +46,20 @@ class ReplayReport:
     at: int | None = None                       # the hybrid time that was asked for
     last_timestamp: int = 0                     # of the log's newest operation; 0: it has none
     origin_timestamp: int = 0                   # of operation 1; 0: the log lacks it; not in the JSON
+    has_older_superblock: bool = False          # whether the log changes rows of rowsets that the superblock lacks
 
     def take_log(self, passed_over: Sequence[SegmentReport], problems: Sequence[Problem]) -> None:
         """Record what was found before any segment was read."""
         self.segments += passed_over
         self.segment_ops += [None] * len(passed_over)
         self.problems += problems
+
+    def error_of(self, problem: Problem, log_directory: Path) -> CorruptionError:
+        """Return the error for one of the problems. Its path is that of the segment, if one is concerned."""
+        paths = (segment.path for segment in self.segments if segment.sequence == problem.segment is not None)
+        return error_class(problem.kind)(
+            problem.detail, path=next(paths, str(log_directory)), segment=problem.segment, offset=problem.offset,
+            advice=problem.advice or "kudu-storage replay shows what can be recovered")
 
     def to_json(self) -> dict[str, Any]:
         """The object of `--report json`, ready for json.dumps."""
@@ -70,6 +80,7 @@ class ReplayReport:
             "memory_bytes": self.memory_bytes, "content_bytes": self.content_bytes, "seconds": round(self.seconds, 6),
             "history": None if self.history is None else self.history.to_json(),
             "pending_applied": self.pending_applied, "at": self.at, "last_timestamp": self.last_timestamp,
+            "has_older_superblock": self.has_older_superblock,
             "unfinished_transactions": [{"txn_id": txn_id, "state": state}
                                         for txn_id, state in self.unfinished_transactions.items()],
         }
@@ -133,6 +144,8 @@ class ReplayReport:
         if self.flushed_rowsets:
             lines.append(f"  {len(self.flushed_rowsets)} flushed rowsets: "
                          + ", ".join(str(r["id"]) for r in self.flushed_rowsets))
+        if self.has_older_superblock:
+            lines.append("  the tablet metadata is older than the log, so some changed rows were found by key")
         if self.history is not None and self.history.mark:
             lines.append(f"  {self.history.to_text()}")
         lines += [f"  problem: {problem}" for problem in self.problems]

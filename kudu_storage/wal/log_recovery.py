@@ -47,6 +47,7 @@ from kudu_storage.wal.segment_writers import SegmentWriter, writer_of
 SECTOR_BYTES: Final = 512
 ENTRY_HEADER_BYTES: Final = 16
 _PIECE_BYTES: Final = MIB
+_FIRST_BYTES: Final = 1 << 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +63,7 @@ class Recovered:
     schema: bytes | None = None     # of the last segment's header: a LogSegmentHeaderPB with nothing else, serialised
     was_closed: bool = True         # its last writer ended with close(), or it is new
     writer: SegmentWriter | None = None     # of the last segment
+    writer_count: int = 0           # of all segments, as far as they record one
 
 
 def recover(directory: str, disk: Disk, *, tablet_id: bytes | None = None) -> Recovered:
@@ -235,15 +237,25 @@ def _settle(directory: str, found: Found, disk: Disk) -> Recovered:
     newest = max(known, key=lambda s: s.sequence, default=None)
     sequence = facts[-1].sequence if facts else min((s.sequence for s in known), default=1) - 1
     last, timestamp = found.last_operation()
+    writers = [writer_of(segment.header) for segment in found.segments]
     return Recovered(tuple(facts), last, newest.header.tablet_id if newest else None, sequence,
                      sum(s.segment.file_size - s.end_offset for s in found.unclosed), timestamp,
                      _schema_of(newest) if newest else None, not (found.unclosed or found.empty),
-                     writer_of(found.segments[-1].header) if found.segments else None)
+                     writers[-1] if writers else None, len(set(writers) - {None}))
 
 
 def facts_of(segment: Segment) -> SegmentFacts:
     """Describe a segment that is no longer written. Raises CorruptionError."""
     return _facts_of_closed(segment) if segment.closed else _facts_of_read(_scan(segment, is_last=False))
+
+
+def first_entries(path: str) -> EntryTally:
+    """Count the first few intact entries of a segment, which show where it begins. Raises as open_segment()."""
+    tally = EntryTally()
+    with open_segment(path) as segment:
+        if (chunk := segment.scanner().next_chunk(_FIRST_BYTES)) is not None:
+            tally.add(chunk)
+    return tally
 
 
 def _facts_of_read(scanned: Scanned) -> SegmentFacts:
