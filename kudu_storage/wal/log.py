@@ -773,10 +773,10 @@ def _archive_of(options: LogOptions, directory: LogDirectory, header: SegmentHea
                 writer: LogWriter) -> LogArchive | None:
     if options.archive is None:
         return None
-    from kudu_storage.wal.archive.log_archive import LogArchive  # Other logs start faster without it.
-
-    return LogArchive(options.archive, directory, header.tablet_id.decode("ascii", "replace"), writer,
-                      is_synced=options.durability != OS)
+    archive: LogArchive = importlib.import_module("kudu_storage.wal.archive.log_archive").LogArchive(
+        options.archive, directory, header.tablet_id.decode("ascii", "replace"), writer,
+        is_synced=options.durability != OS)
+    return archive
 
 
 def _release(directory: LogDirectory, archive: LogArchive | None) -> None:

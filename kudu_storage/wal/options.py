@@ -1,6 +1,7 @@
 """Validates and parses the write options of Log.open(). Opens nothing."""
 from __future__ import annotations
 
+import importlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -85,9 +86,9 @@ def check_archive(archive: object, timeout: object, *, read_only: bool = False) 
     if read_only:
         raise InvalidArgument("cannot archive the log with read_only=True",
                               advice="pass archive where it is opened for writing")
-    from kudu_storage.wal.archive.options import ArchiveOptions  # Other logs start faster without it.
-
-    return ArchiveOptions.of(archive, timeout)
+    parsed: ArchiveOptions = importlib.import_module("kudu_storage.wal.archive.options").ArchiveOptions.of(
+        archive, timeout)
+    return parsed
 
 
 def check_types(**arguments: tuple[object, type]) -> None:

@@ -155,9 +155,10 @@ class Archiver:
             try:
                 log.work()
             finally:
+                is_due = log.is_due(time.monotonic())       # not under the lock, which a finalizer may need
                 with self._lock:
                     self._running.discard(log)
-                    if log.is_due(time.monotonic()):
+                    if is_due:
                         self._queue[log] = None
 
     def _take(self) -> Archived | None:

@@ -273,11 +273,10 @@ class LogArchive:
                 return
         try:
             closed, age_s = self._progress()
-            try:
-                if self._is_overdue(age_s):
-                    writer.roll(closed + 1)
-            finally:        # Without space for a footer, it is log GC that has to make some.
-                self._archive_next(generation, self._progress()[0])
+            # Older segments come first: log GC may have to make space for the footer.
+            if closed <= self.archived and self._is_overdue(age_s):
+                writer.roll(closed + 1)
+            self._archive_next(generation, self._progress()[0])
             self._note_success()
         except _Outdated:
             pass
@@ -321,7 +320,7 @@ class LogArchive:
             functools.partial(self._local_segment, generation))
         store.prepare(timeline.name)
         if shared is None and timeline.number > 1:
-            _log.warning("log %s: its archive %s has another history, so timeline %s begins with segment %d",
+            _log.warning("log %s: it continues no timeline in its archive %s, so timeline %s begins with segment %d",
                          self._directory.path, self.options.name, timeline.name, min(sizes))
         self._timeline, self._timeline_generation, self._shared = timeline, generation, shared or set()
         self._set_archived(generation, min(sizes) - 1)
@@ -395,8 +394,7 @@ class LogArchive:
 
 @functools.cache
 def _register_exit() -> None:
-    """pyarrow shuts S3 down in an `atexit` function, before logs that were left open are closed. This one runs first.
-    """
+    """Run before pyarrow's `atexit` function, which ends its stores before logs that were left open are closed."""
     atexit.register(_finish_object_stores)
 
 

@@ -133,7 +133,7 @@ def _locked(directory: str) -> LockFile:
 
 
 class ObjectStore:
-    """An archive in S3, GCS or HDFS."""
+    """An archive at an s3://, gs:// or hdfs:// URL."""
 
     def __init__(self, root: RemotePath) -> None:
         self._root = root

@@ -16,7 +16,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
-from kudu_storage.errors import CorruptionError, MissingKey
+from kudu_storage.errors import CorruptionError, DiskError, MissingKey
 from kudu_storage.fs.files.encryption import HEADER_BYTES, MAGIC, FileCipher, apply_cipher, content_offset
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.fs.files.server_keys import DirectoryKey
@@ -82,9 +82,12 @@ class Timeline:
         self._add_key()
         name = segment_name(segment.sequence)
         tail = os.pread(segment.fd, _TAIL_BYTES, max(segment.file_size - _TAIL_BYTES, 0))
-        self._store.add(self.name, name, temporary_name(name, tail), content)
+        is_new = self._store.add(self.name, name, temporary_name(name, tail), content)
         size = self._store.sizes(self.name, [name]).get(name)
-        return size is not None and self._is_copy(segment, size)
+        is_copy = size is not None and self._is_copy(segment, size)
+        if is_new and not is_copy:
+            raise DiskError(f"the archive returns other bytes than were written to {self.name}/{name}")
+        return is_copy
 
     def _add_key(self) -> None:
         if self._key is not None and not self._has_key:
