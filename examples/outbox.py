@@ -3,9 +3,12 @@
     gunicorn -w 4 outbox:app                            # reads gunicorn.conf.py, which starts deliver() in each worker
     curl -d 'Hello, Ada' localhost:8000
     curl localhost:8000                                 # the number of messages that are not delivered yet
+
+The variable OUTBOX_ARCHIVE can name an archive for the log, which docs/recovery.md explains.
 """
 import json
 import logging
+import os
 import sqlite3
 import time
 from contextlib import closing
@@ -17,7 +20,8 @@ from kudu_storage.errors import LogClosed
 MESSAGE_BYTES_MAX = 1 << 20
 RETRY_S = 1
 
-log = Log.open("data/outbox", create=True, shared=True, auto_gc=True, when_full="wait")
+log = Log.open("data/outbox", create=True, shared=True, auto_gc=True, when_full="wait",
+               archive=os.environ.get("OUTBOX_ARCHIVE"))
 log.consumer("delivery").close()        # Create it before the first append, so that log GC keeps its entries.
 
 
@@ -33,11 +37,11 @@ def app(environ: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
     return [json.dumps(body).encode()]
 
 
-def send(index: int, message: bytes) -> None:
-    """Store a message in the recipient's database, unless that has its index already."""
+def send(index: int, timestamp: int, message: bytes) -> None:
+    """Store a message in the recipient's database, unless that has it. A restored log can use an index again."""
     with closing(sqlite3.connect("data/inbox.db")) as inbox, inbox:
-        inbox.execute("create table if not exists messages (log_index integer primary key, body blob)")
-        inbox.execute("insert or ignore into messages values (?, ?)", (index, message))
+        inbox.execute("create table if not exists messages (log_index, log_time, body, unique (log_index, log_time))")
+        inbox.execute("insert or ignore into messages values (?, ?, ?)", (index, str(timestamp), message))
 
 
 def deliver() -> None:
@@ -46,7 +50,7 @@ def deliver() -> None:
         try:
             with log.consumer("delivery") as messages:
                 for entry in messages:
-                    send(entry.index, bytes(entry.payload))
+                    send(entry.index, entry.timestamp, bytes(entry.payload))
                     messages.commit()
         except LogClosed:       # The worker is exiting.
             return

@@ -38,6 +38,7 @@ from kudu_storage.wal.log_key import store_log_key
 from kudu_storage.wal.number_file import NumberFile
 from kudu_storage.wal.reader import SegmentFile, open_segment
 from kudu_storage.wal.segment_rewrite import rewrite_segment
+from kudu_storage.wal.tools.entries import is_plain_entry
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +58,7 @@ def is_plain_log(files: TabletFiles, segments: Sequence[SegmentFile]) -> bool:
         for file in segments:
             with open_segment(file.path) as segment:
                 for batch in itertools.chain.from_iterable(segment.scan(1)):
-                    return any(entry.replicate.noop_request.HasField("payload_for_tests")
-                               for entry in pb.LogEntryBatchPB.FromString(batch).entry[:1])
+                    return any(is_plain_entry(entry.replicate) for entry in pb.LogEntryBatchPB.FromString(batch).entry)
     return False
 
 

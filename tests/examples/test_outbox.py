@@ -4,8 +4,13 @@ from __future__ import annotations
 import contextlib
 import itertools
 import random
+import re
+import shlex
+import shutil
 import socket
 import sqlite3
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -26,18 +31,20 @@ PENDING_MAX = 20
 LARGE_COUNT, LARGE_BYTES = 12, 1_000_000
 
 
-def gunicorn(directory: Path, *options: str) -> WebServer:
+def gunicorn(directory: Path, *options: str, **environment: str) -> WebServer:
     pytest.importorskip("gunicorn")
     if "gevent" in options:
         pytest.importorskip("gevent")
     return WebServer(directory, "gunicorn", [
         "gunicorn", "outbox:app", "--pythonpath", str(EXAMPLES), "--config", str(EXAMPLES / "gunicorn.conf.py"),
-        "--workers", str(WORKERS), "--bind", "127.0.0.1:{port}", "--no-control-socket", *options])
+        "--workers", str(WORKERS), "--bind", "127.0.0.1:{port}", "--no-control-socket", *options], **environment)
 
 
 def delivered(directory: Path) -> dict[int, bytes]:
     with contextlib.closing(sqlite3.connect(directory / "data/inbox.db")) as inbox:
-        return dict(inbox.execute("select log_index, body from messages order by log_index"))
+        messages = inbox.execute("select log_index, body from messages order by log_index").fetchall()
+    assert len(dict(messages)) == len(messages), "messages are repeated"
+    return dict(messages)
 
 
 def wait_for_delivery(server: WebServer) -> None:
@@ -115,6 +122,51 @@ def test_each_message_is_delivered_once_although_workers_are_killed(tmp_path: Pa
     assert not [index for index, message in load.acknowledged if inbox.get(index) != message], "messages are lost"
     assert len(set(inbox.values())) == len(inbox), "messages are repeated"
     assert set(inbox.values()) <= load.sent
+
+
+def test_a_lost_disk_is_restored_from_a_backup_under_load_as_the_guide_says(tmp_path: Path) -> None:
+    guide = (EXAMPLES.parent / "docs/recovery.md").read_text().partition("## Recover a log")[2]
+    export, back_up, restore = (shlex.split(line, comments=True)
+                                for line in re.search(r"```console\n(.*?)```", guide, re.DOTALL)[1].splitlines())
+
+    def run(command: list[str]) -> str:
+        return subprocess.run([sys.executable, "-m", "kudu_storage", *command[1:]], cwd=tmp_path, check=True,
+                              capture_output=True, text=True).stdout
+
+    def wait_for_messages() -> None:
+        count = len(load.acknowledged) + MESSAGES_PER_STEP
+        wait(lambda: len(load.acknowledged) >= count, "messages to be acknowledged")
+
+    with gunicorn(tmp_path, **dict([export[1].split("=")])) as server:
+        server.get("/")
+        load = Load(server)
+        with running_clients(load.step, CLIENTS) as wait:
+            for _ in range(2):
+                run(back_up)
+                wait_for_messages()
+            with Log.open(tmp_path / "data/outbox", shared=True) as log:
+                archived = list(load.acknowledged)
+                log.flush_archive(60)       # as archive_timeout does within a minute
+            wait_for_messages()
+        wait_for_delivery(server)
+        server.kill()
+        before = delivered(tmp_path)
+        shutil.rmtree(tmp_path / "data/outbox")
+        assert "the consumer delivery continues at entry" in run(restore)
+        with Log.open(tmp_path / "data/outbox", read_only=True) as log:
+            restored = {entry.index: bytes(entry) for entry in log.read()}
+        assert max(index for index, _ in archived) <= max(restored) < max(before)
+        assert restored.items() <= before.items()
+
+        server.start()
+        wait_for_delivery(server)
+        assert server.request("POST", "/", b"after the restore") == (202, {"index": max(restored) + 1})
+        wait_for_delivery(server)
+        server.stop(WORKERS)
+    with contextlib.closing(sqlite3.connect(tmp_path / "data/inbox.db")) as inbox:
+        bodies = [body for body, in inbox.execute("select body from messages")]
+    assert sorted(bodies) == sorted([*before.values(), b"after the restore"])
+    run([*back_up[:-1], "safe/restored"])
 
 
 def test_a_message_that_was_sent_but_not_committed_is_not_repeated(tmp_path: Path) -> None:

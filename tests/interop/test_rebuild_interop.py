@@ -1,14 +1,23 @@
 """Replicas that `replay --rebuild` wrote, started by a real tablet server: the same rows, and it goes on from there."""
 from __future__ import annotations
 
+import random
 import shutil
+import subprocess
 from pathlib import Path
 
+import pytest
 from support.files import stopped
+from support.models.recovery_model import Life
 from support.real_kudu import oracle
+from support.waiting import wait_until
 
+from kudu_storage import rebuild
+from kudu_storage.client import connect
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.layout import find_tablets
+from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.replay import replay
 from kudu_storage.replay.log_replay import replay_files
 from kudu_storage.replay.new_tablet import rebuild_as_new_tablet
 from kudu_storage.replay.rebuild import rebuild_checked
@@ -73,3 +82,85 @@ def test_a_real_server_finds_the_operations_that_were_pending(kudu: oracle.KuduB
     finally:
         server.stop()
     assert sum(pending for _, pending in found.values()) == 1
+
+
+@pytest.mark.parametrize("is_within_history", [False, True])
+def test_a_real_cluster_serves_a_tablet_that_was_rebuilt_as_of_a_time(kudu: oracle.KuduBinaries, tmp_path: Path,
+                                                                      is_within_history: bool) -> None:
+    life = Life.begin(tmp_path, 0)
+    with life.open() as tablet:
+        tablet.set_history_seconds(3600)
+        life.run(tablet, 40)
+        tablet.flush()
+        tablet.log.flush_archive()
+        tablet.log.gc()
+        backup = tablet.backup(tmp_path / "backup").path
+        life.run(tablet, 40)
+        at, checksum = tablet.now(), tablet.checksum()
+        life.write(tablet)
+        tablet.flush()
+    sources = {"source": life.live} if is_within_history else {"source": backup, "archive": life.archive}
+    [new] = rebuild(out=tmp_path / "new", at=at, **sources)
+    with oracle.cluster_on_replica(kudu, tmp_path / "new", tmp_path / "c") as cluster:
+        assert cluster.checksums() == {new.tablet_id: checksum}
+
+
+BUSY = ["--flush_threshold_mb=0", "--flush_threshold_secs=1", "--maintenance_manager_polling_interval_ms=20",
+        "--log_segment_size_mb=1", "--log_min_segments_to_retain=1000", "--log_max_segments_to_retain=1000"]
+
+
+def test_a_real_servers_stopped_copy_with_its_later_segments_has_its_rows(kudu: oracle.KuduBinaries,
+                                                                          tmp_path: Path) -> None:
+    luck = random.Random(1)
+
+    def change_rows_until_flushed(times: int) -> None:
+        with connect(cluster.master_address) as client:
+            table = client.table("t")
+            for _ in range(times):
+                flushed = read_superblock(superblock).last_durable_mrs_id
+                for kind in ("upsert", "update_ignore", "delete_ignore"):
+                    session = client.new_session()
+                    for key in luck.sample(range(3000), 600):
+                        text = {} if kind == "delete_ignore" else {"text": luck.randbytes(200).hex()}
+                        session.apply(getattr(table, f"new_{kind}")({"id": key, **text}))
+                    session.flush()
+                wait_until(lambda flushed=flushed: read_superblock(superblock).last_durable_mrs_id > flushed, "a flush")
+
+    def restarted() -> None:
+        cluster.start()
+        cluster.wait_healthy()
+
+    def with_later_segments(name: str) -> Path:
+        mixed = shutil.copytree(tmp_path / "copy", tmp_path / name)
+        shutil.copytree(server.root / "wals", mixed / "wals", dirs_exist_ok=True)
+        return mixed
+
+    with oracle.MiniCluster(kudu, tmp_path / "c", tserver_flags=BUSY) as cluster:
+        [server] = cluster.tservers
+        cluster.create_table("t", [{"column_name": "id", "column_type": "INT64"},
+                                   {"column_name": "text", "column_type": "STRING", "is_nullable": True}], ["id"])
+        [superblock] = (server.root / "tablet-meta").iterdir()
+        change_rows_until_flushed(2)
+        server.stop()
+        subprocess.run(["cp", "-a", "--sparse=always", server.root, tmp_path / "copy"], check=True)
+        restarted()
+        change_rows_until_flushed(4)
+        [checksum] = cluster.checksums().values()
+        server.stop()
+
+        mixed = with_later_segments("mixed")
+        assert replay(mixed, data_dirs=[mixed]).report.has_older_superblock
+        rebuild(mixed, tmp_path / "same")
+        rebuild(tmp_path / "copy", tmp_path / "new", archive=server.root / "wals")
+        for source in mixed, tmp_path / "same", tmp_path / "new":
+            assert replay(source, data_dirs=[source]).report.checksum == checksum
+
+        # Another start marks all of those changes as flushed.
+        restarted()
+        server.stop()
+        mixed = with_later_segments("marked")
+        report = replay(mixed, data_dirs=[mixed]).report
+        assert [problem.kind for problem in report.problems] == ["outdated_superblock"]
+        assert replay(server.root, data_dirs=[server.root]).report.problems == []
+    with oracle.cluster_on_replica(kudu, tmp_path / "same", tmp_path / "again") as cluster:
+        assert list(cluster.checksums().values()) == [checksum]

@@ -35,13 +35,14 @@ from kudu_storage.object_stores.paths import Location, root_of
 from kudu_storage.protos import pb
 from kudu_storage.wal.archive.latest import LATEST, parse_latest
 from kudu_storage.wal.archive.layout import parse_timeline
-from kudu_storage.wal.log_recovery import Found, first_entries, surveyed
+from kudu_storage.wal.log_recovery import ENTRY_HEADER_BYTES, Found, first_entries, surveyed
 from kudu_storage.wal.reader import Segment, SegmentFile, open_segment, renamed
 from kudu_storage.wal.report import Problem
 from kudu_storage.wal.segment_writers import continues, writer_of
 
 _OnDownload = Callable[[int, int], None]
 _OR_SHORT_LOG: Final = ", or rebuild what comes before with --allow-short-log"
+_ZEROS: Final = bytes(ENTRY_HEADER_BYTES)
 _OTHER_HISTORY: Final = "the archive that was written after this backup, or the backup that belongs to this archive"
 
 
@@ -187,7 +188,7 @@ def _continue(backup: Found, timeline: _Timeline, until: int | None) -> Continua
             if result.files and result.files[-1].sequence == sequence:
                 result.files.pop()
             result.files.append(SegmentFile(before.path, sequence))
-            if not before.closed and (sequence == end or not _lacks_only_footer(before.path)):
+            if not before.closed and not _is_complete(before.path, is_last=sequence == end):
                 result.is_cut = sequence == end
                 raise Truncated("the segment has no footer, so it was cut short or copied while it was being written",
                                 advice=f"restore it{_OR_SHORT_LOG if result.is_cut else ''}")
@@ -198,7 +199,9 @@ def _continue(backup: Found, timeline: _Timeline, until: int | None) -> Continua
             result.is_cut = True
             raise MissingSegment("this segment was archived, but it is missing", advice=f"restore it{_OR_SHORT_LOG}")
     except CorruptionError as error:
-        result.problem = Problem(error.kind, None, None, f"{timeline.name_of(sequence)}: {error.detail}", error.advice)
+        result.problem = Problem(error.kind, None, None,
+                                 f"the log cannot be continued with {timeline.name_of(sequence)}: {error.detail}",
+                                 error.advice)
     return result
 
 
@@ -226,10 +229,17 @@ def _next_segment(backup: Found, before: Segment | None, timeline: _Timeline, se
         return segment
 
 
-def _lacks_only_footer(path: str) -> bool:
-    """Return whether a segment is encrypted and ends with an entry, as one does that was closed on a full disk."""
+def _is_complete(path: str, *, is_last: bool) -> bool:
+    """Return whether a segment without a footer was not cut short.
+
+    A stopped Kudu server leaves its last one with the preallocated zeros. An encrypted one that was closed on a full
+    disk ends with an entry, and the next segment shows that none is missing.
+    """
     with open_segment(path) as segment:
-        return segment.cipher is not None and segment.end_of_entries() == segment.file_size
+        end = segment.end_of_entries()
+        if is_last:
+            return os.pread(segment.fd, len(_ZEROS), end) == _ZEROS
+        return segment.cipher is not None and end == segment.file_size
 
 
 def _require_prefix(backup: Found, archived: Segment) -> None:

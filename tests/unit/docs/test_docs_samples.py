@@ -25,10 +25,10 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
 # In the order of the manual's table of contents.
-GUIDES = ("quickstart", "changes", "row_files", "cluster", "embedding", "log", "shared", "replica", "replica_on_disk",
-          "rpc", "tserver", "master", "encryption", "replay", "tablet_copy")
+GUIDES = ("quickstart", "changes", "row_files", "cluster", "embedding", "log", "shared", "recovery", "replica",
+          "replica_on_disk", "rpc", "tserver", "master", "encryption", "replay", "tablet_copy")
 # The samples of the other guides start servers or replicas.
-EMBEDDED_GUIDES = ("changes", "row_files", "embedding", "log", "replay")
+EMBEDDED_GUIDES = ("changes", "row_files", "embedding", "log", "recovery", "replay")
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 ADDRESS = re.compile(r"127\.0\.0\.1:[1-9]\d*")
 # Commands that tests run stay in their directory and on the loopback.
@@ -100,7 +100,8 @@ def test_samples_run_in_order_and_print_what_the_page_says(page: str, tmp_path: 
 def test_the_quick_starts_embedded_samples_run_in_the_directory_of_the_readmes(tmp_path: Path) -> None:
     check_page(tmp_path, "README.md")
     check_page(tmp_path, "docs/quickstart.md", "--embedded")
-    assert sorted(path.name for path in (tmp_path / "data").iterdir()) == ["history", "people", "wal"]
+    assert sorted(path.name for path in (tmp_path / "data").iterdir()) == ["events", "history", "people", "rebuilt",
+                                                                           "segments", "wal"]
 
 
 @pytest.mark.real_time
@@ -180,9 +181,9 @@ def run_page(page: str, *, embedded_only: bool) -> None:
         if block.language == "python" and not re.match(r"# \w+\.py\b", block.text):
             at = f"{page}:{block.line}"
             printed = run_python(block, at, names)
-        elif block.language == "sh" and page != "README.md":            # README's are run by .ci/run
+        elif block.language == "sh" and "pip install" not in block.text:        # .ci/run runs README's two commands.
             at = f"{page}:{block.line}"
-            printed = run_commands(block.text)
+            printed = run_commands(block.text.replace(".venv/bin/", ""))
         elif block.language == "text":
             pattern = ".*?".join(re.escape(part) for part in block.text.strip().split("..."))
             if not re.fullmatch(pattern, printed.strip(), re.DOTALL):
