@@ -192,6 +192,11 @@ class Scheduler:
         """
         with uninterrupted:
             with self._condition:
+                is_known = any(member.tablet_id == tablet_id for member in self._members.values())
+            if is_known and not self._choosing.is_mine:
+                with self._choosing:        # A thread holds a tablet while it gathers its statistics, too.
+                    pass
+            with self._condition:
                 dropped = [tablet for tablet in (member.tablet() for member in self._all())
                            if tablet is not None and tablet.tablet_id == tablet_id
                            and getattr(tablet, "is_dropped", False)]
