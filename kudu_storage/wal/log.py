@@ -568,7 +568,7 @@ class Log(LogConsumers, LogAppender):
                 self._archive.hurry()
             with self._atomic_step():
                 state, segments = self._view()
-                return self._collector.collect(segments, self._end_index(state), self._closed_segments)
+                return self._collector.collect(segments, self._end_index(state, segments), self._closed_segments)
 
     def _record_anchors(self) -> None:
         """Prepare a log that was just opened for `_run_overdue_gc()`, now and at later openings."""
@@ -599,15 +599,19 @@ class Log(LogConsumers, LogAppender):
         with self._mutex:
             self._require_open()
             state, segments = self._view()
-        return self._collector.plan(segments, self._end_index(state))
+        return self._collector.plan(segments, self._end_index(state, segments))
 
-    def _end_index(self, state: dict[str, Any]) -> int:
+    def _end_index(self, state: dict[str, Any], segments: list[SegmentFacts]) -> int:
         """Return the index that log GC must keep so that a restart finds the log's end.
 
         That is the last durable index, or the last written one with durability "os", which promises nothing after a
-        crash.
+        crash. But archived segments are synced, and one must stay, or a power loss could leave the archive ahead.
         """
-        return int(state["written_index"] if self._options.durability == OS else state["durable_index"])
+        if self._options.durability != OS:
+            return int(state["durable_index"])
+        archived = 0 if self._archive is None else self._archive.archived
+        synced = (f.last_index for f in reversed(segments) if f.sequence <= archived and f.last_index is not None)
+        return min(int(state["written_index"]), next(synced, _INDEX_MAX))
 
     def truncate_after(self, index: int) -> None:
         """Durably remove all entries above `index`. The next entry gets `index + 1`, and consumers move back to it.

@@ -50,6 +50,7 @@ CASES = {
                            {"kudu_server_rows_memory_limit_bytes": "100x40"}),
     "KuduMaintenanceFailing": ("kudu_maintenance_failed_total", "0x30 1x10", "0+1x40"),
     "KuduLogGrowing": ("kudu_tablet_log_anchored_bytes", "1000000000x40", "5000000000x40"),
+    "KuduLogArchiveFailing": ("kudu_tablet_log_archive_failing", "0x30 1x4 0x5", "1x40"),
     "KuduSlowWrites": ('kudu_rpc_seconds_bucket{method="Write", le="1"}', "0+100x40", "0+90x40", {
         f'kudu_rpc_seconds_bucket{{method="Write", le="{bound}"}}': "0+100x40" for bound in ("2", "+Inf")}),
     "KuduCertificateExpiring": ("kudu_certificate_expiry_time_seconds", "2600000x40", "2590000x40"),

@@ -46,6 +46,8 @@ _RETRY_FIRST_S: Final = 0.25
 _RETRY_MAX_S: Final = 10.0
 _WAIT_SLICE_S: Final = 0.1
 _SLEEP_S: Final = 0.005
+_LARGE_ARCHIVE_LOGS: Final = 64
+_LISTING_S: Final = 60.0
 
 
 class _Place:
@@ -53,10 +55,19 @@ class _Place:
 
     def __init__(self) -> None:
         self.objects: ObjectStore | None = None
-        self.timelines: dict[str, int] | None = None    # by tablet id, the highest number in one listing
+        self._listing: tuple[float, dict[str, int]] = -math.inf, {}     # until when it is used, and its numbers
         self.progress_at = -math.inf
         self.given_up_at = -math.inf    # when a caller last waited long in vain
         self.is_shut_down = False
+
+    def highest_timeline(self, store: Store, tablet_id: str) -> int:
+        """Return the highest number in a recent listing, or 0. The logs of a large archive share one listing."""
+        until, numbers = self._listing
+        if time.monotonic() >= until:
+            numbers = dict(sorted(filter(None, map(parse_timeline, store.names("")))))
+            if len(numbers) > _LARGE_ARCHIVE_LOGS:
+                self._listing = time.monotonic() + _LISTING_S, numbers
+        return numbers.get(tablet_id, 0)
 
 
 _places: weakref.WeakValueDictionary[str, _Place] = weakref.WeakValueDictionary()
@@ -312,11 +323,9 @@ class LogArchive:
                     sizes[file.sequence] = os.stat(file.path).st_size
         if not sizes:
             raise DiskError("the log's segments are missing", path=self._directory.path)
-        store, place = self._open_store(), self.place
-        if place.timelines is None:
-            place.timelines = dict(sorted(filter(None, map(parse_timeline, store.names("")))))
+        store = self._open_store()
         timeline, shared = choose_timeline(
-            store, self._tablet_id, self._directory.key, place.timelines.get(self._tablet_id, 0), sizes,
+            store, self._tablet_id, self._directory.key, self.place.highest_timeline(store, self._tablet_id), sizes,
             functools.partial(self._local_segment, generation))
         store.prepare(timeline.name)
         if shared is None and timeline.number > 1:

@@ -1,0 +1,84 @@
+"""An archive of log segments in a real S3 server."""
+from __future__ import annotations
+
+import itertools
+import os
+import subprocess
+import sys
+
+import pytest
+from pyarrow.fs import FileSystem
+from support.servers.s3 import minio, relay_to, s3_address
+
+from kudu_storage import Log
+from kudu_storage.errors import DiskError
+from kudu_storage.object_stores.paths import root_of
+
+pytestmark = pytest.mark.real_time
+ID = "ab" * 16
+NUMBERS = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def port(tmp_path_factory):
+    with minio(tmp_path_factory.mktemp("minio")) as port:
+        FileSystem.from_uri(s3_address(port, "bucket") + "&allow_bucket_creation=true")[0].create_dir("bucket")
+        yield port
+
+
+@pytest.fixture
+def relay(port):
+    with relay_to(port) as relay:
+        yield relay
+
+
+@pytest.fixture
+def address(relay):
+    return s3_address(relay.port, f"bucket/wal/{next(NUMBERS)}")
+
+
+def segments_in(directory):
+    return {path.name: path.read_bytes() for path in directory.iterdir() if path.name.startswith("wal-")}
+
+
+@pytest.mark.parametrize("key", [None, b"k" * 32], ids=["plain", "encrypted"])
+def test_reopening_continues_the_timeline_and_a_truncation_begins_another(tmp_path, address, key):
+    for size in (10, 7 << 20, *[10] * 18):
+        with Log.open(tmp_path, create=True, tablet_id=ID, archive=address, key=key) as log:
+            log.append(os.urandom(size))
+    root, before = root_of(address), segments_in(tmp_path)
+    assert len((root / ID / "keys").iterdir()) == (key is not None)
+    with Log.open(tmp_path, archive=address, key=key) as log:
+        log.truncate_after(1)
+        log.append(b"another history")
+    assert segments_in(root / ID) == before and segments_in(root / f"{ID}.2") == segments_in(tmp_path)
+
+
+def test_an_outage_at_any_request_holds_the_log_and_shows_no_secret(tmp_path, relay, address, caplog):
+    with Log.open(tmp_path, create=True, tablet_id=ID, archive=address) as log:
+        for requests in itertools.count():
+            log.append(b"x").wait()
+            relay.allow(requests, (b"GET", b"HEAD", b"PUT", b"POST", b"DELETE"))
+            try:
+                log.flush_archive()
+                break
+            except DiskError as error:
+                log.append(b"y").wait()
+                log.gc()
+                said = f"{error} {log.stats()} {log.gc().blocked_by} {caplog.text} {log._options}"
+                assert "s3://bucket/wal/" in said and "hidden" not in said and "test-access-key" not in said
+            relay.allow()
+            log.flush_archive()
+        relay.allow()
+        last = log.segments()[-1].sequence
+    assert requests > 3 and [path.name for path in root_of(address).iterdir()] == [ID]
+    assert sorted(segments_in(root_of(address) / ID)) == [f"wal-{number:09}" for number in range(1, last + 1)]
+
+
+def test_a_log_that_is_left_open_is_archived_at_exit(tmp_path, address):
+    program = ("import sys; from kudu_storage import Log; "
+               f"log = Log.open(sys.argv[1], create=True, tablet_id={ID!r}, archive=sys.argv[2]); log.append(b'x')")
+    done = subprocess.run([sys.executable, "-c", program, tmp_path, address], capture_output=True, text=True,
+                          timeout=120)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert segments_in(root_of(address) / ID) == segments_in(tmp_path) != {}
