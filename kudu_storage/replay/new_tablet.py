@@ -5,7 +5,8 @@ I1  The tablet has a new tablet id and table id, and is its own only voter. A re
 I2  Every version of every row is kept. With `at`, later writes and schema changes are not replayed at all. If the
     flushed stores already hold some, the tablet gets the snapshot of that time, and its history begins there.
 I3  Its log begins with operation 2, so that no later replay mistakes that log for the whole history.
-I4  What the files do not record gets a default, and `unknown` says so. rebuild.B1 and rebuild.B4 to B6 hold.
+I4  What the files do not record gets a default, and `unknown` says so.
+    rebuild.B1, rebuild.B4, rebuild.B5 and rebuild.B6 hold.
 """
 from __future__ import annotations
 

@@ -9,15 +9,13 @@ A2  Each superblock has a generation, and the index from which it needs the log.
     to be older, the missing operations may have changed rows.
 A3  When a Kudu server starts, it marks the changes that are flushed and forgets their stores. A marked change that is
     later than all flushed ones, and too young for history GC, was flushed after this superblock, and others may be too.
-A4  No tablet is written on top of changes that N3 has placed: after a flush of only some of them, the next bootstrap
+A4  No tablet is written on top of changes to a later rowset: after a flush of only some of them, the next bootstrap
     could not tell which.
 """
 from __future__ import annotations
 
-import os
 import time
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from kudu_storage._native.wal.named_stores import NamedStores
 from kudu_storage.common.hybrid_time import time_text
@@ -25,18 +23,10 @@ from kudu_storage.errors import OutdatedSuperblock
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.replay.rowsets_on_disk import age_of_history, history_of, newest_flushed
 from kudu_storage.tablet.stores.superblock_extras import extras_of
-from kudu_storage.wal.number_file import NumberFile
 from kudu_storage.wal.report import Problem
 
 if TYPE_CHECKING:
     from kudu_storage.replay.read_replica import ReadReplica
-
-_GENERATION_FILE: Final = ".kudu-storage.superblock-generation"
-
-
-def generation_file(log_directory: str | Path) -> NumberFile:
-    """Read the file with the generation of a log's latest superblock (A2). Raises OSError."""
-    return NumberFile(os.path.join(log_directory, _GENERATION_FILE))
 
 
 def age_problem(read: ReadReplica) -> Problem | None:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.protos import pb
-from kudu_storage.replay.superblock_age import generation_file
+from kudu_storage.replay.log.generation import generation_file
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.superblock_extras import extras_of
 from kudu_storage.tablet.stores.view import View

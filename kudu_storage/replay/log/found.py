@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING
 
 from kudu_storage.errors import BlankSegment, KuduStorageError, NotFound
-from kudu_storage.replay.superblock_age import generation_file
+from kudu_storage.replay.log.generation import generation_file
 from kudu_storage.wal.reader import Segment, SegmentFile, check_sequence, list_segments, open_segment, was_removed
 from kudu_storage.wal.report import Problem, SegmentReport, SegmentStatus
 from kudu_storage.wal.sequence import tablet_problems, trusted_run

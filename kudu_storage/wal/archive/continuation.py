@@ -7,7 +7,7 @@ V2  The first segment that breaks V1 ends the continuation, with a problem that 
 V3  A starting Kudu server rewrites its log under new numbers. Such segments replace the backup's if they reach back as
     far, and hold its last operation with the same term and timestamp.
 V4  If several timelines continue the backup, only the user knows which one is meant.
-V5  No later segment vouches for the last one, so the file `latest` does. It may lag, and others' archives lack it.
+V5  No later segment confirms the last one, so the file `latest` does. It may lag, and others' archives lack it.
 """
 from __future__ import annotations
 
@@ -183,7 +183,7 @@ def _continue(backup: Found, timeline: _Timeline, until: int | None) -> Continua
         end, is_past = max(timeline.segments), False
         while sequence <= end:
             before = _next_segment(backup, before, timeline, sequence)
-            if is_past:     # This one only had to vouch for the one before.
+            if is_past:     # This one only had to confirm the one before.
                 return result
             if result.files and result.files[-1].sequence == sequence:
                 result.files.pop()

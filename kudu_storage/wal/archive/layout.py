@@ -2,6 +2,7 @@
 
     ARCHIVE/<tablet id>/wal-000000001       a copy of a closed segment
     ARCHIVE/<tablet id>/keys/<digest>       an instance file with a wrapped server key, for an encrypted log
+    ARCHIVE/<tablet id>/latest              the name and the writer of the last segment (latest.py)
     ARCHIVE/<tablet id>.2/                  the second timeline, with the same layout
 
 A timeline holds one history of a log. Names that begin with a dot are unfinished copies.
@@ -14,7 +15,6 @@ from typing import Final
 
 from kudu_storage.fs.files.key_providers import WrappedKey
 
-KEYS: Final = "keys"
 _TIMELINE: Final = re.compile(r"([\w-]{1,200})(?:\.([2-9]|[1-9]\d{1,8}))?", re.ASCII)
 
 
@@ -30,7 +30,7 @@ def parse_timeline(name: str) -> tuple[str, int] | None:
 
 
 def key_name(key: WrappedKey) -> str:
-    """Return the name of a key's file in the directory `KEYS`."""
+    """Return the name of a key's file in the directory `keys`."""
     return hashlib.sha256(f"{key.material.hex()}:{key.iv.hex()}:{key.version}".encode()).hexdigest()
 
 

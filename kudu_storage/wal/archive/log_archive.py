@@ -312,6 +312,8 @@ class LogArchive:
                     self._timeline_generation, self._shared = -1, set()
                     self._set_archived(generation, 0)
                     return
+                if sequence == closed:
+                    self._timeline.note_latest(segment)
             self._set_archived(generation, sequence)
             self._last_success = time.time()
 

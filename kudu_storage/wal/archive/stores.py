@@ -40,6 +40,9 @@ class Store(Protocol):
     def add(self, directory: str, name: str, temporary: str, content: Content) -> bool:
         """Create a file atomically and durably, and check it. Returns False, and changes nothing, if it exists."""
 
+    def replace(self, directory: str, name: str, temporary: str, data: bytes) -> None:
+        """Replace a small file atomically. After a power loss it may be the previous one."""
+
 
 class DirectoryStore:
     """An archive on a mounted file system."""
@@ -103,6 +106,11 @@ class DirectoryStore:
                     raise
             self._disk.sync_dir(directory)
             return is_new
+
+    def replace(self, directory: str, name: str, temporary: str, data: bytes) -> None:
+        path, temporary = (os.path.join(self._root, directory, one) for one in (name, temporary))
+        self._write(temporary, lambda: [data])
+        self._disk.rename(temporary, path)
 
     def _write(self, path: str, content: Content) -> None:
         if os.path.lexists(path):
@@ -172,3 +180,6 @@ class ObjectStore:
             return False
         unfinished.rename(name)
         return True
+
+    def replace(self, directory: str, name: str, temporary: str, data: bytes) -> None:
+        (self._root / directory / name).write_bytes(data)

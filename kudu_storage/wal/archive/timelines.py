@@ -1,6 +1,6 @@
 """Finds the timeline of an archive that a log continues, and copies segments into it. Does blocking I/O.
 
-T1  No file of an archive is changed or replaced.
+T1  No segment or key of an archive is changed or replaced.
 T2  A log continues a timeline only if that has no other version of its segments, and none beyond its last one.
 T3  The key of an encrypted segment is in the timeline before the segment is.
 """
@@ -18,14 +18,15 @@ from google.protobuf.message import DecodeError
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.errors import CorruptionError, DiskError, MissingKey
 from kudu_storage.fs.files.encryption import HEADER_BYTES, MAGIC, FileCipher, apply_cipher, content_offset
-from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.fs.files.layout import ARCHIVED_KEYS, segment_name
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.fs.instance import Instance, instance_bytes
 from kudu_storage.protos import pb
-from kudu_storage.wal.archive.layout import KEYS, key_name, temporary_name, timeline_name
+from kudu_storage.wal.archive.latest import LATEST, Latest
+from kudu_storage.wal.archive.layout import key_name, temporary_name, timeline_name
 from kudu_storage.wal.archive.stores import PIECE_BYTES, Store
 from kudu_storage.wal.reader import HEADER_MAGIC, MAGIC_AND_LENGTH_BYTES, Segment, is_segment_name
-from kudu_storage.wal.segment_writers import continues
+from kudu_storage.wal.segment_writers import continues, writer_of
 
 _TAIL_BYTES: Final = 256        # the footer with its time, and the end of the last entry
 
@@ -89,9 +90,17 @@ class Timeline:
             raise DiskError(f"the archive returns other bytes than were written to {self.name}/{name}")
         return is_copy
 
+    def note_latest(self, segment: Segment) -> None:
+        """Record that the timeline reaches a segment, so that readers notice if its end is lost (latest.py)."""
+        writer = writer_of(segment.header)
+        data = Latest(segment.sequence, 0 if writer is None else writer.id).to_bytes()
+        if not self._store.sizes(self.name, [LATEST]) \
+                or self._store.read(posixpath.join(self.name, LATEST), 0, len(data)) != data:
+            self._store.replace(self.name, LATEST, temporary_name(LATEST, b""), data)
+
     def _add_key(self) -> None:
         if self._key is not None and not self._has_key:
-            directory, name = posixpath.join(self.name, KEYS), key_name(self._key.wrapped)
+            directory, name = posixpath.join(self.name, ARCHIVED_KEYS), key_name(self._key.wrapped)
             self._store.prepare(directory)
             if not self._store.sizes(directory, [name]):
                 data = instance_bytes(Instance(name[:32], "archive", self._key.wrapped))
@@ -133,8 +142,8 @@ class Timeline:
         if self._key is None:
             return False
         # After a key rotation the header cannot be read here. Readers, which have both keys, check it.
-        keys = {name for name in self._store.names(posixpath.join(self.name, KEYS)) if not name.startswith(".")}
-        return bool(keys - {key_name(self._key.wrapped)})
+        names = self._store.names(posixpath.join(self.name, ARCHIVED_KEYS))
+        return any(not name.startswith(".") and name != key_name(self._key.wrapped) for name in names)
 
     def _header_of(self, sequence: int) -> pb.LogSegmentHeaderPB | None:
         try:

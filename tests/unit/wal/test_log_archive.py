@@ -22,7 +22,7 @@ from kudu_storage.fs.files.server_keys import read_wrapped_key
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.keys.rotation import rotate_key
 from kudu_storage.wal.archive import archiver, log_archive
-from kudu_storage.wal.archive.layout import KEYS, key_name, parse_timeline, timeline_name
+from kudu_storage.wal.archive.layout import key_name, parse_timeline, timeline_name
 from kudu_storage.wal.archive.stores import DirectoryStore
 
 ID = "ab" * 16
@@ -249,7 +249,7 @@ def test_a_kill_and_a_key_rotation_continue_the_timeline(tmp_path, opened, key, 
     with opened("killed", key=new_key) as log:
         add_segments(log, 1)
     assert archived(tmp_path) == {1: [1, 2, 3, 4]}
-    files = list((tmp_path / "archive" / ID / KEYS).glob("*"))
+    files = list((tmp_path / "archive" / ID / "keys").glob("*"))
     assert len(files) == len({key, new_key} - {None})
     assert all(key_name(read_wrapped_key(str(path))) == path.name for path in files)
 
@@ -281,7 +281,7 @@ def test_a_full_archive_keeps_no_partial_file(tmp_path, opened):
         disk.fail("write", 1, errno.ENOSPC, partial=10)
         wait_until(lambda: log.stats()["archive"]["last_success"])
         assert any(status == -errno.ENOSPC for _, _, status, *_ in disk.calls())
-    assert os.listdir(tmp_path / "archive" / ID) == ["wal-000000001"]
+    assert sorted(os.listdir(tmp_path / "archive" / ID)) == ["latest", "wal-000000001"]
     assert segments_in(tmp_path / "archive" / ID) == segments_in(tmp_path / "log")
 
 
