@@ -33,12 +33,12 @@ class Group(NamedTuple):
 
 
 GROUPS = {
-    "samples": Group("tests/unit/docs/test_*.py", 14),
-    "embedded": Group("tests/unit/embedded/test_*.py", 300),
-    "unit": Group("tests/unit/**/test_*.py", 100),
-    "local-a-to-l": Group("tests/local/test_[a-l]*.py", 40),
-    "local-m-to-z": Group("tests/local/test_*.py", 50),
-    "client": Group("tests/interop/test_client*.py", 15, "interop"),
+    "samples": Group("tests/unit/docs/test_*.py", 18),
+    "embedded": Group("tests/unit/embedded/test_*.py", 350),
+    "unit": Group("tests/unit/**/test_*.py", 650),
+    "local-a-to-l": Group("tests/local/test_[a-l]*.py", 60),
+    "local-m-to-z": Group("tests/local/test_*.py", 120),
+    "client": Group("tests/interop/test_client*.py", 28, "interop"),
 }
 GUARD = f'''
 import importlib
