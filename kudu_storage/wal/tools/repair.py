@@ -144,10 +144,10 @@ def _plan(file: SegmentCheck, has_commits: bool) -> _Plan:
         # The batch with the jump and all after it are left out: the operations before them are missing.
         before, after, offset = file.tally.jumps[0]
         return _Plan("cut", offset, 0, f"operations {before + 1} to {after - 1} are missing in it", False)
+    if file.lacks_footer:
+        # The next segment's first index shows a lost REPLICATE, but nothing shows a lost COMMIT.
+        return _Plan("cut", end.offset, entries, "it has no footer although others follow", not has_commits)
     if end.status in ("ok", "zero_tail"):
-        if file.lacks_footer:
-            # The next segment's first index shows a lost REPLICATE, but nothing shows a lost COMMIT.
-            return _Plan("cut", end.offset, entries, "it has no footer although others follow", not has_commits)
         return _Plan("copied", file.segment.file_size, entries, "", True)
     with file.segment.readable() as segment:
         is_complete = (end.offset == segment.end_offset and segment.closed) \

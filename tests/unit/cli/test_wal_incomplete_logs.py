@@ -94,6 +94,7 @@ FAULTS: dict[str, tuple[Callable[[Path, Path], Any], str, list[int], int]] = {
     "cut in an entry": (lambda log, _: cut(segment(log, 3), 1, 20), "no footer", without(8, 9), 7),
     "first cut": (lambda log, _: cut(segment(log, 1), 1), "no footer", without(2, 3), 1),
     "only the footer cut": (lambda log, _: cut(segment(log, 3), 3), "no footer", without(), 15),
+    "cut in the footer": (lambda log, _: cut(segment(log, 3), 3, 5), "no footer", without(), 15),
     "unreadable footer": (lambda log, _: overwrite(segment(log, 3), -4, b"\xff" * 4), "footer", without(), 15),
     "empty": (lambda log, _: segment(log, 3).write_bytes(b""), "is empty", without(7, 8, 9), 6),
     "zeroed": (lambda log, _: segment(log, 3).write_bytes(bytes(999)), "zeros", without(7, 8, 9), 6),
