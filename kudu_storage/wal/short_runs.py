@@ -20,14 +20,14 @@ from kudu_storage.wal.retention import SegmentFacts
 OPENINGS_MAX: Final = 16
 ARCHIVE_PATIENCE_S: Final = 2.0     # how long opening waits for a store that makes no progress
 _NEWEST_KEPT: Final = 4
-_ANCHORED_NAME: Final = ".kudu-storage.anchored"
+ANCHORED_NAME: Final = ".kudu-storage.anchored"
 
 
 class AnchorRecord:
     """The lowest index that a program has anchored while it had the log open (U1). Call it under the log's mutex."""
 
     def __init__(self, directory: str, disk: Disk) -> None:
-        self._file = NumberFile(os.path.join(directory, _ANCHORED_NAME))
+        self._file = NumberFile(os.path.join(directory, ANCHORED_NAME))
         self._disk = disk
         self._is_renewed = False
 

@@ -20,6 +20,7 @@ from kudu_storage.wal.log_recovery import surveyed
 from kudu_storage.wal.number_file import NumberFile
 from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.report import error_class
+from kudu_storage.wal.short_runs import ANCHORED_NAME
 from kudu_storage.wal.tools.verify import check_segment
 
 
@@ -38,6 +39,7 @@ class LogCopy:
         self.directory = os.path.normpath(os.path.join(destination.staged.new, name))
         self._previous = os.path.join(destination.path, name) if can_reuse else None
         self._staged: dict[str, _Staged] = {}       # by file name
+        self.entry_bytes = 0        # of the verified entries, uncompressed
 
     @property
     def reused_bytes(self) -> int:
@@ -100,7 +102,9 @@ class LogCopy:
         del self._staged[name]
 
     def write_positions(self, log: PinnedLog, model: os.stat_result) -> None:
-        """Store the positions of the log's consumers."""
+        """Store the positions of the log's consumers, and the index that its program had anchored."""
+        if log.anchored_index:
+            self.write_number(os.path.join(self.directory, ANCHORED_NAME), log.anchored_index, model)
         for name, position in log.positions.items():
             self.write_number(consumer_path(self.directory, name), position, model)
 
@@ -132,6 +136,7 @@ class LogCopy:
             if checked.end_offset != segment.end_offset:
                 raise Truncated("the copy of the segment does not end with an intact entry", path=pinned.segment.path,
                                 offset=checked.end_offset, advice="back up again")
+        self.entry_bytes += 0 if checked.tally is None else checked.tally.data_bytes
         self._transfer.advance(pinned.length)
 
 

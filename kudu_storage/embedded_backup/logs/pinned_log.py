@@ -21,7 +21,9 @@ from kudu_storage.errors import CorruptionError, NotFound
 from kudu_storage.fs.files.encryption import content_offset
 from kudu_storage.wal.consumer_positions import consumer_files
 from kudu_storage.wal.log_recovery import Found, surveyed
+from kudu_storage.wal.number_file import NumberFile
 from kudu_storage.wal.reader import Segment
+from kudu_storage.wal.short_runs import ANCHORED_NAME
 
 TRIES: Final = 20
 _PAUSE_MAX_S: Final = 0.1
@@ -52,6 +54,7 @@ class PinnedLog:
     last: OpId
     timestamp: int
     positions: dict[str, int]       # of the consumers, by name
+    anchored_index: int             # see short_runs.U1; 0 if there is none
 
     @property
     def length(self) -> int:
@@ -86,7 +89,7 @@ def pinned_log(directory: str) -> Iterator[PinnedLog]:
 
 
 def _pin(directory: str, held: contextlib.ExitStack) -> PinnedLog:
-    before = consumer_files(directory)
+    before, anchored_index = consumer_files(directory), NumberFile(os.path.join(directory, ANCHORED_NAME)).number
     found = held.enter_context(surveyed(directory, None))
     last, timestamp = found.last_operation()
     ends = {scanned.segment.sequence: scanned.end_offset for scanned in found.unclosed}
@@ -100,7 +103,7 @@ def _pin(directory: str, held: contextlib.ExitStack) -> PinnedLog:
     # A truncation moves a position back. Log GC may have removed what a consumer committed meanwhile.
     positions = {name: min(max(before[name].number, first_index), after[name].number)
                  for name in sorted(before.keys() & after.keys())}
-    return PinnedLog(directory, segments, last, timestamp, positions)
+    return PinnedLog(directory, segments, last, timestamp, positions, anchored_index)
 
 
 def _require_one_history(found: Found) -> None:

@@ -23,7 +23,7 @@ from kudu_storage.embedded_backup.logs.throttle import Throttle
 from kudu_storage.embedded_backup.logs.transfer import Transfer
 from kudu_storage.embedded_backup.tablets.containers import BackupContainers
 from kudu_storage.embedded_backup.tablets.pinned_tablet import PinnedTablet, SuperblockWatch, pinned_tablet
-from kudu_storage.embedded_backup.tablets.verification import block_ids, verify_blocks, verify_rows
+from kudu_storage.embedded_backup.tablets.verification import block_ids, verify_blocks, verify_replay
 from kudu_storage.errors import (
     CorruptionError,
     DirectoryLocked,
@@ -242,5 +242,5 @@ class _TabletsBackup:
         ends = {f"{WALS}/{tablet.superblock.tablet_id}": self.logs[tablet.superblock.tablet_id].verify(tablet.log)
                 for tablet in tablets}
         verify_blocks(roots, tablets, self._transfer)
-        verify_rows(roots, tablets, self._transfer)
+        verify_replay(roots, {tablet_id: copy.entry_bytes for tablet_id, copy in self.logs.items()}, self._transfer)
         return Manifest("tablets", uuid, ends)

@@ -13,6 +13,8 @@ from kudu_storage.errors import CorruptionError, InvalidArgument, LogClosed, Log
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.wal.number_file import NumberFile
+from kudu_storage.wal.short_runs import ANCHORED_NAME
 
 
 @pytest.fixture
@@ -120,6 +122,12 @@ def test_a_consumer_continues_no_later_than_it_was(log, out):
     log.backup(out, progress=once(lambda: (append(log, 3), consumer.commit(entries[-1]))))
     with Log.open(out) as restored:
         assert restored.consumers()["mailer"].position == position
+
+
+def test_log_gc_at_the_opening_of_a_backup_keeps_what_the_program_had_anchored(log, out):
+    log.anchor(3, "program")
+    log.backup(out)
+    assert NumberFile(str(out / ANCHORED_NAME)).number == 3
 
 
 def test_a_corrupt_source_does_not_replace_a_good_backup(log, out, tmp_path):

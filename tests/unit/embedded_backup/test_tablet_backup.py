@@ -20,7 +20,7 @@ from support.files.encryption import (
 
 from kudu_storage import Tablet, backup_directory
 from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage.embedded_backup.tablets import pinned_tablet
+from kudu_storage.embedded_backup.tablets import pinned_tablet, verification
 from kudu_storage.embedded_backup.tablets.file_system import back_up_tablets
 from kudu_storage.errors import (
     CorruptionError,
@@ -233,6 +233,33 @@ def test_corruption_in_any_kind_of_block_is_refused_in_the_source_and_repaired_i
         flip_bit(next(out.glob(pattern)), 100)
         tablet.backup(out)
     require_same(out, tablet)
+
+
+def test_a_long_log_is_verified_without_its_rows(tablet, out, monkeypatch):
+    monkeypatch.setattr(verification, "OPENED_LOG_BYTES_MAX", 0)
+    monkeypatch.setattr(verification, "take_rows", None)
+    tablet.backup(out)
+    alterer = tablet.new_table_alterer()
+    alterer.alter_column("name", rename_to="label")
+    alterer.alter()
+    upsert(tablet, range(5), "altered")
+    tablet.backup(out)
+    require_same(out, tablet)
+
+
+@pytest.mark.parametrize("opened_bytes_max", [0, 1 << 20])
+def test_a_source_that_would_not_open_is_refused(opened_bytes_max, out, tmp_path, monkeypatch):
+    monkeypatch.setattr(verification, "OPENED_LOG_BYTES_MAX", opened_bytes_max)
+    with people(tmp_path / "data", compression="none") as tablet:
+        superblock = tmp_path / "data" / "tablet-meta" / tablet.tablet_id
+        older = superblock.read_bytes()
+        for number in range(4):
+            upsert(tablet, range(1000), f"{number:70}")
+            tablet.flush()
+        assert tablet.log.gc()
+    superblock.write_bytes(older)
+    with pytest.raises(CorruptionError):
+        backup_directory(tmp_path / "data", out)
 
 
 def test_a_backup_that_is_in_use_is_not_replaced(tablet, out):
