@@ -18,10 +18,10 @@ from kudu_storage.fs.files.staged_directory import restrict
 from kudu_storage.wal.consumer_positions import consumer_path
 from kudu_storage.wal.log_recovery import surveyed
 from kudu_storage.wal.number_file import NumberFile
-from kudu_storage.wal.reader import Segment, open_segment
+from kudu_storage.wal.reader import Segment, SegmentFile, open_segment
 from kudu_storage.wal.report import error_class
 from kudu_storage.wal.short_runs import ANCHORED_NAME
-from kudu_storage.wal.tools.verify import check_segment
+from kudu_storage.wal.tools.segment_check import SegmentCheck
 
 
 class _Staged(NamedTuple):
@@ -129,15 +129,18 @@ class LogCopy:
 
     def _verify_segment(self, pinned: PinnedSegment) -> None:
         with open_segment(os.path.join(self.directory, os.path.basename(pinned.segment.path))) as segment:
-            checked = check_segment(segment, lambda chunk: self._transfer.throttle.step())
-            for problem in checked.problems:
+            check = SegmentCheck(SegmentFile(segment.path, segment.sequence), segment)
+            for _ in check.read():
+                self._transfer.throttle.step()
+            assert check.end is not None
+            for problem in check.problems():
                 raise error_class(problem.kind)(problem.detail, path=pinned.segment.path, segment=problem.segment,
                                                 offset=problem.offset, advice=problem.advice)
-            if checked.end_offset != segment.end_offset:
+            if check.end.offset != segment.end_offset:
                 raise Truncated("the copy of the segment does not end with an intact entry", path=pinned.segment.path,
-                                offset=checked.end_offset, advice="back up again")
-        self.entry_bytes += 0 if checked.tally is None else checked.tally.data_bytes
+                                offset=check.end.offset, advice="back up again")
         self._transfer.advance(pinned.length)
+        self.entry_bytes += check.tally.data_bytes
 
 
 def _reader_of(segment: Segment) -> Reader:
